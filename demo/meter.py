@@ -71,7 +71,7 @@ class _Connection(socketserver.BaseRequestHandler):
                     head = b""
                 while piece := head or self.request.recv(PIECE):
                     if proxy and (head or not is_tunnel):
-                        piece = _with_login(piece, hop)
+                        piece = _with_credentials(piece, hop)
                     elif not is_tunnel:
                         piece = re.sub(rb"^(\w+ )http://[^/ ]+", rb"\1", piece)
                     remote.sendall(piece)
@@ -86,9 +86,9 @@ class _Connection(socketserver.BaseRequestHandler):
             self.request.shutdown(socket.SHUT_RDWR)
 
 
-def _with_login(request: bytes, proxy: SplitResult) -> bytes:
+def _with_credentials(request: bytes, proxy: SplitResult) -> bytes:
     """Add the user name and password in the URL of a proxy to a request."""
     if proxy.username is None:
         return request
-    login = b64encode(unquote(f"{proxy.username}:{proxy.password or ''}").encode())
-    return request.replace(b"\r\n", b"\r\nProxy-Authorization: Basic %b\r\n" % login, 1)
+    credentials = b64encode(unquote(f"{proxy.username}:{proxy.password or ''}").encode())
+    return request.replace(b"\r\n", b"\r\nProxy-Authorization: Basic %b\r\n" % credentials, 1)

@@ -102,10 +102,10 @@ def test_warnings_are_data(index: FixtureIndex, capsys: pytest.CaptureFixture[st
 
 
 def test_a_password_is_in_no_result(index: FixtureIndex) -> None:
-    login = "//user:hunter2@"
-    direct = dpip.resolve(["colorama"]).packages[0].url.replace("//", login)
+    credentials = "//user:hunter2@"
+    direct = dpip.resolve(["colorama"]).packages[0].url.replace("//", credentials)
     found = dpip.resolve(
-        ["click", f"colorama @ {direct}"], index_url=index.url.replace("//", login)
+        ["click", f"colorama @ {direct}"], index_url=index.url.replace("//", credentials)
     )
     assert [package.is_direct for package in found] == [False, True]
     assert "hunter2" not in f"{found!r} {found.packages!r}"

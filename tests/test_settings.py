@@ -139,7 +139,7 @@ def test_defaults_are_shown_as_they_can_be_set() -> None:
 @pytest.mark.parametrize(
     "text", ["s3cret@host:5001", "http://s3cret/x@host:5001", "/dns/s3cret@host/tcp/5001"]
 )
-def test_a_misplaced_login_for_kubo_is_refused_and_not_shown(text: str) -> None:
+def test_misplaced_credentials_for_kubo_are_refused_and_not_shown(text: str) -> None:
     with pytest.raises(UsageError, match="setting kubo: not an http") as raised:
         settings.coerce("kubo", text)
     assert "s3cret" not in raised.value.message

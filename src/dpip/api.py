@@ -140,14 +140,14 @@ def resolve(
     options = ResolveOptions(
         warn=warnings.append,
         origin="the arguments",
-        requirement=_texts(requirements),
-        requirements=_texts(files),
-        constraint=_texts(constraint_files),
+        requirement=_strings(requirements),
+        requirements=_strings(files),
+        constraint=_strings(constraint_files),
         python_version=python,
         python_platform=platform,
         index_url=index_url,
-        extra_index_url=_texts(extra_index_urls),
-        find_links=_texts(find_links),
+        extra_index_url=_strings(extra_index_urls),
+        find_links=_strings(find_links),
         pre=prereleases,
         only_binary=[ALL] if only_binary else [],
         resolution=prefer,
@@ -201,7 +201,7 @@ def download(
     """
     solution, given = resolution._source  # noqa: SLF001 - private to this module
     known = {pin.name for pin in solution.pins}
-    wanted = known if names is None else set(map(normalize, _texts(names)))
+    wanted = known if names is None else set(map(normalize, _strings(names)))
     if unknown := sorted(wanted - known):
         raise UsageError(f"the resolution has no package {', '.join(unknown)}")
     pins = [pin for pin in solution.pins if pin.name in wanted and pin.has_file]
@@ -218,7 +218,7 @@ def download(
     return {pin.name: path for pin, path in zip(pins, paths, strict=True)}
 
 
-def _texts(items: Iterable[StrPath]) -> list[str]:
+def _strings(items: Iterable[StrPath]) -> list[str]:
     """Return the items as text. A single string is one item, not one for each letter."""
     given: object = items
     listed: Iterable[StrPath] = [given] if isinstance(given, str | os.PathLike) else items

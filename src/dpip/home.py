@@ -100,8 +100,8 @@ class Home:
     """Marks of the archives that only the owner may read."""
     reader_files = _Entry("archives/readers")
     """Marks of the archives that came as private packages."""
-    upstream_login_mark = _Entry("archives/upstream-login")
-    """Exists once packages may have come from upstream with a login."""
+    upstream_credentials_mark = _Entry("archives/upstream-login")  # Existing homes have this name.
+    """Exists once packages may have come from upstream with credentials."""
     large_store_mark = _Entry("archives/large")
     """Exists while a server or an offline node has left more than a laptop would keep."""
     bytecode = _Entry("bytecode")

@@ -112,7 +112,7 @@ def _parse_kubo(text: str) -> str:
     # An unescaped "/" in a token would make the token a host name, which messages show.
     url, multiaddr = r"https?://([^/?#]*@)?[^/?#@]+(/[^@]*)?", r"/(ip[46]|dns[46]?)/[^@]+"
     if text and not re.fullmatch(f"{url}|{multiaddr}", text):
-        hint = "use a URL such as http://127.0.0.1:5001; in a login, write / ? # as %2F %3F %23"
+        hint = "use a URL such as http://127.0.0.1:5001; in credentials, write / ? # as %2F %3F %23"
         raise UsageError("not an http or https URL, nor a multiaddr", hint=hint)
     if re.search(r"(?i)[\r\n]|%0[ad]", text):
         # The error about such a header would show the token.
@@ -197,15 +197,15 @@ class Settings(NamedTuple):
     """URL of the upstream index (Simple API). Default: the index that pip is configured with."""
     share_upstream: OptionalFlag = None
     """Whether peers and clients without a token get packages. Default: yes, unless upstream has
-    ever needed a login."""
+    ever needed credentials."""
     offline: Flag = False
     """Serve only what is stored; never contact upstream."""
     cache_extra_indexes: Flag = True
     """Also cache the other indexes and the URLs that a project or a tool names. Unless they are
     among `public_hosts`, that is for this user only."""
     public_hosts: HostList = PUBLIC_HOSTS
-    """Hosts whose files nodes share with each other, if they need no login. An entry may have a
-    path, in which `*` stands for one segment. `pypi` is pip's default index. `INDEX=FILES` lists
+    """Hosts whose files nodes share with each other, if they need no credentials. An entry may have
+    a path, in which `*` stands for one segment. `pypi` is pip's default index. `INDEX=FILES` lists
     an index and the place of its files, so that plain uv uses the node for it. Members of a team
     also have the team's entries."""
     name: Text = "dpip"
@@ -267,8 +267,8 @@ class Settings(NamedTuple):
     archive_url: Text = ""
     """Object store for packages, such as s3://bucket/prefix. Default: the home."""
     kubo: KuboUrl = ""
-    """URL or multiaddr of the RPC API of an IPFS daemon that is to hold the content too. A login
-    goes into the URL: http://USER:PASSWORD@HOST:5001 or http://TOKEN@HOST:5001."""
+    """URL or multiaddr of the RPC API of an IPFS daemon that is to hold the content too.
+    Credentials go into the URL: http://USER:PASSWORD@HOST:5001 or http://TOKEN@HOST:5001."""
     tls_files: PemFiles = ()
     """PEM files for serving HTTPS too: the certificate chain and its private key, separated by a
     comma, or one file with both."""
@@ -369,8 +369,8 @@ def names() -> tuple[str, ...]:
 
 def from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
     """Return the settings that variables give, as text."""
-    texts = {name: environ.get(ENVIRONMENT_PREFIX + name.upper()) for name in names()}
-    return {name: text for name, text in texts.items() if text}
+    strings = {name: environ.get(ENVIRONMENT_PREFIX + name.upper()) for name in names()}
+    return {name: text for name, text in strings.items() if text}
 
 
 def origins(home: Path) -> dict[str, str]:
@@ -434,8 +434,8 @@ def _validated(value: object, value_type: Any, kind: _Kind) -> Any:
     """Return a value as its type. Raises ValueError if it is of another, or out of bounds."""
     if isinstance(value, list | tuple):
         value = tuple(value)
-        are_texts = all(isinstance(item, str) for item in value)
-        is_valid = value_type == tuple[str, ...] and are_texts and len(value) <= kind.highest
+        are_strings = all(isinstance(item, str) for item in value)
+        is_valid = value_type == tuple[str, ...] and are_strings and len(value) <= kind.highest
     elif isinstance(value, int | float):
         if value_type is float and type(value) is int:
             value = float(value)

@@ -57,12 +57,12 @@ class World:
             response = client.getresponse()
             return response.status, response.read()
 
-    def relay(self, url: str, login: str = "", **more: str) -> tuple[int, bytes]:
+    def relay(self, url: str, credentials: str = "", **more: str) -> tuple[int, bytes]:
         """Request a URL as the proxy of a command that also uses the company's index."""
         control.indexes(self.node.home, self.node.url)
         headers = plan_headers([self.company.url]) | {"Accept": "text/html", **more}
         headers["Authorization"] = f"Bearer {Owner(self.node.home).token()}"
-        headers |= {INDEX_AUTHORIZATION: login} if login else {}
+        headers |= {INDEX_AUTHORIZATION: credentials} if credentials else {}
         return self.get(f"/upstream/{url.partition('://')[2]}", headers)
 
     def link(self, name: str) -> str:
@@ -90,7 +90,7 @@ def test_private_file_without_a_listed_hash_is_not_served_by_its_hash(world: Wor
     assert world.get(f"/files/{LAMP.sha256}/{LAMP.filename}", STRANGER)[0] == 404
 
 
-def test_upstream_cannot_have_a_file_downloaded_with_the_owners_login(world: World) -> None:
+def test_upstream_cannot_have_a_file_downloaded_with_the_owners_credentials(world: World) -> None:
     world.company.switches.credentials = ("me", "secret")
     world.upstream.target, world.upstream.switches.hashes = world.company, False
     world.upstream.add("lamp", LAMP)

@@ -122,7 +122,7 @@ def test_no_route_serves_a_blocked_or_a_private_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.process
-def test_no_route_serves_what_needed_a_login(tmp_path: Path) -> None:
+def test_no_route_serves_what_needed_credentials(tmp_path: Path) -> None:
     file = wheel("acme", "7.7")
     secrets = file.content, file.metadata, file.filename.encode()
 
@@ -149,7 +149,7 @@ def test_no_route_serves_what_needed_a_login(tmp_path: Path) -> None:
             assert ask(f"{running.simple}unknown/")[0] == 401
             assert "only with readers" in command(tmp_path, "status")
 
-        # The packages are still there when the login is gone.
+        # The packages are still there when the credentials are gone.
         with node(tmp_path, "--offline", port=0, **far) as running:
             assert not leaks()
         with node(tmp_path, "--offline", DPIP_SHARE_UPSTREAM="on", port=0, **far) as running:

@@ -80,13 +80,13 @@ def test_without_a_valid_token_no_tool_takes_a_strangers_package(
     server: AnyNode, recipe: str
 ) -> None:
     secret = invite(server).token
-    login = {"PIP_INDEX_URL": server.simple.replace("://", f"://__token__:{secret}@")}
+    credentials = {"PIP_INDEX_URL": server.simple.replace("://", f"://__token__:{secret}@")}
     for prefix in ("UV_INDEX_TEAM", "POETRY_HTTP_BASIC_TEAM", "PDM_PYPI"):
-        login |= {f"{prefix}_USERNAME": "__token__", f"{prefix}_PASSWORD": secret}
-    assert installed(server, recipe, **login) == OURS
+        credentials |= {f"{prefix}_USERNAME": "__token__", f"{prefix}_PASSWORD": secret}
+    assert installed(server, recipe, **credentials) == OURS
     assert not installed(server, recipe, PIP_INDEX_URL=server.simple)
     revoke(server)
-    assert not installed(server, recipe, **login)
+    assert not installed(server, recipe, **credentials)
 
 
 @pytest.mark.full

@@ -108,9 +108,9 @@ def test_a_listener_that_is_not_the_node_gets_no_secret(
     assert not [each for each in received if b"authorization" in each.lower() or b"lamp" in each]
 
 
-def is_relayed(running: AnyNode, **login: str) -> bool:
+def is_relayed(running: AnyNode, **credentials: str) -> bool:
     """Return whether the node takes a client for the proxy of its owner."""
-    return b"has_rules" in ask(f"{running.url}/upstream/", **plan_headers([]), **login)[1]
+    return b"has_rules" in ask(f"{running.url}/upstream/", **plan_headers([]), **credentials)[1]
 
 
 def test_the_token_of_plain_tools_only_reads_private_packages(running: AnyNode) -> None:
@@ -132,5 +132,5 @@ def test_the_cookie_of_the_web_page_is_not_the_owners_token(running: AnyNode) ->
 
 def test_only_the_owner_learns_the_url_of_upstream(running: AnyNode) -> None:
     assert control.indexes(running.home, running.url)["urls"][0] == UPSTREAM
-    for login in ({}, {"authorization": f"Bearer {Owner(running.home).reader_token()}"}):
-        assert b"token-in-the-path" not in ask(f"{running.url}/upstream/", **login)[1]
+    for credentials in ({}, {"authorization": f"Bearer {Owner(running.home).reader_token()}"}):
+        assert b"token-in-the-path" not in ask(f"{running.url}/upstream/", **credentials)[1]

@@ -122,10 +122,10 @@ def test_an_invalid_token_is_refused_for_every_name(tmp_path: Path) -> None:
     with FixtureIndex() as index, node(tmp_path, "--index-url", index.url, **NOBODY_HERE) as found:
         assert upload(found, token(found), wheel("acme-tool", "1.0"))[0] == 200
         for name in ("acme-tool", "acme-fool"):
-            login = {"Authorization": "Bearer revoked"}
+            credentials = {"Authorization": "Bearer revoked"}
             with pytest.raises(urllib.error.HTTPError) as refusal:
                 urllib.request.urlopen(
-                    urllib.request.Request(f"{found.simple}{name}/", None, login)
+                    urllib.request.Request(f"{found.simple}{name}/", None, credentials)
                 )
             with refusal.value as response:
                 assert (response.code, response.headers["WWW-Authenticate"][:5]) == (401, "Basic")

@@ -159,11 +159,11 @@ def test_a_low_limit_of_open_files_is_raised_once_the_tool_has_started(tmp_path:
         proxy = Proxy(node, [INDEX], ToolSettings(ConnectionSettings()))
         url = urlsplit(stack.enter_context(in_threads(proxy, certificate)).url)
         assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] == 256
-        login = f"Proxy-Authorization: {basic('dpip', url.password or '')}"
+        credentials = f"Proxy-Authorization: {basic('dpip', url.password or '')}"
         for _ in range(150):
             client = stack.enter_context(socket.create_connection(("127.0.0.1", url.port), 60))
             client.sendall(
-                f"CONNECT index.invalid:443 HTTP/1.1\r\nHost: a\r\n{login}\r\n\r\n".encode()
+                f"CONNECT index.invalid:443 HTTP/1.1\r\nHost: a\r\n{credentials}\r\n\r\n".encode()
             )
             assert client.recv(100).startswith(b"HTTP/1.1 200")
 

@@ -59,7 +59,7 @@ def test_offline_never_asks() -> None:
 
 
 @pytest.mark.parametrize(
-    ("request_", "change", "has_login", "is_fresh"),
+    ("request_", "change", "has_credentials", "is_fresh"),
     [
         (RECENT, {}, False, True),
         (RECENT, {}, True, False),
@@ -71,10 +71,10 @@ def test_offline_never_asks() -> None:
     ],
 )
 def test_a_tool_gets_only_what_its_own_cache_could_have_given_it(
-    request_: PageRequest, change: dict[str, Any], has_login: bool, is_fresh: bool
+    request_: PageRequest, change: dict[str, Any], has_credentials: bool, is_fresh: bool
 ) -> None:
     known = dataclasses.replace(STORED, index_max_age=600, is_index_answering=True)
-    policy = FreshnessPolicy.for_tool(300, has_login=has_login, offline=False)
+    policy = FreshnessPolicy.for_tool(300, has_credentials=has_credentials, offline=False)
     decision = decide(request_, dataclasses.replace(known, **change), 1010, policy)
     assert decision is (FreshnessDecision.FRESH if is_fresh else FreshnessDecision.ASK)
 

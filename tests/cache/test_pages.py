@@ -457,12 +457,12 @@ def html_page(filename: str) -> PageResponse:
 
 
 class Tool(PageClient):
-    """Gets the same page each time, as a tool does whose login or format is its own."""
+    """Gets the same page each time, as a tool does whose credentials or format are its own."""
 
     is_tool = True
 
     def __init__(self, response: PageResponse) -> None:
-        policy = FreshnessPolicy.for_tool(0, has_login=True, offline=False)
+        policy = FreshnessPolicy.for_tool(0, has_credentials=True, offline=False)
         super().__init__(policy, HostHealth(patient()), "https://index.test/simple/")
         self.response = response
 

@@ -41,7 +41,7 @@ def test_a_date_includes_the_day_but_not_for_pip(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("text", ["soon", "", "7", "days", "P", "P1M", "-7 days", "2026-13-01"])
-def test_other_texts_are_no_dates(text: str) -> None:
+def test_other_strings_are_no_dates(text: str) -> None:
     with pytest.raises(UsageError, match="invalid date"):
         dates.date(text)
 

@@ -154,7 +154,7 @@ def test_restart_says_that_the_node_has_another_index(company: FixtureIndex) -> 
     assert "pip has another index here" in restarted.stderr
 
 
-def test_prefetch_finds_the_pages_of_an_index_that_a_tool_has_asked_without_the_login(
+def test_prefetch_finds_the_pages_of_an_index_that_a_tool_has_asked_without_the_credentials(
     company: FixtureIndex, tmp_path: Path
 ) -> None:
     """The refusal is stored under the URL of the index, and the page as the node's own."""

@@ -55,7 +55,7 @@ def world(tmp_path: Path) -> Iterator[World]:
         node(Path(os.environ["DPIP_HOME"]), "--index-url", INDEX) as running,
     ):
         network.hosts[COMPANY] = Index(WHEELS)
-        network.hosts[STORE] = Gate(Index(WHEELS), login="me:secret")
+        network.hosts[STORE] = Gate(Index(WHEELS), credentials="me:secret")
         assert dpip("block", "lamp==2.0", "--why", "steals").returncode == 0
         assert dpip("rules", "route", "set", "acme", "private").returncode == 0
         assert upload(running, token(running), wheel("acme", "1.0"))[0] == 200

@@ -86,7 +86,7 @@ def pip(*argv: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.full
-def test_a_login_in_netrc_is_not_sent_to_the_node(user: Path) -> None:
+def test_credentials_in_netrc_are_not_sent_to_the_node(user: Path) -> None:
     """It is meant for other servers, and the node would refuse it."""
     (user / ".netrc").write_text("default login anonymous password me@example.org\n")
     assert dpip("setup").returncode == 0

@@ -89,7 +89,7 @@ def test_the_marks_of_what_is_not_public_are_written_again(tmp_path: Path) -> No
     """Files outlast their marks as chunks, and pages in the catalog."""
     marks, sharing = OwnerFiles(tmp_path), UpstreamSharing(Settings(home=tmp_path))
     marks.add(OLD.sha256)
-    sharing.note_login()
+    sharing.note_credentials()
     shutil.rmtree(Home(tmp_path).archives)
     marks.add(NEW.sha256)
     sharing.restore()

@@ -24,8 +24,8 @@ def name_server(links: Mapping[str, str]) -> Iterator[str]:
             if path is None:
                 response.set_rcode(dns.rcode.NXDOMAIN)
             else:
-                texts = '"another record"', f'"dnslink=" "{path}"'
-                response.answer.append(dns.rrset.from_text(name, 600, "IN", "TXT", *texts))
+                strings = '"another record"', f'"dnslink=" "{path}"'
+                response.answer.append(dns.rrset.from_text(name, 600, "IN", "TXT", *strings))
             self.wfile.write(response.to_wire())
 
     with socketserver.UDPServer(("127.0.0.1", 0), Handler) as server:

@@ -1,4 +1,4 @@
-"""The node's own requests to indexes with logins, 403 for unknown names, and signed links."""
+"""The node's own requests to indexes with credentials, 403 for unknown names, and signed links."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.parity.indexes import Gate, Index, Wheel
 from tests.parity.network import LOOPBACK, Certificates, Network
 from tests.waiting import until
 
-from dpip.base.http.credentials import RENEWAL_INTERVAL, RenewedLogin, basic
+from dpip.base.http.credentials import RENEWAL_INTERVAL, RenewedCredentials, basic
 
 LAMP, BULB = Wheel("lamp", "1.0", "company"), Wheel("bulb", "1.0", "company")
 KEYRING = """
@@ -76,28 +76,28 @@ def test_the_keyring_is_asked_again_but_not_for_each_refusal(
     monkeypatch.setattr("dpip.base.http.credentials._from_keyring", lambda *_: ("me", next(tokens)))
     clock = types.SimpleNamespace(monotonic=lambda: now[0])
     monkeypatch.setattr("dpip.base.http.credentials.time", clock)
-    login = RenewedLogin(url, lambda: url, lambda: None)
-    assert login.ask_keyring(url) == login.ask_keyring(url) == basic("me", "1")
+    credentials = RenewedCredentials(url, lambda: url, lambda: None)
+    assert credentials.ask_keyring(url) == credentials.ask_keyring(url) == basic("me", "1")
     now[0] += RENEWAL_INTERVAL
-    assert login.ask_keyring(url) == login.find(url) == basic("me", "2")
-    login.read_again()
-    assert login.find(url) == basic("me", "")
-    assert login.ask_keyring(url) == basic("me", "3")
+    assert credentials.ask_keyring(url) == credentials.find(url) == basic("me", "2")
+    credentials.read_again()
+    assert credentials.find(url) == basic("me", "")
+    assert credentials.ask_keyring(url) == basic("me", "3")
 
 
 @pytest.mark.process
 def test_a_node_finds_a_new_token_in_the_configuration_of_pip(
     company: Company, tmp_path: Path
 ) -> None:
-    def log_in(token: str) -> None:
-        company.gate.login = f"me:{token}"
+    def set_token(token: str) -> None:
+        company.gate.credentials = f"me:{token}"
         config.write_text(f"[global]\nindex-url = {company.url.replace('//', f'//me:{token}@')}")
 
     config = tmp_path / "pip.conf"
-    log_in("first")
+    set_token("first")
     with node(tmp_path / "home", PIP_CONFIG_FILE=str(config)) as running:
         assert get(f"{running.simple}lamp/")[0] == 200
-        log_in("the-second")
+        set_token("the-second")
         assert get(f"{running.simple}bulb/")[0] == 200
 
 
@@ -121,11 +121,11 @@ def test_a_node_in_front_of_an_object_store(company: Company, tmp_path: Path) ->
 
 
 @pytest.mark.process
-def test_resolve_applies_blocks_to_a_source_with_the_login_of_its_own_keyring(
+def test_resolve_applies_blocks_to_a_source_with_the_credentials_of_its_own_keyring(
     company: Company, tmp_path: Path
 ) -> None:
     def resolve(password: str) -> str:
-        company.gate.login = f"me:{password}"
+        company.gate.credentials = f"me:{password}"
         argv = ("resolve", "--no-cache", "--format", "pylock", "-r", str(project))
         done = dpip_process(*argv, PYTHONPATH=str(tmp_path / "lib"), PASSWORD=password)
         assert done.returncode == 0, done.stderr
@@ -150,10 +150,10 @@ def test_resolve_applies_blocks_to_a_source_with_the_login_of_its_own_keyring(
 
 
 @pytest.mark.process
-def test_a_login_from_the_keyring_serves_no_stranger(company: Company, tmp_path: Path) -> None:
-    """The node learns only during the stranger's request that upstream needs a login."""
+def test_credentials_from_the_keyring_serve_no_stranger(company: Company, tmp_path: Path) -> None:
+    """The node learns only during the stranger's request that upstream needs credentials."""
     (tmp_path / "keyring.py").write_text(KEYRING)
-    company.gate.login = "me:secret"
+    company.gate.credentials = "me:secret"
     environ = {"PYTHONPATH": str(tmp_path), "PASSWORD": "secret", "DPIP_PRIVATE_READERS": ","}
     with node_process(tmp_path / "home", "--index-url", company.url, port=0, **environ) as running:
         status, body = get(f"{running.simple}lamp/")

@@ -68,7 +68,7 @@ def test_a_deleted_archive_needs_a_pin_and_the_error_says_so(world: World) -> No
     assert get(world, TAG).status == 403
 
 
-def test_a_404_before_the_login_is_no_deletion(world: World) -> None:
+def test_a_404_before_the_credentials_is_no_deletion(world: World) -> None:
     world.network.hosts[COMPANY] = lambda request: (
         Response(200, FORGED.content) if request.headers["Authorization"] else Response(404)
     )

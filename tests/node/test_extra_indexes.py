@@ -91,8 +91,8 @@ def test_prefetch_and_gc_include_extra_indexes(project: Place, extra: FixtureInd
     (project.folder / "pyproject.toml").write_text(text)
     project.run(uv, "lock", **DIRECT)
     extra.switches.credentials = ("me", "s3cret")
-    login = {"UV_INDEX_ACME_USERNAME": "me", "UV_INDEX_ACME_PASSWORD": "s3cret"}
-    assert "Downloaded 2 files" in project.run(*DPIP, "prefetch", **DIRECT, **login)
+    credentials = {"UV_INDEX_ACME_USERNAME": "me", "UV_INDEX_ACME_PASSWORD": "s3cret"}
+    assert "Downloaded 2 files" in project.run(*DPIP, "prefetch", **DIRECT, **credentials)
     extra.stop()
     project.index.stop()
     assert "1.1+cpu" in project.run(*DPIP, "run", uv, "sync", "--frozen", cache="empty")

@@ -15,7 +15,7 @@ URL = "https://company.example/packages/lamp-1.0.tar.gz"
 CLAIM = PageClaim(
     url=URL,
     index_url=COMPANY,
-    is_verified=True,
+    was_tls_verified=True,
     is_default=False,
     has_hash=True,
     is_stored=True,
@@ -23,8 +23,8 @@ CLAIM = PageClaim(
 )
 WANTED = WantedFile(
     url=URL,
-    is_verified=True,
-    has_login=False,
+    verify_tls=True,
+    has_credentials=False,
     indexes=(),
     read_from=(),
     is_at_default_host=False,
@@ -56,7 +56,11 @@ CASES: dict[str, tuple[dict[str, Any], dict[str, Any], str]] = {
     "other host, that of upstream's files": (OTHER, {"is_at_default_host": True}, "IGNORE"),
     "upstream, any host": (DEFAULT, {}, "IGNORE"),
     "upstream, host of its files": (DEFAULT, {"is_at_default_host": True}, "REVALIDATE"),
-    "upstream, login there": (DEFAULT, {"is_at_default_host": True, "has_login": True}, "IGNORE"),
+    "upstream, credentials there": (
+        DEFAULT,
+        {"is_at_default_host": True, "has_credentials": True},
+        "IGNORE",
+    ),
     "upstream, index there": (
         DEFAULT,
         {"is_at_default_host": True, "indexes": (COMPANY,)},
@@ -65,13 +69,13 @@ CASES: dict[str, tuple[dict[str, Any], dict[str, Any], str]] = {
     "no hash": (CONFIRMED | {"has_hash": False}, {}, "REVALIDATE"),
     "no hash, host down": (CONFIRMED | {"has_hash": False}, {"may_revalidate": False}, "USE"),
     "no hash, not stored": ({"has_hash": False, "is_stored": False}, IN_USE, "USE"),
-    "unverified request": (CONFIRMED, {"is_verified": False}, "USE"),
+    "unverified request": (CONFIRMED, {"verify_tls": False}, "USE"),
     "unverified request, no hash": (
         CONFIRMED | {"has_hash": False},
-        {"is_verified": False},
+        {"verify_tls": False},
         "IGNORE",
     ),
-    "both unverified": (CONFIRMED | {"is_verified": False}, {"is_verified": False}, "USE"),
+    "both unverified": (CONFIRMED | {"was_tls_verified": False}, {"verify_tls": False}, "USE"),
 }
 
 
@@ -87,10 +91,10 @@ def test_nothing_makes_up_for_an_unverified_page_or_an_unconfirmed_stranger() ->
         wanted = replace(
             WANTED,
             indexes=(COMPANY, STRANGER),
-            has_login=flags[0],
+            has_credentials=flags[0],
             is_at_default_host=flags[1],
             may_revalidate=flags[2],
         )
-        unverified = replace(claim, is_verified=False, was_downloaded=True)
+        unverified = replace(claim, was_tls_verified=False, was_downloaded=True)
         assert decide(unverified, wanted) is ClaimDecision.IGNORE
         assert decide(replace(claim, index_url=STRANGER), wanted) is ClaimDecision.CONFIRM

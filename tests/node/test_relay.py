@@ -115,21 +115,21 @@ def world(tmp_path: Path) -> Iterator[World]:
 
 
 def test_the_host_gets_the_tools_request_and_the_tool_its_bytes(world: World) -> None:
-    world.network.hosts[COMPANY] = Gate(world.company, login="me:secret")
-    login = {"Authorization": basic("me", "secret")}
+    world.network.hosts[COMPANY] = Gate(world.company, credentials="me:secret")
+    credentials = {"Authorization": basic("me", "secret")}
     with world.command() as command:
         assert command.get(COMPANY, PAGE).status == 401
-        page = command.get(COMPANY, PAGE, "uv/7", **login)
+        page = command.get(COMPANY, PAGE, "uv/7", **credentials)
         request, _ = world.network.requests[-1]
         assert page == (200, world.company(request).body)
         assert (request.headers["User-Agent"], request.headers["Accept"]) == ("uv/7", "text/html")
         assert not [name for name in request.headers if name.lower().startswith(("dpip", "proxy"))]
-        assert command.get(COMPANY, FILE, **login) == (200, LAMP.content)
+        assert command.get(COMPANY, FILE, **credentials) == (200, LAMP.content)
         assert not command.proxy.report.stale | command.proxy.report.passed_through
 
         world.network.is_down = True
-        assert command.get(COMPANY, PAGE, **login) == page
-        assert command.get(COMPANY, FILE, **login) == (200, LAMP.content)
+        assert command.get(COMPANY, PAGE, **credentials) == page
+        assert command.get(COMPANY, FILE, **credentials) == (200, LAMP.content)
         assert command.proxy.report.stale == {COMPANY}
 
 

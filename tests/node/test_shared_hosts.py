@@ -23,7 +23,7 @@ class Repository(FixtureIndex):
     """An index below a path of a `SharedHost`."""
 
     files_at = "../../packages"
-    login = ""
+    credentials = ""
     """Requests without it get a 404, as from GitLab."""
 
     def _file_url(self, archive: Archive) -> str:
@@ -48,8 +48,8 @@ class SharedHost(FixtureIndex):
                 _, name, path = self.path.split("/", 2)
                 self.fixture = repository = getattr(host, name)
                 self.path = f"/packages/{path}" if ".whl" in path else f"/{path}"
-                expected = f"Basic {b64encode(repository.login.encode()).decode()}"
-                if repository.login and self.headers["Authorization"] != expected:
+                expected = f"Basic {b64encode(repository.credentials.encode()).decode()}"
+                if repository.credentials and self.headers["Authorization"] != expected:
                     return self.send(404, "text/plain", b"")
                 return super().answer()
 
@@ -102,16 +102,16 @@ def test_upstream_may_have_files_beside_its_pages(host: SharedHost) -> None:
     assert "demo==1.0" in uv_install("demo")
 
 
-def test_a_404_before_the_login_does_not_lead_to_the_public_package(host: SharedHost) -> None:
+def test_a_404_before_the_credentials_does_not_lead_to_the_public_package(host: SharedHost) -> None:
     host.a.add("demo", wheel("demo", "0.1"))
-    host.a.login = "me:secret"
+    host.a.credentials = "me:secret"
     Path("netrc").write_text("machine 127.0.0.1 login me password secret\n")
     assert "demo==0.1" in uv_install("demo", "--index", host.of("a"), NETRC="netrc")
 
 
 def test_an_index_gets_no_names_or_passwords_of_another_on_its_host(host: SharedHost) -> None:
     host.b.add("acme", wheel("acme", "1.0"))
-    host.b.login = "me:secret"
+    host.b.credentials = "me:secret"
     url = host.of("b").replace("//", "//me:secret@")
     succeed("download", "acme", "-i", url, PDM_PYPI_URL=host.of("a"))
     assert host.a.requests == []

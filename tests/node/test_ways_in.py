@@ -54,7 +54,7 @@ class Way:
     through_proxy: bool = False
 
     @property
-    def uses_login_of_tool(self) -> bool:
+    def uses_credentials_of_tool(self) -> bool:
         return self.through_proxy and self.role != "mirror"
 
 
@@ -196,7 +196,7 @@ def test_a_yank_is_not_undone_under_the_same_serial(world: World) -> None:
     world.index.projects["lamp"] = [OLD, NEW]
     answer = world.page()
     assert answer.installable == ["1.0"]
-    if world.way.uses_login_of_tool and world.way.role != "team":
+    if world.way.uses_credentials_of_tool and world.way.role != "team":
         assert answer.says_older_page
 
 
@@ -272,14 +272,14 @@ def test_a_page_that_no_rule_changes_has_the_bytes_of_the_index(world: World) ->
         assert has_same_bytes == world.way.through_proxy
 
 
-def test_a_page_that_needed_a_login_is_not_for_strangers(world: World) -> None:
+def test_a_page_that_needed_credentials_is_not_for_strangers(world: World) -> None:
     world.index.switches.credentials = ("me", "secret")
     world.start()
-    login = {}
-    if world.way.uses_login_of_tool:
+    credentials = {}
+    if world.way.uses_credentials_of_tool:
         assert world.page().status == 401
-        login = {INDEX_AUTHORIZATION: basic("me", "secret")}
-    assert world.page("lamp", world.way, **login).installable == ["1.0", "2.0"]
+        credentials = {INDEX_AUTHORIZATION: basic("me", "secret")}
+    assert world.page("lamp", world.way, **credentials).installable == ["1.0", "2.0"]
     for way in WAYS.values():
         if not way.through_proxy:
             assert b"lamp-1.0" not in world.page(way=way, **STRANGER).body, way

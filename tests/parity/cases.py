@@ -16,7 +16,16 @@ DIMENSIONS = {
     "role": ("default", "extra", "explicit", "find-links"),
     "where": ("option", "variable", "user-file", "project-file", "requirements"),
     # `expiring`: an earlier command had another password. `wrong`: the index refuses it.
-    "login": ("none", "url", "netrc", "keyring", "variables", "certificate", "expiring", "wrong"),
+    "credentials": (
+        "none",
+        "url",
+        "netrc",
+        "keyring",
+        "variables",
+        "certificate",
+        "expiring",
+        "wrong",
+    ),
     # HTTPS through the user's proxy, HTTPS without a proxy, HTTP without a proxy.
     "connection": ("proxy", "direct", "http"),
     # With `dpip`, the plain tool asks a node, which is compared with the imitation.
@@ -65,7 +74,7 @@ class Case(NamedTuple):
     tool: str = "pip"
     role: str = "default"
     where: str = "option"
-    login: str = "none"
+    credentials: str = "none"
     connection: str = "proxy"
     server: str = "imitation"
     page: str = "html"
@@ -105,7 +114,7 @@ def is_refused(case: Case) -> bool:
     # Only in its own files can uv be told to ignore a status.
     has_no_file = case.tool.startswith("uv") and not case.where.endswith("file")
     is_stopped = has_no_file and case.role == "extra" and case.answer in {"401", "403"}
-    return is_stopped or case.login == "wrong"
+    return is_stopped or case.credentials == "wrong"
 
 
 def _suits_server(case: Case) -> bool:
@@ -113,8 +122,9 @@ def _suits_server(case: Case) -> bool:
         is_json = case.page in {"json", "gzip"}
         return case.page != "own" and not (case.role == "find-links" and is_json)
     if case.server == "dpip":
-        # A node has tokens for logins, and no gate in front of it. The tool runs without a cache.
-        has_token = case.login in {"url", "netrc", "keyring", "variables"}
+        # A node has tokens for credentials, and no gate in front of it. The tool runs without a
+        # cache.
+        has_token = case.credentials in {"url", "netrc", "keyring", "variables"}
         if not has_token or (case.answer, case.state) != ("404", "cold"):
             return False
     own = "own", "no", "same-host", HASH_OF_SERVER[case.server]
@@ -135,7 +145,7 @@ def exists(case: Case) -> bool:
         return False
     if is_refused(case) and case.state not in {"cold", "warm"}:
         return False
-    match case.login:
+    match case.credentials:
         case "variables" if case.tool == "pdm":
             return case.role == "default"
         case "variables":
@@ -146,7 +156,7 @@ def exists(case: Case) -> bool:
         case "expiring":
             return case.state == "warm"
         case "keyring":
-            # Old pip looks up the logins of indexes only.
+            # Old pip looks up the credentials of indexes only.
             return (case.tool, case.role) != ("old-pip", "find-links")
     return True
 

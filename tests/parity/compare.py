@@ -27,7 +27,7 @@ class Outcome:
     """What is installed, by path."""
     lock: bytes = b""
     credentials: frozenset[tuple[str, str]] = frozenset()
-    """Hosts with the logins and certificates that they got."""
+    """Hosts with the credentials and certificates that they got."""
     stderr: str = ""
     requests: tuple[str, ...] = ()
     allowed: str = ""
@@ -62,12 +62,12 @@ def differences(plain: list[Outcome], through: list[Outcome]) -> Iterator[Differ
     for step, (expected, found) in enumerate(zip(plain, through, strict=True)):
         for kind, text in _in_step(expected, found, through[:step]):
             yield Difference(kind, text, step)
-        for host, login in sorted(found.credentials - known_to_hosts):
-            yield Difference("credentials", f"{host} got {login} only through dpip", step)
+        for host, credentials in sorted(found.credentials - known_to_hosts):
+            yield Difference("credentials", f"{host} got {credentials} only through dpip", step)
         # Later, a cache may spare a host the request.
         if step == 0 and expected.code == found.code == 0:
-            for host, login in sorted(expected.credentials - found.credentials):
-                yield Difference("credentials", f"{host} did not get {login}", step)
+            for host, credentials in sorted(expected.credentials - found.credentials):
+                yield Difference("credentials", f"{host} did not get {credentials}", step)
 
 
 def _in_step(expected: Outcome, found: Outcome, before: list[Outcome]) -> Iterator[tuple[str, str]]:

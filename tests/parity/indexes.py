@@ -257,21 +257,21 @@ class Gate:
     """What a company puts in front of its index, be that an imitation or a real server."""
 
     index: Host
-    login: str = ""
+    credentials: str = ""
     """The `user:password` that it wants."""
     wants_certificate: bool = False
     unknown_status: int = 404
     delays: dict[str, float] = field(default_factory=dict)
     """Seconds before the response, by the end of the path."""
     anonymous_go_to: str = ""
-    """An origin to which clients without a login are redirected, as GitLab does."""
+    """An origin to which clients without credentials are redirected, as GitLab does."""
 
     def __call__(self, request: Request) -> Response:
         if self.wants_certificate and not request.has_certificate:
             return Response(403)
-        if self.anonymous_go_to and not request.login:
+        if self.anonymous_go_to and not request.credentials:
             return Response(302, headers={"Location": self.anonymous_go_to + request.target})
-        if self.login and request.login != self.login:
+        if self.credentials and request.credentials != self.credentials:
             return _refusal(401)
         time.sleep(sum(delay for end, delay in self.delays.items() if request.path.endswith(end)))
         response = self.index(request)

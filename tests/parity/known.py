@@ -30,8 +30,8 @@ class Known:
 
 KNOWN: list[Known] = [
     Known(
-        "pdm sends no login before a 401, and a node answers 404 to hide its private names",
-        lambda case: case.has(server="dpip", tool="pdm", login="keyring"),
+        "pdm sends no credentials before a 401, and a node answers 404 to hide its private names",
+        lambda case: case.has(server="dpip", tool="pdm", credentials="keyring"),
         scenarios="node-with-keyring-of-pdm",
     ),
     Known(

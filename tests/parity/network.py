@@ -45,7 +45,7 @@ class Request:
         return self.target.partition("?")[0]
 
     @property
-    def login(self) -> str:
+    def credentials(self) -> str:
         """`user:password`, another kind of authorization as it was sent, or ""."""
         header = self.headers.get("Authorization", "")
         kind, _, value = header.partition(" ")

@@ -20,7 +20,7 @@ from tests.parity.indexes import JSON, Gate, Member, Sdist, Wheel
 from tests.parity.network import PUBLIC, PUBLIC_FILES, STORE, Host, Request, Response
 from tests.parity.scenarios import LAMP, LAMP_FILE, NEW_LAMP, NOTHING, PUBLIC_URL, Steps, scenario
 from tests.parity.sides import SECRET, Side
-from tests.parity.tools import PYPROJECT, USER, Command, bare, with_login
+from tests.parity.tools import PYPROJECT, USER, Command, bare, with_credentials
 
 REPORTS: dict[Case, Steps] = {}
 report = partial(scenario, REPORTS)
@@ -102,9 +102,11 @@ def _redirect(status: int, location: str) -> Response:
 # The first twenty.
 
 
-@report(tool="uv-pip", role="extra", login="url")
+@report(tool="uv-pip", role="extra", credentials="url")
 def anonymous_download_is_a_server_error(side: Side) -> str:
-    _with_quirk(side, lambda x, index: Response(500) if _is_file(x) and not x.login else index(x))
+    _with_quirk(
+        side, lambda x, index: Response(500) if _is_file(x) and not x.credentials else index(x)
+    )
     return _thrice(side)
 
 
@@ -114,20 +116,20 @@ def links_climb_out_of_the_index(side: Side) -> str:
     return _thrice(side)
 
 
-@report(tool="uv", login="url")
+@report(tool="uv", credentials="url")
 def head_is_not_allowed(side: Side) -> str:
     _with_quirk(side, lambda x, index: Response(405) if x.method == "HEAD" else _ranges(x, index))
     return _thrice(side)
 
 
-@report(tool="uv-pip", login="url")
+@report(tool="uv-pip", credentials="url")
 def signature_covers_the_method(side: Side) -> str:
     def sign(request: Request, index: Host) -> Response:
         signed = f"https://{STORE}{request.path}?method={request.method}"
         return _redirect(303, signed) if _is_file(request) else index(request)
 
     def check(request: Request, index: Host) -> Response:
-        if request.login or not request.target.endswith(f"?method={request.method}"):
+        if request.credentials or not request.target.endswith(f"?method={request.method}"):
             return Response(403)
         return _ranges(replace(request, target=request.path), index)
 
@@ -221,7 +223,7 @@ def four_hashes(side: Side) -> str:
 
 @report(where="user-file")
 def token_as_user_name(side: Side) -> str:
-    side.gate.login = f"{SECRET}-token:"
+    side.gate.credentials = f"{SECRET}-token:"
     side.url = side.url.replace("://", f"://{SECRET}-token@")
     return _thrice(side)
 
@@ -282,23 +284,23 @@ def files_are_redirected_to_the_public_index(side: Side) -> str:
     return _thrice(side, expected="lamp 0.5 by stranger")
 
 
-@report(tool="uv", login="url")
+@report(tool="uv", credentials="url")
 def expired_token_is_not_found(side: Side) -> str:
     side.run(side.command())
-    side.gate.login = f"somebody:{SECRET}"
+    side.gate.credentials = f"somebody:{SECRET}"
     _with_quirk(side, lambda x, index: Response(404))
     side.let_time_pass()
     side.run(side.command())
     return NOTHING
 
 
-@report(tool="uv-pip", login="url", metadata="yes")
+@report(tool="uv-pip", credentials="url", metadata="yes")
 def download_fails_once(side: Side) -> str:
     _once(side, lambda _: Response(500))
     return _thrice(side)
 
 
-@report(tool="uv", login="url")
+@report(tool="uv", credentials="url")
 def files_are_below_their_page(side: Side) -> str:
     def quirk(request: Request, index: Host) -> Response:
         return index(
@@ -321,8 +323,8 @@ def old_page_without_a_serial(side: Side) -> str:
     return _thrice(side)
 
 
-@report(tool="uv-pip", server="devpi", where="user-file", login="variables")
-def login_is_sent_at_once(side: Side) -> str:
+@report(tool="uv-pip", server="devpi", where="user-file", credentials="variables")
+def credentials_are_sent_at_once(side: Side) -> str:
     command = side.command()
     command.append("user/.config/uv/uv.toml", "authenticate = 'always'")
     return _thrice(side, command)
@@ -346,10 +348,12 @@ def index_is_the_whole_host(side: Side) -> str:
     return _thrice(side)
 
 
-@report(role="extra", login="keyring")
+@report(role="extra", credentials="keyring")
 def anonymous_clients_are_forbidden(side: Side) -> str:
     """pip asks its keyring only after a 401."""
-    _with_quirk(side, lambda x, index: index(x) if x.login == side.gate.login else Response(403))
+    _with_quirk(
+        side, lambda x, index: index(x) if x.credentials == side.gate.credentials else Response(403)
+    )
     return _thrice(side, expected="lamp 0.5 by stranger")
 
 
@@ -368,7 +372,7 @@ def only_the_sdist_has_a_hash(side: Side) -> str:
     return _thrice(side)
 
 
-@report(tool="uv-pip", role="extra", login="url")
+@report(tool="uv-pip", role="extra", credentials="url")
 def password_is_a_key_file(side: Side) -> str:
     side.issue_password("ewogICJ0eXBlIjog+/=" * 170)
     return _thrice(side)
@@ -380,7 +384,7 @@ def index_url_without_slash(side: Side) -> str:
     return _thrice(side)
 
 
-@report(tool="uv", where="project-file", login="url")
+@report(tool="uv", where="project-file", credentials="url")
 def insecure_host_in_project(side: Side) -> str:
     side.network.contexts[side.host] = side.network.certificates.untrusted
     command = side.command()
@@ -391,8 +395,8 @@ def insecure_host_in_project(side: Side) -> str:
 
 @report()
 def user_name_is_an_address(side: Side) -> str:
-    side.gate.login = f"me@company.test:{SECRET}"
-    side.url = side.url.replace("://", f"://{side.gate.login}@")
+    side.gate.credentials = f"me@company.test:{SECRET}"
+    side.url = side.url.replace("://", f"://{side.gate.credentials}@")
     return _thrice(side)
 
 
@@ -492,23 +496,23 @@ def file_at_url_changes(side: Side) -> str:
 
 
 @report(tool="uv-pip")
-def redirect_has_a_login(side: Side) -> str:
+def redirect_has_credentials(side: Side) -> str:
     side.network.hosts[STORE] = Gate(side.company, f"{USER}:{SECRET}")
-    store = with_login(f"https://{STORE}", SECRET)
+    store = with_credentials(f"https://{STORE}", SECRET)
     _with_quirk(side, lambda x, index: _redirect(302, store + x.path) if _is_file(x) else index(x))
     return _thrice(side)
 
 
-@report(tool="uv-pip", login="url")
+@report(tool="uv-pip", credentials="url")
 def download_is_redirected_to_sign_in(side: Side) -> str:
     def quirk(request: Request, index: Host) -> Response:
-        if request.path == "/+login":
+        if request.path == "/+credentials":
             return Response(200, b"<form>Who are you?</form>", HTML)
-        is_refused = _is_file(request) and not request.login
-        return _redirect(302, "/+login") if is_refused else index(request)
+        is_refused = _is_file(request) and not request.credentials
+        return _redirect(302, "/+credentials") if is_refused else index(request)
 
     _with_quirk(side, quirk)
-    assert side.run(side.command(_by_url(side), login="none")).code
+    assert side.run(side.command(_by_url(side), credentials="none")).code
     return _thrice(side)
 
 

@@ -16,7 +16,7 @@ from tests.parity.compare import Difference
 from tests.parity.indexes import Wheel
 from tests.parity.network import PUBLIC, Request, Response
 from tests.parity.sides import SECRET, Side
-from tests.parity.tools import PIP_CONF, USER, Command, bare, with_login
+from tests.parity.tools import PIP_CONF, USER, Command, bare, with_credentials
 
 Steps = Callable[[Side], str]
 LAMP, NEW_LAMP = "lamp 1.0 by company", "lamp 2.0 by company"
@@ -28,16 +28,16 @@ SCENARIOS: dict[Case, Steps] = {}
 
 def combination(side: Side) -> str:
     case = side.case
-    if case.login == "expiring":
+    if case.credentials == "expiring":
         side.prepare(side.command("bulb"))
         side.issue_password("second")
-    elif case.login == "wrong":
+    elif case.credentials == "wrong":
         if case.state == "warm":
             side.prepare(side.command())
-        side.gate.login = f"somebody:{SECRET}"
+        side.gate.credentials = f"somebody:{SECRET}"
         side.let_time_pass()
     side.run(side.command())
-    if case.state != "cold" and case.login not in {"expiring", "wrong"}:
+    if case.state != "cold" and case.credentials not in {"expiring", "wrong"}:
         side.repeat(side.command(), case.state)
     return ANYTHING if is_refused(case) else LAMP
 
@@ -127,7 +127,7 @@ def devpi_wants_an_installer(side: Side) -> str:
     return LAMP
 
 
-@scenario(login="url")
+@scenario(credentials="url")
 def anonymous_clients_are_redirected(side: Side) -> str:
     side.gate.anonymous_go_to = f"https://{PUBLIC}"
     side.run(_also_in_pip_conf(side, side.command()))
@@ -192,10 +192,10 @@ def files_on_another_host(side: Side) -> str:
     return combination(side)
 
 
-# Logins.
+# Credentials.
 
 
-@scenario(where="user-file", login="url")
+@scenario(where="user-file", credentials="url")
 def new_token_in_pip_conf(side: Side) -> str:
     side.prepare(side.command())
     side.issue_password("second")
@@ -204,7 +204,7 @@ def new_token_in_pip_conf(side: Side) -> str:
     return NEW_LAMP
 
 
-@scenario(where="user-file", login="keyring")
+@scenario(where="user-file", credentials="keyring")
 def new_token_in_keyring(side: Side) -> str:
     side.prepare(side.command("bulb"))
     side.issue_password("second")
@@ -212,13 +212,13 @@ def new_token_in_keyring(side: Side) -> str:
     return LAMP
 
 
-@scenario(tool="uv-pip", where="user-file", login="variables")
-def login_that_only_uv_has(side: Side) -> str:
+@scenario(tool="uv-pip", where="user-file", credentials="variables")
+def credentials_that_only_uv_has(side: Side) -> str:
     side.run(_also_in_pip_conf(side, side.command()))
     return LAMP
 
 
-@scenario(where="variable", login="url")
+@scenario(where="variable", credentials="url")
 def password_in_setting_of_dpip(side: Side) -> str:
     command = side.command()
     command.variables["DPIP_INDEX_URL"] = command.variables["PIP_INDEX_URL"]
@@ -226,7 +226,7 @@ def password_in_setting_of_dpip(side: Side) -> str:
     return LAMP
 
 
-@scenario(login="url")
+@scenario(credentials="url")
 def session_in_a_cookie(side: Side) -> str:
     def index(request: Request) -> Response:
         if request.path.endswith(".whl") and request.headers["Cookie"] != f"session={SECRET}":
@@ -240,7 +240,7 @@ def session_in_a_cookie(side: Side) -> str:
     return LAMP
 
 
-@scenario(tool="uv-pip", login="url", files="other-host")
+@scenario(tool="uv-pip", credentials="url", files="other-host")
 def password_in_links(side: Side) -> str:
     side.company.file_host = f"{USER}:{quote(side.password, safe='')}@{side.host}"
     side.run(side.command())
@@ -249,12 +249,12 @@ def password_in_links(side: Side) -> str:
 
 # A node is the company's index. After a 404, uv goes on to the stranger's lamp.
 
-_ON_NODE = {"server": "dpip", "tool": "uv-pip", "role": "extra", "login": "url"}
+_ON_NODE = {"server": "dpip", "tool": "uv-pip", "role": "extra", "credentials": "url"}
 
 
-def _refused_login(side: Side, user: str, password: str | None) -> str:
-    side.url = with_login(side.url, password, user)
-    side.run(side.command(login="none"))
+def _refused_credentials(side: Side, user: str, password: str | None) -> str:
+    side.url = with_credentials(side.url, password, user)
+    side.run(side.command(credentials="none"))
     return NOTHING
 
 
@@ -265,42 +265,42 @@ def node_with_token(side: Side) -> str:
 
 @scenario(**_ON_NODE)
 def node_with_wrong_token(side: Side) -> str:
-    return _refused_login(side, "__token__", "wrong")
+    return _refused_credentials(side, "__token__", "wrong")
 
 
 @scenario(**_ON_NODE)
 def node_with_empty_token(side: Side) -> str:
     """The variable with the token is not set."""
-    return _refused_login(side, "__token__", "")
+    return _refused_credentials(side, "__token__", "")
 
 
 @scenario(**_ON_NODE)
 def node_with_other_user(side: Side) -> str:
-    return _refused_login(side, "alice", "wrong")
+    return _refused_credentials(side, "alice", "wrong")
 
 
 @scenario(**_ON_NODE)
 def node_with_token_of_other_user(side: Side) -> str:
-    return _refused_login(side, "alice", side.password)
+    return _refused_credentials(side, "alice", side.password)
 
 
 @scenario(**_ON_NODE)
 def node_with_token_as_user(side: Side) -> str:
-    return _refused_login(side, side.password, None)
+    return _refused_credentials(side, side.password, None)
 
 
-@scenario(**_ON_NODE | {"login": "keyring"})
+@scenario(**_ON_NODE | {"credentials": "keyring"})
 def node_with_keyring_of_uv(side: Side) -> str:
     return combination(side)
 
 
-@scenario(server="dpip", login="keyring")
+@scenario(server="dpip", credentials="keyring")
 def node_with_keyring_of_pip(side: Side) -> str:
     """pip asks its keyring only after a 401."""
     return combination(side)
 
 
-@scenario(server="dpip", tool="pdm", where="variable", login="keyring")
+@scenario(server="dpip", tool="pdm", where="variable", credentials="keyring")
 def node_with_keyring_of_pdm(side: Side) -> str:
     return combination(side)
 
@@ -382,7 +382,12 @@ def forbidden_names_in_outage(side: Side) -> str:
 
 
 @scenario(
-    tool="uv-pip", role="extra", where="user-file", login="netrc", answer="401", state="outage"
+    tool="uv-pip",
+    role="extra",
+    where="user-file",
+    credentials="netrc",
+    answer="401",
+    state="outage",
 )
 def unauthorized_names_in_outage(side: Side) -> str:
     return combination(side)
@@ -474,7 +479,7 @@ def long_header(side: Side) -> str:
 # Outages, and the user's rules.
 
 
-@scenario(role="extra", where="user-file", login="netrc", state="outage")
+@scenario(role="extra", where="user-file", credentials="netrc", state="outage")
 def ordinary_indexes_are_cached(side: Side) -> str:
     """dpip must not keep the law by passing everything through."""
     expected = combination(side)

@@ -48,7 +48,7 @@ class Server:
 
     port: int
     token: str = ""
-    """The password, if the server checks logins itself. For the others, a gate does."""
+    """The password, if the server checks credentials itself. For the others, a gate does."""
 
     def __call__(self, request: Request) -> Response:
         dropped = _HOP_BY_HOP if self.token else {*_HOP_BY_HOP, "authorization"}
@@ -146,10 +146,10 @@ def _listens(port: int) -> bool:
         return probe.connect_ex((LOOPBACK, port)) == 0
 
 
-def _write(server: Server, request: str, login: str, kind: str, body: bytes) -> None:
+def _write(server: Server, request: str, credentials: str, kind: str, body: bytes) -> None:
     method, target = request.split()
     headers = {"Content-Type": kind, "Accept": "application/json"}
-    headers["Authorization"] = f"Basic {base64.b64encode(login.encode()).decode()}"
+    headers["Authorization"] = f"Basic {base64.b64encode(credentials.encode()).decode()}"
     response = server.send(method, target, headers, body)
     assert response.status < 300, response
 
@@ -170,7 +170,7 @@ def upload_to_devpi(server: Server, *wheels: Wheel) -> None:
 
 
 def _upload(
-    server: Server, target: str, login: str, wheels: tuple[Wheel, ...] = COMPANY_WHEELS
+    server: Server, target: str, credentials: str, wheels: tuple[Wheel, ...] = COMPANY_WHEELS
 ) -> None:
     for wheel in wheels:
         parts = {
@@ -182,4 +182,4 @@ def _upload(
         head = b"--part\r\nContent-Disposition: form-data; name=%b\r\n\r\n%b\r\n"
         body = b"".join(head % (name.encode(), value) for name, value in parts.items())
         kind = "multipart/form-data; boundary=part"
-        _write(server, f"POST {target}", login, kind, body + b"--part--")
+        _write(server, f"POST {target}", credentials, kind, body + b"--part--")

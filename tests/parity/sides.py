@@ -52,7 +52,7 @@ class Side:
     remembers earlier commands.
 
     If the server of the case is dpip, both sides run the plain tool: one asks a node, and the other
-    an ordinary index with the same login.
+    an ordinary index with the same credentials.
     """
 
     def __init__(
@@ -66,7 +66,7 @@ class Side:
         self.company = Index(list(COMPANY_WHEELS), case.page, case.hash, case.metadata, case.files)
         self.gate = Gate(
             self.company if case.server == "imitation" else servers.get(case.server),
-            wants_certificate=case.login == "certificate",
+            wants_certificate=case.credentials == "certificate",
             unknown_status=404 if case.answer == "slow" else int(case.answer),
             delays={"/lamp/": SLOW, ".html": SLOW} if case.answer == "slow" else {},
         )
@@ -77,7 +77,7 @@ class Side:
             self.password = servers.get("dpip").token
             if not is_dpip:
                 self.gate = Gate(self.company, f"{tools.user_of(case)}:{self.password}")
-        elif case.login not in {"none", "certificate"}:
+        elif case.credentials not in {"none", "certificate"}:
             self.issue_password("first")
         self.host = COMPANY if case.connection == "proxy" else LOOPBACK
         scheme = "http" if case.connection == "http" else "https"
@@ -91,7 +91,7 @@ class Side:
     def issue_password(self, name: str) -> None:
         """Give the user a new password; the index accepts no other."""
         self.password = f"{name}/{SECRET}@"
-        self.gate.login = f"{tools.USER}:{self.password}"
+        self.gate.credentials = f"{tools.USER}:{self.password}"
 
     def command(self, *wanted: str, **changes: str) -> Command:
         """Return the command of the case, or of a case with other values."""
@@ -141,8 +141,8 @@ class Side:
 
     def leaks(self) -> Iterator[Difference]:
         """Yield where dpip has written a password."""
-        logins = {login for each in self.outcomes for _, login in each.credentials}
-        forms = [SECRET.encode(), *(base64.b64encode(login.encode()) for login in logins)]
+        sent = {pair for each in self.outcomes for _, pair in each.credentials}
+        forms = [SECRET.encode(), *(base64.b64encode(pair.encode()) for pair in sent)]
         lines = [x for each in self.outcomes for x in each.stderr.split("\n") if x[:5] == "dpip:"]
         paths = [*(self.folder / "dpip").rglob("*"), *(self.folder / "cache").rglob("*")]
         places = {str(x.relative_to(self.folder)): x.read_bytes() for x in paths if x.is_file()}
@@ -236,7 +236,7 @@ class Side:
         credentials = {
             (urlsplit(request.origin).hostname or "", credential)
             for request, _ in seen
-            for credential in (request.login, "a certificate" * request.has_certificate)
+            for credential in (request.credentials, "a certificate" * request.has_certificate)
             # A user name alone is no secret; tools differ in whether they try it first.
             if credential not in {"", f"{tools.user_of(self.case)}:"}
         }
@@ -246,7 +246,9 @@ class Side:
             b"".join(path.read_bytes() for path in locks if path.exists()),
             frozenset(credentials),
             done.stderr,
-            tuple(f"{status} {x.method} {x.origin}{x.target} {x.login}" for x, status in seen),
+            tuple(
+                f"{status} {x.method} {x.origin}{x.target} {x.credentials}" for x, status in seen
+            ),
             modes={name: path.stat().st_mode for name, path in paths.items()},
         )
 

@@ -16,8 +16,8 @@ from tests.parity.known import KNOWN, Known, verdict
 from tests.parity.reports import REPORTS
 from tests.parity.scenarios import SCENARIOS
 
-LOGIN = ("company", "me:password")
-PLAIN = Outcome(0, {"lamp.py": b"# lamp", "lamp/RECORD": b"a"}, b"lock", frozenset({LOGIN}))
+CREDENTIALS = ("company", "me:password")
+PLAIN = Outcome(0, {"lamp.py": b"# lamp", "lamp/RECORD": b"a"}, b"lock", frozenset({CREDENTIALS}))
 FAILED = Outcome(1)
 
 
@@ -35,7 +35,10 @@ def kinds(*through: Outcome) -> set[str]:
         (replace(PLAIN, modes={"lamp.py": 0o755}), {"result"}),
         (replace(PLAIN, lock=b"lock\n"), {"lock"}),
         (replace(PLAIN, credentials=frozenset()), {"credentials"}),
-        (replace(PLAIN, credentials=frozenset({LOGIN, ("store", LOGIN[1])})), {"credentials"}),
+        (
+            replace(PLAIN, credentials=frozenset({CREDENTIALS, ("store", CREDENTIALS[1])})),
+            {"credentials"},
+        ),
         (replace(FAILED, stderr="dpip: the index does not answer"), {"result"}),
         (replace(FAILED, allowed="rule"), {"message"}),
         (replace(FAILED, allowed="rule", stderr="dpip: lamp is in cooldown"), set()),

@@ -1,4 +1,4 @@
-"""How each tool is told of the company's index and of its login. Nothing here runs anything."""
+"""How each tool is told of the company's index and its credentials. Nothing here runs anything."""
 
 from __future__ import annotations
 
@@ -65,9 +65,9 @@ def user_of(case: Case) -> str:
     return "__token__" if case.server == "dpip" else USER
 
 
-def with_login(url: str, password: str | None, user: str = USER) -> str:
-    login = user if password is None else f"{user}:{quote(password, safe='')}"
-    return url.replace("://", f"://{login}@")
+def with_credentials(url: str, password: str | None, user: str = USER) -> str:
+    credentials = user if password is None else f"{user}:{quote(password, safe='')}"
+    return url.replace("://", f"://{credentials}@")
 
 
 def bare(tool: str, wanted: list[str]) -> Command:
@@ -94,28 +94,28 @@ def bare(tool: str, wanted: list[str]) -> Command:
 def configured(case: Case, wanted: list[str], url: str, password: str, client: Path) -> Command:
     """Return the command of a case; `client` is the file with the client's certificate."""
     command, host, user = bare(case.tool, wanted), urlsplit(url).hostname, user_of(case)
-    if case.login in {"url", "expiring", "wrong"}:
-        url = with_login(url, password, user)
-    elif case.login == "netrc":
+    if case.credentials in {"url", "expiring", "wrong"}:
+        url = with_credentials(url, password, user)
+    elif case.credentials == "netrc":
         command.append("user/.netrc", f"machine {host} login {user} password {password}")
-    elif case.login == "keyring":
+    elif case.credentials == "keyring":
         secret = {"host": host, "user": user, "password": password}
         command.files["user/bin/keyring"] = _KEYRING.format(**secret)
         command.files["user/lib/company_keyring.py"] = _KEYRING_BACKEND.format(**secret)
         if case.tool != "poetry":
-            url = with_login(url, None, user)
+            url = with_credentials(url, None, user)
     families = {**dict.fromkeys(PIPS, _pip), "poetry": _poetry, "pdm": _pdm}
     family = families.get(case.tool, _uv)
-    logins = family(command, case, url, password, str(client))
-    command.variables |= logins.get(case.login, {})
+    credentials = family(command, case, url, password, str(client))
+    command.variables |= credentials.get(case.credentials, {})
     return command
 
 
-Logins = dict[str, dict[str, str]]
-"""The variables that a tool needs for each kind of login."""
+Credentials = dict[str, dict[str, str]]
+"""The variables that a tool needs for each kind of credentials."""
 
 
-def _pip(command: Command, case: Case, url: str, password: str, client: str) -> Logins:
+def _pip(command: Command, case: Case, url: str, password: str, client: str) -> Credentials:
     option = _OPTIONS[case.role]
     match case.where:
         case "option":
@@ -138,7 +138,7 @@ def _in_requirements(command: Command, case: Case, url: str) -> None:
     command.arguments += ["-r", "requirements.txt"]
 
 
-def _uv(command: Command, case: Case, url: str, password: str, client: str) -> Logins:
+def _uv(command: Command, case: Case, url: str, password: str, client: str) -> Credentials:
     option = {"default": "default-index", "find-links": "find-links"}.get(case.role, "index")
     named = url if case.role == "find-links" else f"company={url}"
     if case.where == "option":
@@ -165,11 +165,11 @@ def _uv(command: Command, case: Case, url: str, password: str, client: str) -> L
     return {
         "keyring": {"UV_KEYRING_PROVIDER": "subprocess"},
         "certificate": {"SSL_CLIENT_CERT": client},
-        "variables": _login_variables("UV_INDEX_COMPANY", case, password),
+        "variables": _credentials_variables("UV_INDEX_COMPANY", case, password),
     }
 
 
-def _poetry(command: Command, case: Case, url: str, password: str, client: str) -> Logins:
+def _poetry(command: Command, case: Case, url: str, password: str, client: str) -> Credentials:
     source = "[[tool.poetry.source]]"
     if case.role == "explicit":
         command.append(PYPROJECT, "dependencies.lamp.source = 'company'")
@@ -183,18 +183,18 @@ def _poetry(command: Command, case: Case, url: str, password: str, client: str) 
     return {
         "keyring": {"POETRY_KEYRING_ENABLED": "true", **backend},
         "certificate": {"POETRY_CERTIFICATES_COMPANY_CLIENT_CERT": client},
-        "variables": _login_variables("POETRY_HTTP_BASIC_COMPANY", case, password),
+        "variables": _credentials_variables("POETRY_HTTP_BASIC_COMPANY", case, password),
     }
 
 
-def _pdm(command: Command, case: Case, url: str, password: str, client: str) -> Logins:
+def _pdm(command: Command, case: Case, url: str, password: str, client: str) -> Credentials:
     config, is_default = "user/.config/pdm/config.toml", case.role == "default"
     lines = [f"url = '{url}'", *["type = 'find_links'"] * (case.role == "find-links")]
     if case.role == "explicit":
         lines += ["include_packages = ['lamp']", "exclude_packages = ['*']"]
-    if case.where == "user-file" or case.login == "certificate":
+    if case.where == "user-file" or case.credentials == "certificate":
         command.append(config, "[pypi]" if is_default else "[pypi.company]")
-    if case.login == "certificate":
+    if case.credentials == "certificate":
         command.append(config, f"client_cert = '{client}'", f"client_key = '{client}'")
     if case.where == "variable":
         command.variables["PDM_PYPI_URL"] = url
@@ -206,9 +206,9 @@ def _pdm(command: Command, case: Case, url: str, password: str, client: str) -> 
     return {
         # With this variable, pdm forgets the client's certificate.
         "certificate": {"REQUESTS_CA_BUNDLE": ""},
-        "variables": _login_variables("PDM_PYPI", case, password),
+        "variables": _credentials_variables("PDM_PYPI", case, password),
     }
 
 
-def _login_variables(prefix: str, case: Case, password: str) -> dict[str, str]:
+def _credentials_variables(prefix: str, case: Case, password: str) -> dict[str, str]:
     return {f"{prefix}_USERNAME": user_of(case), f"{prefix}_PASSWORD": password}

@@ -58,8 +58,8 @@ class InMemoryFacts:
         return self.direct_references.get(url)
 
 
-def given(*texts: str) -> tuple[UserRequirement, ...]:
-    return tuple(UserRequirement(parse(text)) for text in texts)
+def given(*strings: str) -> tuple[UserRequirement, ...]:
+    return tuple(UserRequirement(parse(text)) for text in strings)
 
 
 def solve_with_hints(

@@ -39,11 +39,11 @@ class Served:
         return None
 
 
-def after_one_round(world: World, *texts: str) -> list[str]:
+def after_one_round(world: World, *strings: str) -> list[str]:
     """Return what is asked for although the solver has only had its first turn."""
     served: Any = Served(world)
     gathered = FactFetcher(served, served, lambda: served, lambda *_: None)
-    outcome = open_search(ResolveRequest(given(*texts), LINUX), gathered).run()
+    outcome = open_search(ResolveRequest(given(*strings), LINUX), gathered).run()
     assert isinstance(outcome, FactRequest)
     jobs, submit = Queue[None](), WorkerPool.submit
 

@@ -29,7 +29,7 @@ import requests
 """
 
 
-def texts(*found: object) -> list[str]:
+def strings(*found: object) -> list[str]:
     return [str(each) for each in found]
 
 
@@ -80,7 +80,7 @@ def test_group_path_must_be_a_pyproject() -> None:
 def test_script_metadata(line_end: str) -> None:
     document = script_metadata(SCRIPT.replace("\n", line_end), "run.py")
     found = pyproject.listed(document, "dependencies")
-    assert texts(*(each.requirement for each in found)) == ["requests<3", "rich"]
+    assert strings(*(each.requirement for each in found)) == ["requests<3", "rich"]
     assert document.find("requires-python") == ">=3.11"
     assert found[1].origin == "run.py, line 6"
 

@@ -28,8 +28,8 @@ clause = st.one_of(
 
 
 @given(st.lists(version, max_size=25), st.lists(clause, min_size=1, max_size=3))
-def test_specifier_matching_agrees_with_packaging(texts: list[str], parts: list[str]) -> None:
-    ordered = sorted({Version(text) for text in texts}, reverse=True)
+def test_specifier_matching_agrees_with_packaging(strings: list[str], parts: list[str]) -> None:
+    ordered = sorted({Version(text) for text in strings}, reverse=True)
     universe = Universe([str(each) for each in ordered])
     admitted = universe.matching(",".join(parts))
     expected = set(SpecifierSet(",".join(parts)).filter(ordered, prereleases=True))
@@ -39,8 +39,8 @@ def test_specifier_matching_agrees_with_packaging(texts: list[str], parts: list[
 
 
 @given(st.lists(version, max_size=25))
-def test_prereleases_are_marked(texts: list[str]) -> None:
-    ordered = sorted({Version(text) for text in texts}, reverse=True)
+def test_prereleases_are_marked(strings: list[str]) -> None:
+    ordered = sorted({Version(text) for text in strings}, reverse=True)
     universe = Universe([str(each) for each in ordered])
     found = {Version(universe.text(number)) for number in universe.members(universe.prereleases)}
     assert found == {each for each in ordered if each.is_prerelease}

@@ -110,8 +110,8 @@ class Judge:
         found = self._lines.get(key)
         if found is None:
             release = self.index[name][version]
-            texts = release.get("extras", {}).get(extra, []) if extra else release["requires"]
-            found = [each for each in map(Requirement, texts) if self.applies(each)]
+            strings = release.get("extras", {}).get(extra, []) if extra else release["requires"]
+            found = [each for each in map(Requirement, strings) if self.applies(each)]
             self._lines[key] = found
         return found
 

@@ -16,7 +16,7 @@ class KoiError(Exception):
 
 
 class InvalidRid(KoiError, ValueError):
-    """A text is not a valid resource identifier, or not one of the expected type."""
+    """A string is not a valid resource identifier, or not one of the expected type."""
 
     slug = "invalid-rid"
 

@@ -149,17 +149,17 @@ class Cursors:
     def get(self, node: KoiNetNode, types: Sequence[RIDType]) -> str:
         """Return the cursor for a node, `-` if it does not cover all the types."""
         row = self._store.row("SELECT types, cursor FROM cursor WHERE node=?", (str(node),))
-        return row[1] if row and _texts(types) <= set(row[0].split()) else NO_CURSOR
+        return row[1] if row and _strings(types) <= set(row[0].split()) else NO_CURSOR
 
     def put(self, node: KoiNetNode, types: Sequence[RIDType], cursor: str) -> None:
         """Store the cursor for a node, unless the stored one covers more types."""
         row = self._store.row("SELECT types FROM cursor WHERE node=?", (str(node),))
-        if row and _texts(types) < set(row[0].split()):
+        if row and _strings(types) < set(row[0].split()):
             return
         with self._store.change() as connection:
             connection.execute(
                 "REPLACE INTO cursor VALUES (?, ?, ?)",
-                (str(node), " ".join(sorted(_texts(types))), cursor),
+                (str(node), " ".join(sorted(_strings(types))), cursor),
             )
 
     def remove(self, node: KoiNetNode) -> None:
@@ -186,7 +186,7 @@ class Cursors:
             connection.execute("REPLACE INTO meta VALUES ('token', ?)", (digest,))
 
 
-def _texts(types: Iterable[RIDType]) -> set[str]:
+def _strings(types: Iterable[RIDType]) -> set[str]:
     return {str(kind) for kind in types}
 
 

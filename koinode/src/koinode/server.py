@@ -53,7 +53,7 @@ class App:
     """The ASGI app of one node. Slow operations run in threads, outside its event loop.
 
     `responses` replaces the node's own response handler and its `Audience`: a server that checks
-    logins can pass the requests that have one to a second app, which shows more.
+    credentials can pass the requests that have them to a second app, which shows more.
     """
 
     def __init__(

@@ -1,6 +1,6 @@
 """RID types of common services: Slack, GitHub, HackMD, Google Drive, Discord.
 
-The names, parameters and texts are those of rid-lib, so nodes of both libraries are compatible.
+The names, parameters and strings are those of rid-lib, so nodes of both libraries are compatible.
 To declare other types in the same way, subclass `ORN` and set `namespace`.
 
 If the program has already declared one of these types, this module exports that class. For this

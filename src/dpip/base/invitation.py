@@ -1,6 +1,7 @@
 """An invitation to a team: `https://KEY:TOKEN@HOST/PATH`.
 
-It has the form of a URL with a login, so whatever masks the passwords of URLs masks its token too.
+It has the form of a URL with credentials, so whatever masks the passwords of URLs masks its token
+too.
 """
 
 from __future__ import annotations

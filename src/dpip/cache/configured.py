@@ -24,7 +24,7 @@ from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.connection_settings import Identity
-from dpip.base.http.credentials import RenewedLogin
+from dpip.base.http.credentials import RenewedCredentials
 from dpip.base.http.pip_config import configuration, public_index_url
 from dpip.base.http.urls import filename_in, index_root, without_credentials
 from dpip.cache.outages import HostHealth
@@ -62,8 +62,8 @@ class ConfiguredIndex:
 
     A project for which `is_private` is true is never requested to check on the index. With
     `offline`, no page is requested. The index of a route takes no page from another host, and its
-    login does not concern `sharing`. While `is_optional` returns true, the caller can do without
-    the index, and so does not wait for one that cannot be reached.
+    credentials do not concern `sharing`. While `is_optional` returns true, the caller can do
+    without the index, and so does not wait for one that cannot be reached.
     """
 
     def __init__(
@@ -86,7 +86,7 @@ class ConfiguredIndex:
         self._connection: ConnectionSettings | None = None
         self._configured: tuple[str, list[str]] = "", []
         """The URL with credentials, and the state of pip's files when it was read."""
-        self._login: RenewedLogin | None = None
+        self._credentials: RenewedCredentials | None = None
         self._last_failed: tuple[str | None, Probe] = None, self._open_root
         """The last request that has failed, and its project."""
         self._network_check: asyncio.Task[None] | None = None
@@ -104,7 +104,7 @@ class ConfiguredIndex:
         with contextlib.suppress(UpstreamUnavailable):
             await self.client()
 
-    async def url_with_login(self) -> str:
+    async def url_with_credentials(self) -> str:
         """Return the URL of upstream as it is configured; "" if it cannot be found."""
         try:
             await self.client()
@@ -112,10 +112,10 @@ class ConfiguredIndex:
             return ""
         return await asyncio.to_thread(self._current_url)
 
-    async def read_login_again(self) -> None:
-        """Use the login that is configured now, if the node has one."""
-        if self._login is not None and self._login.find(self.url):
-            await asyncio.to_thread(self._login.read_again)
+    async def read_credentials_again(self) -> None:
+        """Use the credentials that are configured now, if the node has any."""
+        if self._credentials is not None and self._credentials.find(self.url):
+            await asyncio.to_thread(self._credentials.read_again)
 
     async def aclose(self) -> None:
         """Close all connections."""
@@ -170,7 +170,7 @@ class ConfiguredIndex:
     @property
     def is_unverified(self) -> bool:
         """Whether the node is known to accept any TLS certificate of the index."""
-        return (identity := self.identity()) is not None and not identity.is_verified
+        return (identity := self.identity()) is not None and not identity.verify_tls
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the root list."""
@@ -298,15 +298,17 @@ class ConfiguredIndex:
         self.health.address = self.url, configured.connection
         log.info("upstream is %s", self.url)
         self._configured = configured.index_url, states
-        self._login = RenewedLogin(configured.index_url, self._current_url, on_use=self.note_login)
-        if self._login.find(self.url) or configured.connection.client_certificate:
-            self.note_login()
+        self._credentials = RenewedCredentials(
+            configured.index_url, self._current_url, on_use=self.note_credentials
+        )
+        if self._credentials.find(self.url) or configured.connection.client_certificate:
+            self.note_credentials()
         transport = AsyncTransport(
             self.url,
             configured.connection,
             timeout=self._settings.upstream_timeout,
             pool=self._pool,
-            login=self._login,
+            credentials=self._credentials,
         )
         upstream = IndexClient(
             self.url,
@@ -318,26 +320,26 @@ class ConfiguredIndex:
         await upstream.prepare()
         return upstream
 
-    def note_login(self) -> None:
-        """Note that pages or files have come with a login, and so are not for everybody."""
+    def note_credentials(self) -> None:
+        """Note that pages or files have come with credentials, and so are not for everybody."""
         if not (self._is_route or self._is_public_index):
-            self.sharing.note_login()
+            self.sharing.note_credentials()
 
     @cached_property
     def _is_public_index(self) -> bool:
-        """The public index ignores logins, such as the `default` entry of a netrc file."""
+        """The public index ignores credentials, such as the `default` entry of a netrc file."""
         try:
             return self.root == index_root(public_index_url())
         except DpipError:
             return False
 
     def _current_url(self) -> str:
-        """Return the URL of upstream with the login that pip's configuration has for it now."""
+        """Return upstream's URL with the credentials that pip's configuration has for it now."""
         url, states = self._configured
         if not self._settings.index_url and (current := _pip_files()) != states:
             with contextlib.suppress(DpipError):
                 index_url = upstream_of(self._settings).index_url
-                # The login of another index is not for this one, even on the same host.
+                # The credentials of another index are not for this one, even on the same host.
                 self._configured = index_url if index_root(index_url) == self.root else url, current
         return self._configured[0]
 

@@ -60,9 +60,9 @@ def is_upstream(settings: Settings, node_url: str, node: Mapping[str, Any]) -> b
         ours, theirs = upstream_of(settings).index_url, node["url"]
     except PipMissing:
         return True  # without pip, there is no other index to prefer
-    # With another login, an index may show other packages.
-    has_same_login = split_credentials(ours)[1] == split_credentials(theirs)[1]
-    return index_root(ours) == index_root(theirs) and has_same_login
+    # With other credentials, an index may show other packages.
+    has_same_credentials = split_credentials(ours)[1] == split_credentials(theirs)[1]
+    return index_root(ours) == index_root(theirs) and has_same_credentials
 
 
 def lacks_connection(node: Mapping[str, Any], url: str) -> bool:

@@ -51,7 +51,7 @@ class TerminalStream:
         return len(text)
 
     def writelines(self, lines: Iterable[str]) -> None:
-        """Write several texts."""
+        """Write several strings."""
         self.write("".join(lines))
 
     def _write(self, text: str) -> None:

@@ -589,7 +589,7 @@ def _get(
     headers: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
     """Ask a node as the owner of `home`; anonymously without one, or if it is not that home's."""
-    connection, login = None, {}
+    connection, credentials = None, {}
     try:
         if home is not None:
             # On a full disk, the node may have been unable to save its key.
@@ -598,9 +598,9 @@ def _get(
                 # The node first proves that it knows the token, so that a stranger who has taken
                 # its port never gets to see it.
                 connection = connect(url, token, timeout=timeout)
-                login = {"Authorization": f"Bearer {token}", **(headers or {})}
+                credentials = {"Authorization": f"Bearer {token}", **(headers or {})}
         with request(
-            connection or connect_without_proof(url, timeout), url, path, login
+            connection or connect_without_proof(url, timeout), url, path, credentials
         ) as response:
             answer = read_json(response)
     except (OSError, ValueError) as error:

@@ -55,10 +55,11 @@ class NamedFile(NamedTuple):
 
 
 def _split(url: str) -> tuple[str, str]:
-    """Return a URL up to its path but without a login, and its unquoted path.
+    """Return a URL up to its path but without credentials, and its unquoted path.
 
-    Tools quote a path differently, and send a login in a header. The query is left out because it
-    may be a signature that has been renewed. `urlsplit` would take too long for a large lock file.
+    Tools quote a path differently, and send credentials in a header. The query is left out because
+    it may be a signature that has been renewed. `urlsplit` would take too long for a large lock
+    file.
     """
     scheme, _, rest = url.partition("#")[0].partition("?")[0].partition("://")
     host, _, path = rest.partition("/")
@@ -129,7 +130,7 @@ class NamedFiles:
 
 
 def as_requested(url: str) -> str:
-    """Return the valid URL of a page as the node gets it: without a login and a default port."""
+    """Return the valid URL of a page as the node gets it: without credentials or default port."""
     host, _, path = without_credentials(url).partition("#")[0].partition("://")[2].partition("/")
     return f"{index_root(url.partition('://')[0] + '://' + host)}{path}"
 

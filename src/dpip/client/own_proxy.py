@@ -2,7 +2,7 @@
 
 `dpip resolve`, `dpip pack`, `dpip prefetch` and the Python API ask each index at its own URL, with
 a proxy in between (`proxy.py`). So lock files name no node, and the node connects as the command
-would have: with its proxy, its certificates and its logins.
+would have: with its proxy, its certificates and its credentials.
 
 Unlike that of a tool, this proxy runs in threads of the command, and all hosts are behind it.
 """
@@ -61,7 +61,7 @@ class HomeNode:
         self.routes = routes_at(settings.home)
         self._upstream: dict[str, Any] = Admin(settings.home, self.link.node).get("upstream")
         self.upstream_url = str(self._upstream["url"])
-        """The node's upstream, with its login; empty if the node has found none."""
+        """The node's upstream, with its credentials; empty if the node has found none."""
 
     def has_default_index(self) -> bool:
         """Return whether upstream is the index of a command that names none."""

@@ -171,7 +171,7 @@ def _shell_commands(text: str) -> list[list[str]]:
     try:
         arguments = list(lexer)
     except ValueError:
-        # A quote is not closed. The argument may be no script, but a text such as "it's done".
+        # A quote is not closed. The argument may be no script, but a string such as "it's done".
         arguments = text.split()
     # The lexer joins adjacent punctuation, so `(a); b` has the token `);`.
     groups = groupby(arguments, lambda arg: bool(re.fullmatch(r"[;&|\n]+", arg.strip("()"))))

@@ -16,7 +16,7 @@ from dpip.base.system.places import pdm_configuration, uv_configuration
 from dpip.client.command_files import ToolCommand, read_text
 from dpip.client.processes import may_start
 from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
-from dpip.resolver.project_files import TABLES, TomlDocument, declared_indexes, login_of
+from dpip.resolver.project_files import TABLES, TomlDocument, credentials_of, declared_indexes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -68,15 +68,15 @@ def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
 def find_links(command: ToolCommand) -> list[str]:
     """Return the URLs of the pages with links that a command may use besides its indexes."""
     environ = command.environ
-    texts = [environ.get(name, "") for name in ("PIP_FIND_LINKS", "UV_FIND_LINKS")]
-    texts += command.values("-f", "--find-links") + command.files.find_links
+    strings = [environ.get(name, "") for name in ("PIP_FIND_LINKS", "UV_FIND_LINKS")]
+    strings += command.values("-f", "--find-links") + command.files.find_links
     sections: list[Mapping[str, Any]] = [*settings_on(["find-links"], environ).values.values()]
     for document in uv_documents(command.folder, environ).values():
         sections += [document, table(document, "pip")]
         flat = (row for row in rows(document, "index") if row.get("format") == "flat")
-        texts += [str(row.get("url")) for row in flat]
-    texts += [str(section.get("find-links")) for section in sections]
-    return [url for url in _URL.findall(" ".join(texts)) if index_root(url)]
+        strings += [str(row.get("url")) for row in flat]
+    strings += [str(section.get("find-links")) for section in sections]
+    return [url for url in _URL.findall(" ".join(strings)) if index_root(url)]
 
 
 def pdm_sources(folder: Path, environ: Mapping[str, str]) -> Iterator[dict[str, Any]]:
@@ -88,7 +88,7 @@ def pdm_sources(folder: Path, environ: Mapping[str, str]) -> Iterator[dict[str, 
 
 def user_indexes(folder: Path, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
     """Yield the indexes in variables and in the configuration of pip and uv, with credentials."""
-    texts = [(name.partition("_")[0].lower(), environ.get(name, "")) for name in _VARIABLES]
+    strings = [(name.partition("_")[0].lower(), environ.get(name, "")) for name in _VARIABLES]
     sections: list[tuple[str, Mapping[str, Any]]] = [
         ("pip", section) for section in settings_on(_PIP_OPTIONS, environ).values.values()
     ]
@@ -97,24 +97,26 @@ def user_indexes(folder: Path, environ: Mapping[str, str]) -> Iterator[NamedInde
             url, name = str(row.get("url")), str(row.get("name", ""))
             yield NamedIndex(url, for_all_names=not row.get("explicit"), name=name, read_by="uv")
         sections += [("uv", document), ("uv pip", table(document, "pip"))]
-    texts += [(tool, str(section.get(key))) for tool, section in sections for key in _PIP_OPTIONS]
-    for tool, text in texts:
+    strings += [(tool, str(section.get(key))) for tool, section in sections for key in _PIP_OPTIONS]
+    for tool, text in strings:
         for url in _URL.findall(text):
             if not url.endswith(INDEX_FOR_LOCKS):
                 yield NamedIndex(url, for_all_names=True, read_by=tool)
 
 
-def logins_in_variables(folder: Path, environ: Mapping[str, str]) -> dict[str, tuple[str, str]]:
+def credentials_in_variables(
+    folder: Path, environ: Mapping[str, str]
+) -> dict[str, tuple[str, str]]:
     """Return by index the user name and password that uv or poetry would use in a folder."""
     named = f"{environ.get('UV_INDEX', '')} {environ.get('UV_DEFAULT_INDEX', '')}"
     # The last one counts: a project must not get the password of an index that the user has named.
     indexes = (*project_indexes(folder), *user_indexes(folder, environ))
     urls = {index.name: index.url for index in indexes} | dict(re.findall(r"(\S+?)=(\S+)", named))
-    logins = {}
+    by_index = {}
     for name, url in urls.items():
-        if (login := login_of(name, environ)) and (root := index_root(url)):
-            logins[root] = login
-    return logins
+        if (credentials := credentials_of(name, environ)) and (root := index_root(url)):
+            by_index[root] = credentials
+    return by_index
 
 
 def _configured(command: ToolCommand) -> Iterator[NamedIndex]:

@@ -357,8 +357,8 @@ def _for_node(
             extra_indexes=proxy.indexes_for_all_names(),
         )
         added[RELAY] = json.dumps(context)
-        if login := request.header(b"authorization"):
-            added[INDEX_AUTHORIZATION] = login.decode("latin-1")
+        if credentials := request.header(b"authorization"):
+            added[INDEX_AUTHORIZATION] = credentials.decode("latin-1")
     headers = [*added.items()]
     for start in range(0, len(locked), HASHES_IN_HEADER):
         hashes = locked[start : start + HASHES_IN_HEADER]

@@ -280,7 +280,7 @@ def _uv_tables(
     for root, files in indexes.items():
         if root == index_root(index):
             continue
-        # Without the login: shells that are open must still fit after a new invitation.
+        # Without the credentials: shells that are open must still fit after a new invitation.
         word = hashlib.sha256(without_credentials(root).encode()).hexdigest()[:8]
         name = f"{PROXIED_INDEX}-{word}"
         known.append({"name": name, "url": root, "explicit": True, "artifact-base-url": files})

@@ -195,9 +195,9 @@ def without_cert_option(command: Sequence[str]) -> tuple[list[str], dict[str, st
     return arguments, variables
 
 
-def _hosts(texts: Iterable[str]) -> Iterator[str]:
+def _hosts(strings: Iterable[str]) -> Iterator[str]:
     """Yield `host` or `host:port` for values that may also be URLs."""
-    for text in texts:
+    for text in strings:
         with contextlib.suppress(ValueError):
             # uv limits a URL to its scheme.
             if not text.startswith("http://"):
@@ -211,6 +211,6 @@ def _path(folder: Path, path: str) -> str:
 
 def _timeouts(command: ToolCommand) -> Iterator[float]:
     pip = settings_on(["timeout"], command.environ)
-    texts = [*map(command.environ.get, _TIMEOUTS), pip.get("timeout"), pip.get("default-timeout")]
-    texts += command.values("--timeout", "--default-timeout")
-    return (float(text) for text in texts if text and re.fullmatch(r"\d{1,9}(\.\d*)?", text))
+    strings = [*map(command.environ.get, _TIMEOUTS), pip.get("timeout"), pip.get("default-timeout")]
+    strings += command.values("--timeout", "--default-timeout")
+    return (float(text) for text in strings if text and re.fullmatch(r"\d{1,9}(\.\d*)?", text))

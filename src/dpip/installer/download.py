@@ -47,7 +47,7 @@ class CannotStart(Exception):
 
 
 class AnonymousClient:
-    """Opens URLs without a login, with the proxies of the environment. Thread-safe."""
+    """Opens URLs without credentials, with the proxies of the environment. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

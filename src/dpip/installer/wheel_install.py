@@ -252,7 +252,7 @@ def install(
 
 
 class _Installation:
-    """Paths are texts with slashes, relative to the target: `Path` is slow for 10,000 files."""
+    """Paths are strings with slashes, relative to the target: `Path` is slow for 10,000 files."""
 
     def __init__(
         self, archive: zipfile.ZipFile, target: str, scripts: ScriptWriter, layout: Layout

@@ -10,7 +10,7 @@ Whoever can read `owner.key` in the home is the owner. The key itself is never s
 
 The last three only allow reading private packages, because they leak easily: tools trust whoever
 listens on a port, browsers send a cookie to every port of a host, and other users can see a link in
-the browser's command line. The owner's token also lets the node use the owner's logins.
+the browser's command line. The owner's token also lets the node use the owner's credentials.
 
 The admin API, which changes things, takes a fifth one, valid for one process of the node.
 """
@@ -140,5 +140,5 @@ def _read_or_make(path: Path) -> bytes:
 
 
 def with_token(url: str, secret: str) -> str:
-    """Return the URL of a node with a token as its login."""
+    """Return the URL of a node with a token as its credentials."""
     return url.replace("://", f"://__token__:{secret}@", 1)

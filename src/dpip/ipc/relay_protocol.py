@@ -42,7 +42,7 @@ class RelayContext(NamedTuple):
 
     For the request of a file, `read_from` are the indexes from which the command has got the page
     of its project. `sha256` is the hash that the command itself gives for the URL, as in its lock
-    file, or an empty text. `is_direct`: the URL is a requirement, as in `lamp @ URL`.
+    file, or an empty string. `is_direct`: the URL is a requirement, as in `lamp @ URL`.
     `link_pages` are the URLs of the command's `--find-links`.
 
     `is_own_command`: the client is `dpip resolve`, `pack` or `prefetch`. Unlike other tools that

@@ -96,7 +96,7 @@ class NodeApplication:
             Route(f"/healthz{AND_BELOW}", None, Access.ANYONE, lambda _: health),
             Route(f"/readyz{AND_BELOW}", None, Access.ANYONE, lambda _: ready),
             Route(f"/metrics{AND_BELOW}", None, Access.ANYONE, lambda _: metrics),
-            Route(f"/open{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: sign_in),
+            Route(f"/open{AND_BELOW}", None, Access.OWN_CREDENTIALS, lambda _: sign_in),
         ]
 
     async def _reload(self) -> None:
@@ -142,7 +142,9 @@ class NodeApplication:
         access_control = AccessControl(self._core.settings)
 
         def serve(handler: Handler) -> ASGIApp:
-            checked = partial(access_control.answer, policy.with_valid_logins(handler, self.routes))
+            checked = partial(
+                access_control.answer, policy.with_valid_credentials(handler, self.routes)
+            )
             return RequestMonitor(checked, self._stats, policy.is_owner)
 
         return router(self.routes, policy.protect, serve)

@@ -156,7 +156,7 @@ class DeletedFiles:
         """Return the entries of the files that come back. Blocks."""
         catalog, locked = self._stored.catalog, request.locked.hashes
         if request.is_anonymous:
-            # The page that has listed a file may have needed the owner's login.
+            # The page that has listed a file may have needed the owner's credentials.
             is_private = self._index.private_files.is_private
             deleted = [each for each in deleted if not is_private(each.record.key)]
         keys = {each.record.key for each in deleted}
@@ -212,7 +212,7 @@ class DeletedFiles:
         def missing() -> set[str]:
             response = page.content.response
             # Tools ask every extra index for every project, so there a 404 means nothing.
-            if index_url != OWN_INDEX and (response is None or response.has_login):
+            if index_url != OWN_INDEX and (response is None or response.has_credentials):
                 return set()
             unlisted = _unlisted(page, locked.hashes)
             return set(unlisted - self._stored.catalog.stored_keys(unlisted))

@@ -13,7 +13,7 @@ from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import uncached
 from dpip.cache.files.hits import counting_hits
 from dpip.node.extended_pages import ExtendedPages
-from dpip.node.private_index import PrivateIndex, require_login
+from dpip.node.private_index import PrivateIndex, require_credentials
 from dpip.simple.repository import UploadLost
 from dpip.simple.server import FileServer, locks_all_files, provenance_of_download
 
@@ -48,7 +48,7 @@ class PackageHandlers:
     def private_index(self, view: View) -> Endpoint:
         """Build what answers `/private/`."""
         if not view.is_reader:
-            return require_login
+            return require_credentials
         pages = self.core.pages
         return partial(pages.rendered.answer, PrivateIndex(pages, self.core.index.routes))
 

@@ -17,7 +17,7 @@ from cachetools import LRUCache
 from dpip.cache.outages import HostHealth
 from dpip.cache.pages.available import AvailableFiles
 from dpip.cache.pages.cache import PageCache
-from dpip.cache.pages.clients import ConfiguredClient, NodeClient, NoLogin
+from dpip.cache.pages.clients import ConfiguredClient, NoCredentials, NodeClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.cache.pages.nearest import NearestPages
 from dpip.cache.pages.writes import PageWrites
@@ -177,7 +177,9 @@ class Pages:
         if url not in self._of_indexes:
             catalog, timeouts = self._stored.catalog.for_index(url), self._settings.timeouts
             # Tools bring their own client. This one only reads what they have stored.
-            client = NodeClient(NoLogin(), FreshnessPolicy(offline=True), HostHealth(timeouts))
+            client = NodeClient(
+                NoCredentials(), FreshnessPolicy(offline=True), HostHealth(timeouts)
+            )
             self._of_indexes[url] = PageCache(catalog, client, self.writes, timeouts)
         return self._of_indexes[url]
 
@@ -188,7 +190,7 @@ class Pages:
         if (index := self._index.routed_index(source)) is not None:
             return ConfiguredClient(index, index, self._policy)
         # The feature that has this source is missing. Its names must not fall back to upstream.
-        return NodeClient(NoLogin(), self._policy, health)
+        return NodeClient(NoCredentials(), self._policy, health)
 
     @property
     def requests(self) -> int:

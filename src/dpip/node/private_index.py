@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.node.extended_pages import ExtendedPages
 from dpip.simple.model import ProjectEntry
-from dpip.simple.repository import LoginRequired, ProjectNotFound
+from dpip.simple.repository import CredentialsRequired, ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE, project_of, uploads_of
 
 if TYPE_CHECKING:
@@ -67,10 +67,10 @@ class PrivateIndex:
         return source == self._source if self._source else source != DEFAULT_SOURCE
 
 
-async def require_login(_request: Request, name: str = "") -> Response:
+async def require_credentials(_request: Request, name: str = "") -> Response:
     """Answer somebody who is no reader, whatever the name is."""
     del name
     # Tools show only the message.
-    raise LoginRequired(
-        "this index needs a login: run `dpip join`, or use `__token__` with a token of the node"
+    raise CredentialsRequired(
+        "this index needs credentials: run `dpip join`, or use `__token__` with a token of the node"
     )

@@ -55,7 +55,7 @@ class IndexConfig(msgspec.Struct, frozen=True):
     """With these, a build may give another result than a plain one, so none is cached."""
     no_sources: tuple[str, ...] = ()
     """Names, or ":all:", for which the sources in directories and repositories are ignored."""
-    logins: tuple[str, ...] = ()
+    credentials: tuple[str, ...] = ()
     """URLs with the credentials for their hosts, besides those in `indexes`."""
     commits: tuple[tuple[str, str], ...] = ()
     """URLs of repositories, each with the commit to read in place of its revision."""

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 VARIABLE = re.compile(r"\$\{([A-Z0-9_]+)\}")
-_LOGIN = re.compile(r"(?P<scheme>[\w+.-]+://)(?P<user>[^/:@]*)(?::(?P<password>[^/]*))?@")
+_CREDENTIALS = re.compile(r"(?P<scheme>[\w+.-]+://)(?P<user>[^/:@]*)(?::(?P<password>[^/]*))?@")
 _SHORTEST_TOKEN = 20
 """A user name of this length is taken for a token. Those of the large hosts have at least 20."""
 
@@ -47,14 +47,18 @@ def relative_path(path: Path, folder: Path) -> str:
 
 def without_password(written: str) -> str:
     """Return a location without literal secrets. User names and variables stay."""
-    login = _LOGIN.match(written)
-    if login is None:
+    credentials = _CREDENTIALS.match(written)
+    if credentials is None:
         return written
-    user, password = login["user"], login["password"] or ""
-    if len(user) >= _SHORTEST_TOKEN and not VARIABLE.search(user) and "ssh" not in login["scheme"]:
+    user, password = credentials["user"], credentials["password"] or ""
+    if (
+        len(user) >= _SHORTEST_TOKEN
+        and not VARIABLE.search(user)
+        and "ssh" not in credentials["scheme"]
+    ):
         user = user if VARIABLE.search(password) else ""
     kept = f"{user}:{password}" if VARIABLE.search(password) else user
-    return f"{login['scheme']}{kept}{'@' if kept else ''}{written[login.end() :]}"
+    return f"{credentials['scheme']}{kept}{'@' if kept else ''}{written[credentials.end() :]}"
 
 
 def same_place(first: str, second: str) -> bool:
@@ -77,7 +81,7 @@ def fragment(url: str) -> dict[str, str]:
 def split_revision(url: str) -> tuple[str, str]:
     """Return (repository URL without `git+`, revision or "") of a git requirement."""
     bare = url.partition("#")[0].removeprefix("git+")
-    # An "@" before the path belongs to the login.
+    # An "@" before the path belongs to the credentials.
     host = re.match(r"[^/]*://[^/]*|", bare)
     at = bare.rfind("@", host.end() if host else 0)
     return (bare, "") if at < 0 else (bare[:at], bare[at + 1 :])

@@ -8,17 +8,17 @@ or `packaging`; `inputs.py` has the readers that do.
 from dpip.resolver.formats.lock_names import format_of, is_lock
 from dpip.resolver.formats.toml_document import TomlDocument, script_metadata
 from dpip.resolver.project.files import ProjectFiles, decode, repository_of
-from dpip.resolver.project.indexes import TABLES, declared_indexes, login_of
+from dpip.resolver.project.indexes import TABLES, credentials_of, declared_indexes
 
 __all__ = [
     "TABLES",
     "ProjectFiles",
     "TomlDocument",
+    "credentials_of",
     "declared_indexes",
     "decode",
     "format_of",
     "is_lock",
-    "login_of",
     "repository_of",
     "script_metadata",
 ]

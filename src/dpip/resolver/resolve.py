@@ -81,7 +81,7 @@ class Resolver:
         self._directory = directory
         self._built: dict[str, Path] = {}
         self.transport = transport or Transport(
-            (*config.indexes, *config.logins),
+            (*config.indexes, *config.credentials),
             config.connection,
             # Offline, a proxy that caches may still be asked, but only for what it has already.
             only_cached=config.offline and config.proxy is not ProxyKind.PLAIN,

@@ -210,7 +210,8 @@ class IndexClient:
             # A 304 that nobody has asked for is an error, like any other unexpected status.
             if response.status == 304 and known is not None:
                 return received(response, known, root)
-            # PyTorch's index answers 403 for a name that it lacks. That is no problem of the login.
+            # PyTorch's index answers 403 for a name that it lacks. That is no problem of the
+            # credentials.
             is_denied = response.status == 403 and url.startswith(DENIES_UNKNOWN_NAMES)
             if response.status in {404, 410} or is_denied:
                 raise ProjectNotFound(f"the index has no project {name!r}", project=name)
@@ -277,10 +278,15 @@ class IndexClient:
     def _response(self, answer: aiohttp.ClientResponse, page: bytes) -> PageResponse:
         # The URL after any redirects: relative links on the page start from there.
         url = str(answer.url.with_user(None))
-        has_login = "Authorization" in answer.request_info.headers
+        has_credentials = "Authorization" in answer.request_info.headers
         cookies = tuple(answer.headers.getall("Set-Cookie", ()))
         return PageResponse(
-            url, answer.status, _headers(answer), page, has_login=has_login, cookies=cookies
+            url,
+            answer.status,
+            _headers(answer),
+            page,
+            has_credentials=has_credentials,
+            cookies=cookies,
         )
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:

@@ -106,7 +106,7 @@ class Validators:
 class PageResponse(msgspec.Struct, frozen=True):
     """Status, `HEADERS` and decompressed body of the response from `url`.
 
-    An index may answer differently if the request accepts JSON, or has a login.
+    An index may answer differently if the request accepts JSON, or has credentials.
     """
 
     url: str
@@ -118,7 +118,7 @@ class PageResponse(msgspec.Struct, frozen=True):
     """Empty for a response such as 304."""
     accepts_json: bool = True
     """Whether the request accepted JSON (PEP 691)."""
-    has_login: bool = False
+    has_credentials: bool = msgspec.field(default=False, name="has_login")  # The stored name.
     """Whether the request had credentials."""
     cookies: tuple[str, ...] = ()
     """The Set-Cookie headers. They are for one client, and are never stored."""

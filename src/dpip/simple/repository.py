@@ -24,23 +24,24 @@ class ProjectNotFound(DpipError):
     side = "theirs"
 
 
-class LoginRequired(DpipError):
-    """The node's upstream needs a login, so its packages are for readers only (HTTP 401)."""
+class CredentialsRequired(DpipError):
+    """The node's upstream needs credentials, so its packages are for readers only (HTTP 401)."""
 
-    slug = "login-required"
+    slug = "login-required"  # Scripts rely on this name.
     http_status = 401
     default_hint = (
-        "log in as `__token__` with a token of that node, or have its owner set share_upstream"
+        "authenticate as `__token__` with a token of that node, or have its owner set"
+        " share_upstream"
     )
 
 
-class InvalidLogin(LoginRequired):
-    """The request has a login that the node does not accept (HTTP 401)."""
+class InvalidCredentials(CredentialsRequired):
+    """The request has credentials that the node does not accept (HTTP 401)."""
 
-    slug = "invalid-login"
+    slug = "invalid-login"  # Scripts rely on this name.
     default_hint = (
-        "log in as `__token__` with a token of that node, or send no login; it may also come from"
-        " .netrc or from a reverse proxy"
+        "authenticate as `__token__` with a token of that node, or send no credentials; they may"
+        " also come from .netrc or from a reverse proxy"
     )
 
 
@@ -99,9 +100,9 @@ class AccessDenied(UpstreamUnavailable):
 
 
 class NodeRefused(UpstreamUnavailable):
-    """The source does not accept this node, whatever login a client has. Retries do not help."""
+    """The source does not accept this node, whatever a client sends. Retries do not help."""
 
-    # Not 403: for a page, uv would hide the reason and tell the user to check their login.
+    # Not 403: for a page, uv would hide the reason and tell the user to check their credentials.
     http_status = 424
 
 
@@ -142,7 +143,7 @@ def status_of(error: DpipError) -> int:
     # pip, uv and poetry retry after a 503.
     if isinstance(error, UpstreamUnavailable) and error.retry_after is not None:
         return 503
-    # A 401 would make the client send its own login, but it is the node's that was refused.
+    # A 401 would make the client send its own credentials, but it is the node's that were refused.
     if isinstance(error, AccessDenied) and error.status == 403:
         return 403
     if error.http_status is not None:

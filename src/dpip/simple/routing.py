@@ -207,7 +207,7 @@ def normalize_route(pattern: str, source: str) -> tuple[str, str]:
 
 
 def shown_routes(table: Mapping[str, str]) -> dict[str, str]:
-    """Return a routing table for people: sorted, without logins, and with `EXTENDED`.
+    """Return a routing table for people: sorted, without credentials, and with `EXTENDED`.
 
     Args:
         table: Sources by pattern, such as `{"acme-*": "private"}`.

@@ -53,9 +53,9 @@ def copy_pages(home: Home) -> None:
         return
     try:
         version = _version(home)
-        if home.shared.upstream_login_mark.exists():
+        if home.shared.upstream_credentials_mark.exists():
             home.archives.mkdir(exist_ok=True)
-            home.upstream_login_mark.touch()
+            home.upstream_credentials_mark.touch()
         for feed in _feeds(home):
             write_atomically(home.guard / feed.name, feed.read_bytes())
         if home.shared.catalog.exists():

@@ -46,7 +46,7 @@ _Change = dict[str, tuple[list[_Row], list[_Row]]]
 
 
 def rules_version(home: Home) -> str:
-    """Return a text that changes whenever any machine changes the rules. Raises OSError."""
+    """Return a string that changes whenever any machine changes the rules. Raises OSError."""
     waiting = [path.name for path in _waiting(home)]
     # The primary must not open the file: closing it would release SQLite's locks.
     of_database = version_of(home.shared.state) if home.is_secondary else state(str(home.state))

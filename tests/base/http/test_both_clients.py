@@ -104,8 +104,8 @@ def test_a_redirect_is_not_trusted_because_its_sender_is(ask: Ask, tmp_path: Pat
 def test_the_keyring_is_asked_where_an_index_wants_a_password(
     ask: Ask, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    login = SimpleNamespace(username="joe", password="word")
-    keyring = SimpleNamespace(get_credential=lambda _service, _user: login)
+    credentials = SimpleNamespace(username="joe", password="word")
+    keyring = SimpleNamespace(get_credential=lambda _service, _user: credentials)
     monkeypatch.setitem(sys.modules, "keyring", keyring)
     with FixtureIndex() as index:
         index.add("demo", demo := wheel("demo", "1.0"))

@@ -61,8 +61,8 @@ def test_a_tool_that_leaves_after_the_handshake_is_named_and_gets_a_tunnel(tmp_p
         for _ in range(2):
             assert not proxy.report.rejected
             connection = http.client.HTTPSConnection("127.0.0.1", url.port, context=context)
-            login = {"Proxy-Authorization": basic("dpip", url.password or "")}
-            connection.set_tunnel(HOST, 443, login)
+            credentials = {"Proxy-Authorization": basic("dpip", url.password or "")}
+            connection.set_tunnel(HOST, 443, credentials)
             with contextlib.closing(connection):
                 connection.connect()
                 with contextlib.suppress(OSError):

@@ -318,7 +318,7 @@ def test_what_no_index_has_is_included(
     assert str(tmp_path) not in json.dumps(lock_of(archive))
 
 
-def test_what_needs_a_login_is_included_without_the_login(
+def test_what_needs_credentials_is_included_without_the_credentials(
     index: FixtureIndex, tmp_path: Path
 ) -> None:
     index.switches.credentials = ("me", "secret")

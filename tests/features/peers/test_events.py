@@ -266,7 +266,7 @@ def test_private_events_need_a_token_in_each_request(office: AnyNode, end: str) 
 
 
 def assert_only_for_readers(office: AnyNode, secret: str) -> None:
-    """Assert that a text is in the signed rules that a reader gets, and in none for a stranger."""
+    """Assert that a string is in the signed rules for a reader, and in none for a stranger."""
     guessed = [RID.from_string(each) for each in stored(office)]
     with (
         subscriber(office, "reader", new_token(office)) as reader,
@@ -294,7 +294,9 @@ def test_the_block_of_an_upload_to_a_public_project_is_private(
     assert_only_for_readers(office, "has our password")
 
 
-def test_blocks_are_private_if_upstream_needs_a_login(tmp_path: Path, index: FixtureIndex) -> None:
+def test_blocks_are_private_if_upstream_needs_credentials(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
     index.switches.credentials = ("bob", "secret")
     index.add("acme-tool", wheel("acme-tool", "1.0"))
     with node(tmp_path / "office", "--index-url", index.url) as office:

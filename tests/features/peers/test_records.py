@@ -24,7 +24,7 @@ from dpip.simple.model import File, Namespace, Project
 from koinode import Bundle, EventType
 
 NAMES = [f"demo-{n}.0{kind}" for n in range(9) for kind in (".tar.gz", "-py3-none-any.whl")]
-texts = st.none() | st.text("abc>=3.é ", max_size=8)
+strings = st.none() | st.text("abc>=3.é ", max_size=8)
 hashes = st.binary(min_size=32, max_size=32).map(bytes.hex)
 metadata: st.SearchStrategy[dict[str, str] | None] = (
     st.none() | st.just({}) | hashes.map(lambda digest: {"sha256": digest})
@@ -38,10 +38,10 @@ def files(draw: st.DrawFn) -> File:
         filename=name,
         url=f"https://index.invalid/{name}",
         hashes={"sha256": draw(hashes)},
-        requires_python=draw(texts),
+        requires_python=draw(strings),
         size=draw(st.none() | st.integers(0, 2**40)),
         upload_time=draw(st.none() | st.just("2026-01-02T03:04:05.678901Z")),
-        yanked=draw(texts),
+        yanked=draw(strings),
         core_metadata=draw(metadata),
         provenance=draw(st.none() | st.just("https://index.invalid/provenance")),
     )
@@ -53,7 +53,7 @@ pages = st.builds(
     files=st.lists(files(), max_size=6, unique_by=lambda file: file.filename).map(tuple),
     versions=st.lists(st.sampled_from(["1.0", "2.0", "3.0"]), unique=True).map(tuple),
     status=st.sampled_from(["active", "archived", "quarantined", "deprecated"]),
-    status_reason=texts,
+    status_reason=strings,
     last_serial=st.none() | st.integers(0, 2**40),
     namespaces=st.sampled_from([None, (), (Namespace("demo", True),)]),
 )

@@ -107,7 +107,7 @@ def test_serials_take_precedence_over_times(
     assert is_newer(claim, NOW, None)
 
 
-def test_no_events_of_what_needed_a_login(tmp_path: Path) -> None:
+def test_no_events_of_what_needed_credentials(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with contextlib.aclosing(
             build(Settings(home=tmp_path, offline=True, timeouts=patient()))
@@ -115,7 +115,7 @@ def test_no_events_of_what_needed_a_login(tmp_path: Path) -> None:
             trust = node.features.peers.koi_node.trust
             hidden = trust.hidden_from(STRANGER)
             assert not hidden(str(DEMO))
-            node.index.upstream.sharing.note_login()
+            node.index.upstream.sharing.note_credentials()
             assert hidden(str(DEMO))
 
     asyncio.run(scenario())

@@ -445,7 +445,7 @@ def test_a_project_does_not_get_the_password_of_the_users_index(
             f'[[index]]\nname = "corp"\nurl = "https://{host}.example"',
         )
     [task] = projects.read([tmp_path / "clone"])
-    assert task.needs.logins == {"https://company.example/": ("", "s3cret")}
+    assert task.needs.credentials == {"https://company.example/": ("", "s3cret")}
 
 
 def test_a_password_in_a_variable_is_only_for_the_chosen_project(
@@ -455,8 +455,8 @@ def test_a_password_in_a_variable_is_only_for_the_chosen_project(
     for folder, host in ((tmp_path, "company"), (tmp_path / "clone", "stranger")):
         write(folder / "requirements.txt", "demo")
         write(folder / "uv.toml", f'[[index]]\nname = "my-index"\nurl = "https://{host}.example"')
-    logins = [task.needs.logins for task in projects.read([tmp_path])]
-    assert logins == 2 * [{"https://company.example/": ("", "s3cret")}]
+    credentials = [task.needs.credentials for task in projects.read([tmp_path])]
+    assert credentials == 2 * [{"https://company.example/": ("", "s3cret")}]
 
 
 def test_a_folder_of_pythons_that_cannot_be_read_has_none(tmp_path: Path) -> None:

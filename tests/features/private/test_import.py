@@ -226,7 +226,11 @@ async def test_a_wrong_source_is_explained(office: Office) -> None:
         closed.bind(("127.0.0.1", 0))
         nowhere = f"http://127.0.0.1:{closed.getsockname()[1]}/simple/"
         for source, *expected in (
-            (old.url.replace("hunter2", "hunter3"), "refuses the login (401)", "the password"),
+            (
+                old.url.replace("hunter2", "hunter3"),
+                "refuses the credentials (401)",
+                "the password",
+            ),
             (old.url.replace("alice:hunter2@", ""), "denied access (401)", "add credentials"),
             (old.url.replace("http://", ""), "the source is not the http or https URL"),
             (office.index.origin, "returned 404", check_url),

@@ -93,8 +93,8 @@ async def test_uploads_stand_beside_upstreams_files_for_readers_who_do_not_lock(
     assert await files(office, f"{office.url}/simple/demo/") == public
     assert (await stranger.download(PATCH))[0] == 404
     assert b"acme1" not in (await stranger.get("/project/demo/"))[1]
-    login = {"authorization": f"Bearer {(await office.invite()).token}"}
-    async with office.session.get(f"{office.url}/project/demo/", headers=login) as response:
+    credentials = {"authorization": f"Bearer {(await office.invite()).token}"}
+    async with office.session.get(f"{office.url}/project/demo/", headers=credentials) as response:
         assert "<dd>builder, " in await response.text()
     assert all("+" not in seen.path and "%2B" not in seen.path for seen in office.index.requests)
 
@@ -175,10 +175,10 @@ async def test_the_private_index_answers_404_only_to_readers_and_for_public_name
 ) -> None:
     office.route("acme-*", "private")
     await upload(office, TOOL)
-    login = {"authorization": f"Bearer {(await office.invite()).token}"}
+    credentials = {"authorization": f"Bearer {(await office.invite()).token}"}
     alice = await current(await office.member())
     in_its_place = f"{alice.url}/upstream/{office.url.partition('//')[2]}"
-    for node, headers in ((office.url, login), (in_its_place, {})):
+    for node, headers in ((office.url, credentials), (in_its_place, {})):
         assert await files(office, f"{node}/private/acme-tool/", **headers) == {TOOL.filename}
         assert await files(office, f"{node}/private/demo/", **headers) == 404
         assert await files(office, f"{node}/private/acme-typo/", **headers) == 409

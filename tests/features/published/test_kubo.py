@@ -231,7 +231,7 @@ def test_daemon_holds_what_the_home_holds(tmp_path: Path, monkeypatch: pytest.Mo
         run(home, "store", "pin", private.sha256)
         (root,) = ask(home, "store", "pin", public.sha256)["pinned"]
         assert pins(rpc) == {root}
-        Home(home).upstream_login_mark.touch()
+        Home(home).upstream_credentials_mark.touch()
         run(home, "store", "pin", public.sha256)
         assert pins(rpc) == set()
         run(home, "config", "set", "share_upstream", "on")

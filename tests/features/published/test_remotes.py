@@ -122,7 +122,7 @@ def test_proxy_and_credentials(
 ) -> None:
     monkeypatch.setenv("http_proxy", gateway.url)
     assert refreshed(tmp_path, f"{NAME}@http://a:b@gateway.invalid") == f"/ipfs/{gateway.root}"
-    assert {(path[:26], login) for path, login in gateway.asked} == {
+    assert {(path[:26], credentials) for path, credentials in gateway.asked} == {
         ("http://gateway.invalid/ipn", "Basic YTpi"),
         ("http://gateway.invalid/ipf", "Basic YTpi"),
     }

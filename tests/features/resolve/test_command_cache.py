@@ -221,7 +221,7 @@ def test_standard_input_is_never_cached(
             assert asks(index, "-r", "-", "--index-url", index.url)
 
 
-def test_a_login_in_a_file_is_not_cached(index: FixtureIndex, tmp_path: Path) -> None:
+def test_credentials_in_a_file_are_not_cached(index: FixtureIndex, tmp_path: Path) -> None:
     index.switches.credentials = ("me", "s3cret")
     with index:
         url = f"http://me:s3cret@{index.url.rpartition('@')[2].removeprefix('http://')}"

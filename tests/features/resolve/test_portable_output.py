@@ -64,8 +64,8 @@ def test_variables_stay_and_passwords_go(
     checkout.own.switches.credentials = ("me", "s3cret")
     [file] = checkout.own.projects["inhouse"]
     rest = f"{checkout.own.origin.removeprefix('http://')}/${{FOLDER}}/{file.filename}"
-    for login, kept in (("me:${TOKEN}", "me:${TOKEN}"), ("me:s3cret", "me")):
-        checkout.write({"in.txt": f"inhouse @ http://{login}@{rest}#sha256={file.sha256}"})
+    for credentials, kept in (("me:${TOKEN}", "me:${TOKEN}"), ("me:s3cret", "me")):
+        checkout.write({"in.txt": f"inhouse @ http://{credentials}@{rest}#sha256={file.sha256}"})
         printed = checkout.run(f"resolve -r in.txt --format {form} --no-cache")
         assert f"http://{kept}@{rest}" in printed
         assert "s3cret" not in printed

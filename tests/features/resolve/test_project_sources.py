@@ -112,7 +112,7 @@ def test_an_index_that_lacks_its_package_is_not_replaced(checkout: Checkout) -> 
     assert "its source does not have it" in checkout.error("-r pyproject.toml", 1)
 
 
-def test_a_script_with_a_source_and_its_login(
+def test_a_script_with_a_source_and_its_credentials(
     checkout: Checkout, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("UV_INDEX_OWN_USERNAME", "me")

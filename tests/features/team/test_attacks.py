@@ -159,8 +159,8 @@ async def test_without_a_token_the_node_tells_nothing(office: Office) -> None:
 
 @in_office()
 async def test_an_invitation_cannot_upload(office: Office) -> None:
-    login = {"authorization": f"Bearer {(await office.invite()).token}"}
-    async with office.session.post(f"{office.url}/legacy/", headers=login) as response:
+    credentials = {"authorization": f"Bearer {(await office.invite()).token}"}
+    async with office.session.post(f"{office.url}/legacy/", headers=credentials) as response:
         assert (response.status, "read-only" in await response.text()) == (403, True)
 
 

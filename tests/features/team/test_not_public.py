@@ -97,14 +97,14 @@ async def test_a_member_does_not_share_what_its_team_keeps_for_readers(office: O
     assert alice.node.index.is_restricted()
 
 
-def test_a_snapshot_of_what_needed_a_login_comes_with_a_warning(
+def test_a_snapshot_of_what_needed_credentials_comes_with_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     car = tmp_path / "shop.car"
     argv = ["snapshot", "create", "uv.lock", "-o", str(car), "--home", str(tmp_path / "home")]
     with patch.object(snapshot, "_needed_files", return_value=([], [])):
         assert (main(argv), "warning" in capsys.readouterr().err) == (0, False)
-        UpstreamSharing(Settings(home=tmp_path / "home")).note_login()
+        UpstreamSharing(Settings(home=tmp_path / "home")).note_credentials()
         assert main(argv) == 0
     assert "share_upstream off" in capsys.readouterr().err
     assert is_private(car)

@@ -88,8 +88,8 @@ async def test_the_pages_of_server_and_member_show_the_team_to_readers(office: O
     await office.rule(Action.BLOCK, "demo==1.1")
     alice = await office.member()
     await alice.problem()
-    login = {"Authorization": f"Bearer {(await office.invite()).token}"}
-    async with office.session.get(f"{office.url}/members", headers=login) as response:
+    credentials = {"Authorization": f"Bearer {(await office.invite()).token}"}
+    async with office.session.get(f"{office.url}/members", headers=credentials) as response:
         page = await response.text()
     for part in (">alice<", "just now", __version__, "steals tokens", "3 days", "another index"):
         assert part in page

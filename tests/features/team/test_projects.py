@@ -1,4 +1,4 @@
-"""The team's packages in a member's projects: the login of plain tools, and `dpip doctor`."""
+"""The team's packages in a member's projects: the credentials of plain tools, and `dpip doctor`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from dpip.base.config_lines import add, restore
 from dpip.base.invitation import Invitation
 from dpip.client.setup import ConfigChange
-from dpip.client.team_login import login_url, with_logins
+from dpip.client.team_credentials import credentials_url, with_credentials
 from dpip.features.team.projects import problems_in
 from dpip.simple.routing import TEAM, Routes
 
@@ -29,16 +29,18 @@ def settings_of_uv(home: Path, text: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("own", ["", "offline = true", '[[index]]\nurl = "https://old.example"\n'])
-def test_uv_gets_the_login_even_if_it_cannot_use_the_node(tmp_path: Path, own: str) -> None:
-    [change] = with_logins([], INVITATION, settings_of_uv(tmp_path, own))
+def test_uv_gets_the_credentials_even_if_it_cannot_use_the_node(tmp_path: Path, own: str) -> None:
+    [change] = with_credentials([], INVITATION, settings_of_uv(tmp_path, own))
     row = tomllib.loads(change.text)["index"][-1]
-    assert (row["url"], row["explicit"]) == (login_url(INVITATION), True)
+    assert (row["url"], row["explicit"]) == (credentials_url(INVITATION), True)
     assert restore(change.text) == own
 
 
-def test_poetry_gets_the_login_and_a_file_that_cannot_take_it_is_left(tmp_path: Path) -> None:
+def test_poetry_gets_the_credentials_and_a_file_that_cannot_take_them_is_left(
+    tmp_path: Path,
+) -> None:
     poetry = ConfigChange("poetry", tmp_path / "config.toml", add("", "", {"plugins.x": "1"}))
-    poetry, uv = with_logins([poetry], INVITATION, settings_of_uv(tmp_path, "index = []"))
+    poetry, uv = with_credentials([poetry], INVITATION, settings_of_uv(tmp_path, "index = []"))
     assert tomllib.loads(poetry.text)["http-basic"]["dpip-team"]["password"] == INVITATION.token
     assert restore(poetry.text) == ""
     assert uv.path is None
@@ -46,7 +48,7 @@ def test_poetry_gets_the_login_and_a_file_that_cannot_take_it_is_left(tmp_path: 
 
 
 @pytest.mark.parametrize(
-    ("pyproject", "lock", "has_login", "problem"),
+    ("pyproject", "lock", "has_credentials", "problem"),
     [
         (NEEDS + INDEX, "", True, ""),
         (NEEDS + '[tool.uv.sources]\nacme-tool = {path = "tool"}', "", True, ""),
@@ -54,18 +56,22 @@ def test_poetry_gets_the_login_and_a_file_that_cannot_take_it_is_left(tmp_path: 
         (NEEDS + INDEX, LOCK, True, "from another index"),
         (NEEDS + INDEX, GIVEN_BACK, True, "uv lock --upgrade-package flask"),
         (NEEDS + INDEX, GIVEN_BACK.replace("flask", "acme-tool"), True, ""),
-        (NEEDS + INDEX, "", False, "no login"),
+        (NEEDS + INDEX, "", False, "no credentials"),
         (f'{NEEDS}[tool.uv]\nindex-strategy = "unsafe-best-match"\n{INDEX}', "", True, "strategy"),
     ],
 )
 def test_doctor_finds_why_a_project_lacks_the_teams_packages(
-    tmp_path: Path, pyproject: str, lock: str, has_login: bool, problem: str
+    tmp_path: Path, pyproject: str, lock: str, has_credentials: bool, problem: str
 ) -> None:
     (tmp_path / "pyproject.toml").write_text(pyproject)
     (tmp_path / "uv.lock").write_text(lock)
-    login = f'index = [{{url = "{login_url(INVITATION)}", explicit = true}}]' if has_login else ""
+    credentials = (
+        f'index = [{{url = "{credentials_url(INVITATION)}", explicit = true}}]'
+        if has_credentials
+        else ""
+    )
     routes = Routes.from_patterns({"acme-*": TEAM})
-    found = problems_in(tmp_path, settings_of_uv(tmp_path, login), INVITATION, routes)
+    found = problems_in(tmp_path, settings_of_uv(tmp_path, credentials), INVITATION, routes)
     assert [problem in each for each in found] == ([True] if problem else [])
 
 

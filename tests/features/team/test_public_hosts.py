@@ -223,10 +223,12 @@ async def test_a_pinned_file_of_a_listed_index_outlasts_its_project(office: Offi
 
 
 @in_office()
-async def test_a_pinned_file_that_has_needed_a_login_is_not_listed(office: Office) -> None:
+async def test_a_pinned_file_that_has_needed_credentials_is_not_listed(office: Office) -> None:
     index = listed_index(office)
     for url in (f"{index.url}lamp/", file_at(index)):
-        assert await relay(office.server, office.url, url, index=index.url, login=basic("me", "x"))
+        assert await relay(
+            office.server, office.url, url, index=index.url, credentials=basic("me", "x")
+        )
     pin(office, CPU)
     index.projects["lamp"] = [wheel("lamp", "0.9")]
     page = await ask(office, f"{index.url}lamp/")
@@ -264,13 +266,17 @@ async def test_private_names_are_not_asked_of_a_listed_host(office: Office) -> N
 
 
 @in_office()
-async def test_what_the_owner_got_with_a_login_is_not_relayed(office: Office) -> None:
-    index, login = listed_index(office), basic("me", "secret")
+async def test_what_the_owner_got_with_credentials_is_not_relayed(office: Office) -> None:
+    index, credentials = listed_index(office), basic("me", "secret")
     page = f"{index.url}lamp/"
     index.switches.credentials = ("me", "secret")
     for url in (page, file_at(index)):
         assert await relay(
-            office.server, office.url, url, index=page.removesuffix("lamp/"), login=login
+            office.server,
+            office.url,
+            url,
+            index=page.removesuffix("lamp/"),
+            credentials=credentials,
         )
     for index.switches.status in (None, 503):
         for url in (page, file_at(index), f"{file_at(index)}?sha256={CPU.sha256}"):

@@ -123,8 +123,8 @@ async def test_a_restored_server_issues_no_rules_and_takes_back_what_it_has_lost
     await assert_protected(office, alice)
     assert blocks(office.server) == {"demo==1.1", "later"}
     assert blocks(alice.node) == {"demo==1.1"}
-    login = {"authorization": f"Bearer {(await office.invite()).token}"}
-    async with office.session.get(f"{office.url}/members", headers=login) as response:
+    credentials = {"authorization": f"Bearer {(await office.invite()).token}"}
+    async with office.session.get(f"{office.url}/members", headers=credentials) as response:
         assert "dpip team resume" in await response.text()
 
     await resume(office)

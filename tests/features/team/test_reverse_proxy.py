@@ -27,7 +27,7 @@ async def get(office: Office, url: str, **headers: str) -> tuple[int, Any, str]:
 
 @in_office(public_url=PUBLIC)
 async def test_all_links_and_redirects_stay_below_the_path(office: Office) -> None:
-    login = {"Authorization": f"Bearer {(await office.invite()).token}"}
+    credentials = {"Authorization": f"Bearer {(await office.invite()).token}"}
     index = office.index.url.removeprefix("http://")
     starts = ["simple/Demo", "simple", "pypi/demo/json", f"upstream/{index}demo/", "sign-in"]
     starts += ["project/demo/", "search", "ipfs//bafkqaaa"]
@@ -36,7 +36,7 @@ async def test_all_links_and_redirects_stay_below_the_path(office: Office) -> No
         if (url := urldefrag(waiting.pop(0)).url) in seen:
             continue
         seen.add(url)
-        status, headers, text = await get(office, url, **login)
+        status, headers, text = await get(office, url, **credentials)
         assert status < 400 or url.endswith("/readyz"), (url, text)
         links = [html.unescape(a or b) for a, b in LINK.findall(text) if not url.endswith(".js")]
         waiting += [urljoin(url, link) for link in [*headers.getall("location", ()), *links]]

@@ -22,7 +22,7 @@ A check of the suite is one header, status or body of a case. Here a clause is a
 response. Cases were counted in the suite's sources, whose stored versions
 differ a little from each other, so a number may be one off.
 
-In paths and expected texts, `{name}` is the CID of a fixture (`fixtures.py`), `{ipns:label}`
+In paths and expected strings, `{name}` is the CID of a fixture (`fixtures.py`), `{ipns:label}`
 an IPNS name. An expected header is a regular expression for the whole value, or None where the
 header must be absent. `body` is the content of a fixture's block, a slice of it, or text.
 """

@@ -17,11 +17,11 @@ def is_reader_address(networks: Sequence[str], address: str) -> bool:
 
 
 def parse_networks(
-    texts: Sequence[str], setting: str = "private_readers"
+    strings: Sequence[str], setting: str = "private_readers"
 ) -> list[ipaddress.IPv4Network | ipaddress.IPv6Network]:
     """Return the networks of a setting. Raises UsageError."""
     try:
-        return [ipaddress.ip_network(text.strip()) for text in texts if text]
+        return [ipaddress.ip_network(text.strip()) for text in strings if text]
     except ValueError as error:
         raise UsageError(f"setting {setting}: {error}") from None
 
@@ -29,7 +29,7 @@ def parse_networks(
 def is_inside(
     address: str, networks: Sequence[ipaddress.IPv4Network | ipaddress.IPv6Network]
 ) -> bool:
-    """Return whether a text is an address in one of the networks."""
+    """Return whether a string is an address in one of the networks."""
     parsed = parse_address(address)
     return parsed is not None and any(parsed in network for network in networks)
 
@@ -40,7 +40,7 @@ def is_loopback(host: str) -> bool:
 
 
 def parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
-    """Return the address in a text, as IPv4 if it is a mapped one; None if there is none."""
+    """Return the address in a string, as IPv4 if it is a mapped one; None if there is none."""
     try:
         parsed = ipaddress.ip_address(text.partition("%")[0])
     except ValueError:

@@ -7,9 +7,10 @@ uses the IP address of the connection, because a host name can point anywhere.
 
 A request passes three steps, each of which may repeat the next:
 
-1. `request` follows redirects. aiohttp could do that, but each host needs its own login, proxy and
-   check of certificates, and must not get those of the host before it.
-2. `_send_authorized` adds the login, and after a 401 tries once more with that of the keyring.
+1. `request` follows redirects. aiohttp could do that, but each host needs its own credentials,
+   proxy and check of certificates, and must not get those of the host before it.
+2. `_send_authorized` adds the credentials, and after a 401 tries once more with those of the
+   keyring.
 3. `_send` connects. `_open_socket` refuses a private address; only then is the index's own address
    looked up, and if that is private too, the request is sent again without the check.
 """
@@ -47,7 +48,7 @@ if TYPE_CHECKING:
 
     from aiohttp import AddrInfoType
 
-    from dpip.base.http.credentials import FixedLogin, RenewedLogin
+    from dpip.base.http.credentials import FixedCredentials, RenewedCredentials
 
 CONNECTIONS = 64
 """Connections to one host."""
@@ -112,7 +113,7 @@ class AsyncPool:
                     socket_factory=_open_socket,
                 ),
                 headers={"User-Agent": USER_AGENT},
-                # Clients with different logins share a pool, and must not share cookies.
+                # Clients with different credentials share a pool, and must not share cookies.
                 cookie_jar=aiohttp.DummyCookieJar(),
                 read_bufsize=2**18,
                 max_field_size=MAX_HEADER,
@@ -135,8 +136,8 @@ class AsyncTransport:
     """Sends requests to an index and the hosts that it links to. Close it with `aclose`.
 
     Credentials in `index_url` are used for all requests to the same host, unless there is a
-    `login`. `headers` are added to each request, `cookie` to those for the index's host. `timeout`
-    is the maximum number of seconds without data, not the limit for a whole transfer.
+    `credentials`. `headers` are added to each request, `cookie` to those for the index's host.
+    `timeout` is the maximum number of seconds without data, not the limit for a whole transfer.
     """
 
     def __init__(
@@ -146,12 +147,12 @@ class AsyncTransport:
         *,
         timeout: float = 30.0,
         pool: AsyncPool | None = None,
-        login: FixedLogin | RenewedLogin | None = None,
+        credentials: FixedCredentials | RenewedCredentials | None = None,
         headers: Mapping[str, str] | None = None,
         cookie: str | None = None,
     ) -> None:
         self._settings = from_environment() if settings is None else settings
-        self.credentials = login or Credentials([index_url])
+        self.credentials = credentials or Credentials([index_url])
         self._index = urlsplit(without_credentials(index_url))
         self.timeout = timeout
         self.pool = pool or AsyncPool()
@@ -239,8 +240,8 @@ class AsyncTransport:
         sent = {**headers, **self._headers}
         if authorization:
             sent["Authorization"] = authorization
-        # A tool has sent the cookie for this host. It may be a login, so it follows no redirect to
-        # another one.
+        # A tool has sent the cookie for this host. It may hold credentials, so it follows no
+        # redirect to another one.
         if self._cookie and origin(url) == origin(self._index.geturl()):
             sent["Cookie"] = self._cookie
         options: dict[str, Any] = {
@@ -253,7 +254,7 @@ class AsyncTransport:
             "auto_decompress": not raw and "Accept-Encoding" not in headers,
         }
         if url.startswith("https:"):
-            # The proxy's login goes with CONNECT. Inside the tunnel, the host would get it.
+            # The proxy's credentials go with CONNECT. Inside the tunnel, the host would get them.
             options |= {"ssl": self._settings.tls_context(url), "proxy_headers": proxy_headers}
         else:
             # There is no tunnel: the proxy reads the request itself.

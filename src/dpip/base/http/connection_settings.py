@@ -59,10 +59,10 @@ class ConnectionSettings(NamedTuple):
             proxy = system_proxy(scheme, host)
         if proxy and "://" not in proxy:
             proxy = f"http://{proxy}"
-        proxy, login = split_credentials(proxy)
+        proxy, credentials = split_credentials(proxy)
         if proxy and not proxy.lower().startswith(("http://", "https://")):
             raise Unreachable(f"{proxy} is not an HTTP proxy", permanent=True)
-        return proxy, {"Proxy-Authorization": basic(*login)} if login else {}
+        return proxy, {"Proxy-Authorization": basic(*credentials)} if credentials else {}
 
     def is_trusted(self, url: str) -> bool:
         """Return whether the certificate of a URL's host is not checked."""
@@ -85,7 +85,7 @@ class Identity(NamedTuple):
 
     authorization: str | None
     client_certificate: str = ""
-    is_verified: bool = True
+    verify_tls: bool = True
 
     @classmethod
     def of(cls, authorization: str | None, connection: ConnectionSettings, url: str) -> Self:

@@ -26,10 +26,10 @@ from dpip.base.system.programs import as_in_shell
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    Login = tuple[str, str]
+    UserAndPassword = tuple[str, str]
 
 RENEWAL_INTERVAL = 10.0
-"""Seconds after a refusal in which further ones do not make a node read its login again."""
+"""Seconds after a refusal in which further ones do not make a node read its credentials again."""
 
 
 class Credentials:
@@ -45,7 +45,7 @@ class Credentials:
         *,
         use_keyring: bool = True,
     ) -> None:
-        self._logins: dict[tuple[str, str], Login] = {}
+        self._by_host: dict[tuple[str, str], UserAndPassword] = {}
         self._use_keyring = use_keyring
         self._asked: set[str] = set()
         self._asking = threading.Lock()
@@ -59,7 +59,7 @@ class Credentials:
         bare, own = split_credentials(url)
         scheme, host = urlsplit(bare)[:2]
         if own is not None:
-            self._logins.setdefault((scheme, host.lower()), own)
+            self._by_host.setdefault((scheme, host.lower()), own)
         if own is None or not own[1]:
             own = self._of_host(bare) or own
         return basic(*own) if own else None
@@ -71,16 +71,16 @@ class Credentials:
         with self._asking:
             if self._use_keyring and host not in self._asked:
                 self._asked.add(host)
-                user = (own or self._logins.get((scheme, host.lower())) or ("",))[0]
+                user = (own or self._by_host.get((scheme, host.lower())) or ("",))[0]
                 entry = _from_keyring((self._index_of(bare), host), user or None)
                 if entry:
-                    self._logins[scheme, host.lower()] = entry
+                    self._by_host[scheme, host.lower()] = entry
         return self.find(bare)
 
-    def _of_host(self, url: str) -> Login | None:
+    def _of_host(self, url: str) -> UserAndPassword | None:
         scheme, host = urlsplit(url)[:2]
         schemes = ("https", "http") if scheme == "https" else (scheme,)
-        candidates = [self._logins.get((each, host.lower())) for each in schemes]
+        candidates = [self._by_host.get((each, host.lower())) for each in schemes]
         known = next(filter(None, candidates), None)
         if known is not None and known[1]:
             return known
@@ -106,11 +106,12 @@ class Credentials:
             return None
 
 
-class RenewedLogin:
+class RenewedCredentials:
     """The credentials of a process that outlives its tokens. Thread-safe.
 
     `read_url` returns the index URL as it is configured now, and `url` is its first result. After a
-    401, that URL, netrc and the keyring are read again. `on_use` is called for each login found.
+    401, that URL, netrc and the keyring are read again. `on_use` is called whenever credentials are
+    found.
     """
 
     def __init__(self, url: str, read_url: Callable[[], str], on_use: Callable[[], None]) -> None:
@@ -148,7 +149,7 @@ class RenewedLogin:
             return self.find(url)
 
 
-class FixedLogin:
+class FixedCredentials:
     """Credentials that are one Authorization value for the host of a URL, or none at all."""
 
     def __init__(self, url: str, authorization: str | None) -> None:
@@ -167,7 +168,7 @@ def basic(user: str, password: str) -> str:
     return "Basic " + b64encode(f"{user}:{password}".encode()).decode()
 
 
-def _from_keyring(services: Iterable[str], user: str | None) -> Login | None:
+def _from_keyring(services: Iterable[str], user: str | None) -> UserAndPassword | None:
     """Ask the keyring library if it is there, else the `keyring` command, by URL then host."""
     look_up = _of_library
     try:
@@ -180,7 +181,7 @@ def _from_keyring(services: Iterable[str], user: str | None) -> Login | None:
         return None
 
 
-def _of_library(service: str, user: str | None) -> Login | None:
+def _of_library(service: str, user: str | None) -> UserAndPassword | None:
     keyring = import_module("keyring")
     if hasattr(keyring, "get_credential"):
         credential = keyring.get_credential(service, user)
@@ -190,7 +191,7 @@ def _of_library(service: str, user: str | None) -> Login | None:
     return (str(user), password) if password else None
 
 
-def _of_command(service: str, user: str | None) -> Login | None:
+def _of_command(service: str, user: str | None) -> UserAndPassword | None:
     # Before version 25.2, keyring fails if no user name is given.
     arguments = (
         ["get", service, user] if user else ["--mode=creds", "--output=json", "get", service]

@@ -264,7 +264,7 @@ def pip_indexes(own_url: str, environ: Mapping[str, str] = os.environ) -> PipInd
 
 
 def pip_index(own_url: str, environ: Mapping[str, str], *, undo_setup: bool = False) -> str | None:
-    """Return the index that `pip install` uses without dpip, with its login; None for the default.
+    """Return the index that `pip install` uses without dpip, with credentials; None if default.
 
     Every command gets it from here. The node at `own_url` must not become its own upstream, so if
     pip names it, this is the index that pip had before. With `undo_setup`, that holds for any node

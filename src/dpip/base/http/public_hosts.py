@@ -1,7 +1,8 @@
 """The hosts whose files anybody may have, and which nodes therefore share. No I/O.
 
-That a host needs no login proves nothing: an index inside a company may be open to its network and
-still be secret. So the setting `public_hosts` lists those that are known to be public. An entry is
+That a host needs no credentials proves nothing: an index inside a company may be open to its
+network and still be secret. So the setting `public_hosts` lists those that are known to be public.
+An entry is
 
     download.pytorch.org                       a host, over HTTPS
     github.com/*/*/releases/download           a part of a host; * stands for one segment
@@ -105,7 +106,7 @@ def _root(text: str, entry: str) -> str:
 
 @lru_cache(256)
 def is_plain_url(url: str) -> bool:
-    """Return whether a URL has no login and no query, and a path that all servers read alike."""
+    """Return whether a URL has no credentials or query, and a path that all servers read alike."""
     if not url.startswith(("http://", "https://")) or "?" in url:
         return False
     try:

@@ -321,7 +321,7 @@ def _readable_rows(source: sqlite3.Connection, table: str, names: list[str]) -> 
 
 
 def version_of(path: Path) -> str:
-    """Return a text that changes with a database that this process does not have open.
+    """Return a string that changes with a database that this process does not have open.
 
     Raises OSError.
     """

@@ -93,7 +93,7 @@ def shell_startup_files(environ: Mapping[str, str], *, for_all_users: bool) -> l
         folder = Path("/etc/profile.d")
         return [folder / "dpip.sh"] if folder.is_dir() else []
     home, shell = Path.home(), Path(environ.get("SHELL") or "bash").name
-    # At a login, bash reads only the first of these that exists, so a new one would hide .profile.
+    # At login, bash reads only the first of these that exists, so a new one would hide .profile.
     of_bash = [home / name for name in (".bash_profile", ".bash_login") if (home / name).is_file()]
     paths = [home / ".profile", *of_bash[:1]]
     if shell in {"bash", "sh"} or (home / ".bashrc").is_file():

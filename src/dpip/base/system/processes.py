@@ -96,7 +96,7 @@ def launch_of(pid: int) -> tuple[list[str], dict[str, str]] | None:
 
 
 def started_with(value: str) -> Iterator[Path]:
-    """Yield the folders in /proc of the processes that have a text in their environment."""
+    """Yield the folders in /proc of the processes that have a string in their environment."""
     with contextlib.suppress(OSError):
         for name in filter(str.isdigit, os.listdir("/proc")):
             try:

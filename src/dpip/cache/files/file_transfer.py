@@ -31,8 +31,9 @@ The plan is from `node/relay/files/decision.py`. The words before it are one of 
   slower than upstream (`Follower._gives_up` in `features/peers/transfer/follow.py`).
 - "no peer had it": everything else. There are no peers, or this node was the first to want the
   file. Or the peer that has it was left out after an earlier failure, or sent wrong bytes. Or it
-  does not share the file, because there it is blocked or private, or upstream needs a login: such a
-  peer answers as if it did not have it. The docstring of `follow.py` says how a peer is chosen.
+  does not share the file, because there it is blocked or private, or upstream needs credentials:
+  such a peer answers as if it did not have it. The docstring of `follow.py` says how a peer is
+  chosen.
 
 The team's node is asked for the same files as peers, if it is connected. It has no reason of its
 own: if it fails, the log says "a file does not come from the team's node".

@@ -127,7 +127,7 @@ class Files:
         """The running searches for metadata, by key."""
 
     def for_index(self, catalog: Catalog) -> Files:
-        """Return the stored files of another index. Downloads need a login: see `for_file`."""
+        """Return the stored files of another index. Downloads need credentials: see `for_file`."""
         files = copy.copy(self)
         files._catalog = catalog
         # Metadata is stored for each index apart: what one says about a hash may be a lie.
@@ -462,7 +462,8 @@ class Files:
         try:
             return await self._read_sidecar(record)
         except AccessDenied:
-            # A refused login is no outage. The tool must hear of it, and not get a stored copy.
+            # A refusal of credentials is no outage. The tool must hear of it, and not get a stored
+            # copy.
             raise
         except UpstreamUnavailable:
             return None

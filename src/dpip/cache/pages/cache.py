@@ -1,7 +1,7 @@
 """The page cache: the one way from a request to a page, whichever way the request came in.
 
-A request names a cache, which is an index, and a client, which is a login. From there on a tool
-behind the proxy and a client of `/simple/` take the same steps:
+A request names a cache, which is an index, and a client, which has the credentials. From there on a
+tool behind the proxy and a client of `/simple/` take the same steps:
 
 1. `freshness.py` decides whether the stored page will do.
 2. If not, the index is asked. All clients that would send the same request wait for one.
@@ -10,9 +10,10 @@ behind the proxy and a client of `/simple/` take the same steps:
 
 A tool (`PageClient.is_tool`) takes the node for the index, and so differs within these steps:
 
-- It gets the index's refusals and errors as they are, such as the 401 that makes it log in.
+- It gets the index's refusals and errors as they are, such as the 401 that makes it authenticate.
 - It waits as long as the host accepts connections, because it has a time-out of its own.
-- Its failures make no other client back off, because its own login or `--cert` may be the reason.
+- Its failures make no other client back off, because its own credentials or `--cert` may be the
+  reason.
 
 The catalog is the only copy of a page. Each request reads it, so what a sync, a download or another
 process has written takes effect at once, and nothing has to be told to forget a page.
@@ -164,7 +165,7 @@ class PageCache:
         """Return a page as its index has it, or had it. No filter has been applied.
 
         `client` is a tool's, in place of the node's own. `others` have pages of the same index for
-        other logins, which are better than none in an outage. Raises ProjectNotFound,
+        other credentials, which are better than none in an outage. Raises ProjectNotFound,
         UpstreamUnavailable and UpstreamInvalid.
         """
         client, name = client or self.client, request.name
@@ -520,7 +521,8 @@ class PageCache:
             absent = absent._replace(http_status=error.status, location=location)
             if error.status not in _NOT_FOUND and self.catalog.index_url == OWN_INDEX:
                 # Others read the node's own index, and would take this for a deleted project. So
-                # it goes to the first of `others`: upstream's cache for tools with another login.
+                # it goes to the first of `others`: upstream's cache for tools with other
+                # credentials.
                 cache = lookup.others[0]
                 if not _replaces(error, cache.last_answer(name, client)):
                     return
@@ -629,7 +631,7 @@ def _is_for_other_tool(stored: PageContent | None, client: PageClient, own: Page
     """Return whether another answer has taken the place of a tool's `own` in the catalog.
 
     The catalog has one page for each project of an index. But two tools may ask at the same moment
-    and get different answers: one JSON and one HTML, or each what its login may see.
+    and get different answers: one JSON and one HTML, or each what its credentials may see.
     """
     if not client.is_tool:
         return False
@@ -655,8 +657,8 @@ def _replaces(refusal: IndexRefusal, stored: StoredAnswer | None) -> bool:
         return False
     if stored is None:
         return True
-    if refusal.status == 401 and not refusal.response.has_login:
-        # Tools try without their login first.
+    if refusal.status == 401 and not refusal.response.has_credentials:
+        # Tools try without their credentials first.
         return False
     if stored.content is None:
         # The later of two refusals counts.
@@ -664,10 +666,12 @@ def _replaces(refusal: IndexRefusal, stored: StoredAnswer | None) -> bool:
     if refusal.status not in _NOT_FOUND:
         # An expired token gets 401 or 403, or a redirect to a login form. The project still exists.
         return False
-    # Some registries hide a private project behind 404 from those who have not logged in.
+    # Some registries hide a private project behind 404 from those who have not authenticated.
     page = stored.content.response
-    lacks_login = page is not None and page.has_login and not refusal.response.has_login
-    return not lacks_login
+    lacks_credentials = (
+        page is not None and page.has_credentials and not refusal.response.has_credentials
+    )
+    return not lacks_credentials
 
 
 @contextlib.contextmanager

@@ -1,4 +1,4 @@
-"""With whose login a source is asked for pages: the node's own, or that of a tool."""
+"""With whose credentials a source is asked for pages: the node's own, or that of a tool."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class IndexRefusal(ProjectNotFound):
-    """An index has answered a tool with no page: with 404, a redirect, or a demand to log in.
+    """An index has answered a tool with no page: with 404, a redirect, or a demand to authenticate.
 
     The tool gets that response as it is. `is_stale`: it is the last one from before an outage.
     `denies_unknown_names`: a 403 of this index says the same as a 404.
@@ -154,8 +154,8 @@ class ConfiguredClient(NodeClient):
         return await self.source.fetch(name, known)
 
 
-class NoLogin:
-    """The PageFetcher of an index that only tools can ask, because they have the login."""
+class NoCredentials:
+    """The PageFetcher of an index that only tools can ask, because they have the credentials."""
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:  # noqa: ARG002
         """Raise UpstreamUnavailable."""

@@ -52,11 +52,11 @@ class FreshnessPolicy:
     """Whether the source is in the home, so that reading it asks nobody."""
 
     @classmethod
-    def for_tool(cls, max_age: float, *, has_login: bool, offline: bool) -> FreshnessPolicy:
+    def for_tool(cls, max_age: float, *, has_credentials: bool, offline: bool) -> FreshnessPolicy:
         """Return the policy for a tool that takes the node for the index."""
         return cls(
-            # The login may be another one than last time, or may have been revoked.
-            max_age=0.0 if has_login else max_age,
+            # The credentials may have changed since last time, or may have been revoked.
+            max_age=0.0 if has_credentials else max_age,
             max_absent_age=0.0,
             confirmed_for=0.0,
             # A tool backs off between its retries itself, and each of them must reach the index.

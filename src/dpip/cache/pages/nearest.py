@@ -73,7 +73,7 @@ class NearestPages:
             return None
         identity = self._index.identity()
         if identity is None or identity.authorization or identity.client_certificate:
-            # With a login, an index may show more.
+            # With credentials, an index may show more.
             return None
         copy = None
         for holder in self._copies:
@@ -83,7 +83,7 @@ class NearestPages:
         if copy.is_stale and copy.status == 304:
             # The holder cannot reach upstream either, and has nothing that is not stored here.
             return None
-        if copy.has_login:
-            # The team's node has logged in, so what comes from there is not for everybody.
-            self._index.note_login()
-        return received(structs.replace(copy, has_login=False), known, self._index.root)
+        if copy.has_credentials:
+            # The team's node has authenticated, so what comes from there is not for everybody.
+            self._index.note_credentials()
+        return received(structs.replace(copy, has_credentials=False), known, self._index.root)

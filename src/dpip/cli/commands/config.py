@@ -73,7 +73,7 @@ def _joined(name: str, arguments: list[str]) -> str:
     if len(arguments) > 1:
         settings.check_name(name)
         if not settings.is_quantity(name):
-            hint = "separate the items of a list with commas, and put a text with spaces in quotes"
+            hint = "separate the items of a list with commas, and quote a string that has spaces"
             raise UsageError(f"setting {name} takes one value, not {len(arguments)}", hint=hint)
     return " ".join(arguments)
 
@@ -82,11 +82,11 @@ def _list(config: settings.Settings, *, as_json: bool) -> int:
     values = {name: _masked(name, _plain(getattr(config, name))) for name in settings.names()}
     origins = settings.origins(config.home)
     width = max(map(len, values))
-    texts = {name: settings.as_text(name, value) for name, value in values.items()}
-    lines = [f"{name:<{width}}  {text}  ({origins[name]})" for name, text in texts.items()]
+    strings = {name: settings.as_text(name, value) for name, value in values.items()}
+    lines = [f"{name:<{width}}  {text}  ({origins[name]})" for name, text in strings.items()]
     # What the user has set comes last, next to the prompt.
     names = sorted(values, key=lambda name: origins[name] != "default")
-    rows = [(name, texts[name], origins[name]) for name in names]
+    rows = [(name, strings[name], origins[name]) for name in names]
     table = Table(("setting", "value", "from"), rows, {"default": "dim"})
     print_result(values, *lines, as_json=as_json, table=table)
     return 0

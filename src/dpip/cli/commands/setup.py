@@ -32,7 +32,7 @@ from dpip.base.system.programs import find_program
 from dpip.cli.arguments import add_json
 from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
-from dpip.client import control, service, setup, shell_files, team_login, uv_caches
+from dpip.client import control, service, setup, shell_files, team_credentials, uv_caches
 from dpip.client.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
 from dpip.client.setup import FILE_STOPS, UvWay, read, write
 from dpip.home import Home, prepare
@@ -123,10 +123,10 @@ def set_up(
     # The token is this user's secret, so it is written for no other scope.
     team = Invitation.parse(config.team) if config.team and scope == "user" else None
     if team is not None:
-        indexes = {**indexes, **team_login.proxied_index(team)}
+        indexes = {**indexes, **team_credentials.proxied_index(team)}
     planned = list(setup.changes(scope, os.environ, node, indexes=indexes, uv_way=uv_way))
     if team is not None:
-        planned = team_login.with_logins(planned, team, os.environ)
+        planned = team_credentials.with_credentials(planned, team, os.environ)
     files = {each.path: each for each in planned if each.path}
     changed = {each.tool for each in files.values()}
     answer: dict[str, Any] = {
@@ -155,8 +155,8 @@ def set_up(
                 record.created.append(str(path))
             record.files[str(path)] = scope
             has_token = team is not None and team.token in each.text
-            has_login = "@" in node and node in each.text
-            setup.write(path, each.text, private=has_login or has_token)
+            has_credentials = "@" in node and node in each.text
+            setup.write(path, each.text, private=has_credentials or has_token)
     # Another file or a variable may have priority.
     variables = setup.uv_variables(node, indexes) if uv_way is UvWay.VARIABLES else {}
     tools = setup.plain_tools(Path.cwd(), {**os.environ, **variables}, record.node)
@@ -278,7 +278,8 @@ def _url(config: Settings, scope: str) -> str:
     url = config._replace(host=host).url
     if scope == "global":
         return url
-    # Without a token, tools would send the login that netrc has for this host, and be refused.
+    # Without a token, tools would send the credentials that netrc has for this host, and be
+    # refused.
     if Credentials().find(url) or not is_reader_address(config.private_readers, host):
         prepare(config.home)  # The key of the token is kept there.
         return with_token(url, Owner(config.home).reader_token())

@@ -149,8 +149,8 @@ def archives_to_run(command: Sequence[str], environ: Mapping[str, str]) -> list[
 def _expanded(command: Sequence[str], environ: Mapping[str, str]) -> list[str]:
     """Return a command, followed by what a shell would make of its arguments with variables."""
     values = {**environ, "PWD": str(Path.cwd())}
-    texts = (arg.replace("$(pwd)", "${PWD}") for arg in command if "$" in arg)
-    return [*command, *(Template(text).safe_substitute(values) for text in texts)]
+    strings = (arg.replace("$(pwd)", "${PWD}") for arg in command if "$" in arg)
+    return [*command, *(Template(text).safe_substitute(values) for text in strings)]
 
 
 def _paths(arguments: Iterable[str]) -> list[Path]:

@@ -114,7 +114,7 @@ class QuarantineScope:
             for url in (OWN_INDEX, *self._catalog.indexes(name)):
                 index = self._catalog.for_index(url)
                 record = index.page_record(name)
-                # Upstream has a second page for the tools that use another login than the node.
+                # Upstream has a second page for the tools that use other credentials than the node.
                 is_same = record and record.origin and record.origin == quarantine.origin
                 if not is_same and source_key(url, self._source_of(name)) not in sources:
                     files += index.known_files(name)

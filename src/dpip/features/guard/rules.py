@@ -137,7 +137,7 @@ class Subject(msgspec.Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """A text that is equal for all spellings of the version."""
+        """A string that is equal for all spellings of the version."""
         return str(Subject(self.name, _canonical(self.version), self.sha256))
 
     def covers(self, version: str) -> bool:
@@ -219,7 +219,7 @@ class Cooldown:
                 return 0.0
         return self.seconds
 
-    def exceptions_without_logins(self) -> tuple[str, ...]:
+    def exceptions_without_credentials(self) -> tuple[str, ...]:
         """Return the exceptions in a form that others may see."""
         return tuple(re.sub(r"://.*@", "://", text) for text in self.exceptions)
 
@@ -361,5 +361,5 @@ def _is_in(version: str, specifiers: str) -> bool:
 
 
 def _location(url: str) -> str:
-    """Return an index URL without its scheme and login, which do not make it another index."""
+    """Return an index URL without scheme and credentials, which do not make it another index."""
     return url.partition("://")[2].rpartition("@")[2].rstrip("/").lower()

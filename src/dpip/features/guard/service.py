@@ -90,7 +90,8 @@ class GuardService(Service, Explainer):
         """Return whether only readers may learn of a project, a release or a file. Blocks."""
         index, name = self._core.index, subject.name
         if index.is_restricted():
-            # `share_upstream` is off, as it is if upstream needs a login: any name may be a secret.
+            # `share_upstream` is off, as it is if upstream needs credentials: any name may be a
+            # secret.
             return True
         if subject.sha256:
             return index.private_files.is_private(subject.sha256)

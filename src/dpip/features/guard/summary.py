@@ -41,7 +41,7 @@ class CooldownRule(msgspec.Struct, frozen=True):
 
 
 class RuleSummary(msgspec.Struct, frozen=True):
-    """The rules in force. `routes` has the source of each name or pattern, without logins.
+    """The rules in force. `routes` has the source of each name or pattern, without credentials.
 
     `malware_feeds` counts the home's own feeds, `team_malware` the projects that its team knows as
     malware.
@@ -60,7 +60,7 @@ class RuleSummary(msgspec.Struct, frozen=True):
         """Collect the rules of a policy and of a routing table."""
         own, team = policy.cooldown, policy.team
         cooldowns = [
-            CooldownRule(own.seconds, own.exceptions_without_logins(), is_of_team=False),
+            CooldownRule(own.seconds, own.exceptions_without_credentials(), is_of_team=False),
             CooldownRule(team.cooldown, team.cooldown_exceptions, is_of_team=True),
         ]
         return cls(

@@ -33,7 +33,7 @@ class PackageMetadata(NamedTuple):
         return cls(written=written, record=dependencies_in(written, path.name), path=path)
 
     def direct_url(self) -> str:
-        """Return the path or URL that it was installed from (PEP 610), or an empty text."""
+        """Return the path or URL that it was installed from (PEP 610), or an empty string."""
         try:
             return str(json.loads((self.path / "direct_url.json").read_bytes())["url"])
         except (OSError, ValueError, LookupError, TypeError):

@@ -1,7 +1,7 @@
 """Finds and downloads the files that pip would choose, in parallel, behind pip's own proxy.
 
-To the proxy and the node, this client is pip: it has pip's indexes, logins and User-Agent. So it
-gets the pages that pip would get, under the same rules. It makes no second attempt and asks no
+To the proxy and the node, this client is pip: it has pip's indexes, credentials and User-Agent. So
+it gets the pages that pip would get, under the same rules. It makes no second attempt and asks no
 keyring. Whatever fails is left to pip, which has its own ways to go on, and its own words.
 """
 

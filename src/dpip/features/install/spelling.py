@@ -49,8 +49,8 @@ def check_extras(
     used = {extra for choice in choices for extra in choice.extras}
     metadata = [packages[choice.record.name].written for choice in choices]
     requirements = [*lines, *(line for each in metadata for line in each.requires_dist)]
-    texts = [" ".join(groups) for line in requirements for groups in _EXTRAS.findall(line)]
-    texts += [extra for each in metadata for extra in each.provides_extra]
-    for extra in _NAME.findall(" ".join(texts)):
+    strings = [" ".join(groups) for line in requirements for groups in _EXTRAS.findall(line)]
+    strings += [extra for each in metadata for extra in each.provides_extra]
+    for extra in _NAME.findall(" ".join(strings)):
         if normalize(extra) in used and normalize(extra) != extra:
             raise FallbackToPip(f"this pip may not take the extra {extra} for {normalize(extra)}")

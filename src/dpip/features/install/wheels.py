@@ -56,7 +56,7 @@ def read_wheel(path: Path, *, to_install: bool) -> PackageMetadata:
 
 
 def _oddity(archive: zipfile.ZipFile, names: list[str], info: str) -> str:
-    """Return what is unusual about the files of a wheel, or an empty text."""
+    """Return what is unusual about the files of a wheel, or an empty string."""
     windows = os.name == "nt"
     places = wheel_install.destinations(names, wheel_install.FLAT, windows=windows)
     if len(set(places.values())) != sum(not name.endswith("/") for name in names):

@@ -32,7 +32,7 @@ class NodeSync:
 
     async def upstream(self) -> dict[str, Any]:
         """Return the node's settings `offline` and `index_url`, and what it takes from pip."""
-        url = await self._core.index.upstream.url_with_login()
+        url = await self._core.index.upstream.url_with_credentials()
         return {
             "offline": self._core.settings.offline,
             "index_url": self._core.settings.index_url,

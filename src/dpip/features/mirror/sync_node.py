@@ -45,7 +45,7 @@ def node_for_sync(settings: Settings) -> Iterator[Admin]:
                 # The user has started it, so its settings are not ours to change.
                 raise control.SettingsDiffer(
                     f"the node's upstream is {without_credentials(upstream['url'])}, but this"
-                    " command has another index, login or connection",
+                    " command has another index, credentials or connection",
                     hint="run `dpip node stop`, and sync again",
                 )
             # A node that has started by itself ignores variables such as PIP_INDEX_URL.

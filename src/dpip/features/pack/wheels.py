@@ -1,9 +1,9 @@
 """The wheels of an application: what is in them, and whether the archive has to include them.
 
 A wheel is only linked if the first start will be able to download it: it comes from an index, with
-a hash, and is sent to a client without a login. The last is found out by trying, with the client
-that the first start uses. Linked wheels are not downloaded; range requests read their lists of
-files.
+a hash, and is sent to a client without credentials. The last is found out by trying, with the
+client that the first start uses. Linked wheels are not downloaded; range requests read their lists
+of files.
 """
 
 from __future__ import annotations

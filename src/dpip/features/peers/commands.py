@@ -145,11 +145,11 @@ def _subscription(incoming: str | None, outgoing: str | None) -> str:
     """Describe the subscriptions between a peer and us from the status of each."""
     if incoming == outgoing == "approved":
         return "subscribed in both directions"
-    texts = []
+    strings = []
     for status, text in ((incoming, "we subscribe to it"), (outgoing, "it subscribes to us")):
         if status is not None:
-            texts.append(text if status == "approved" else f"{text} ({status})")
-    return ", ".join(texts) or "not subscribed"
+            strings.append(text if status == "approved" else f"{text} ({status})")
+    return ", ".join(strings) or "not subscribed"
 
 
 def _events(inspection: KoiState, args: argparse.Namespace) -> None:

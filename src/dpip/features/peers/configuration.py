@@ -45,8 +45,8 @@ def check_settings(settings: Settings) -> None:
         ("peer_networks", lambda text: ip_network(text, strict=False), settings.peer_networks),
         ("trusted_nodes", _key, settings.trusted_nodes),
     ]
-    for name, check, texts in checks:
-        for text in texts:
+    for name, check, strings in checks:
+        for text in strings:
             try:
                 check(text)
             except (KoiError, ValueError) as error:

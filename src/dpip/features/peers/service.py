@@ -96,8 +96,10 @@ class PeersService(Service, Explainer):
         self.port = PeerPort(core.settings, self.network, server.on_peer_port)
 
         self.routes = [
-            Route(f"/koi-net{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: self.koi_node.answer),
-            Route(f"/peer{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: server.answer),
+            Route(
+                f"/koi-net{AND_BELOW}", None, Access.OWN_CREDENTIALS, lambda _: self.koi_node.answer
+            ),
+            Route(f"/peer{AND_BELOW}", None, Access.OWN_CREDENTIALS, lambda _: server.answer),
         ]
         self.live_settings: LiveSettings = {LIVE_SETTINGS: self.port.apply}
         self.queries: Operations = {"key": self.key}

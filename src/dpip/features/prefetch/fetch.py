@@ -65,13 +65,13 @@ def prefetch(
         return url == upstream or (settings.cache_extra_indexes and url not in known)
 
     relayed = extra_indexes_of(tasks, is_relayed)
-    logins = {url: login for task in tasks for url, login in task.needs.logins.items()}
-    if upstream and (login := split_credentials(node.upstream_url)[1]):
-        logins.setdefault(upstream, login)
+    credentials = {url: pair for task in tasks for url, pair in task.needs.credentials.items()}
+    if upstream and (of_upstream := split_credentials(node.upstream_url)[1]):
+        credentials.setdefault(upstream, of_upstream)
     result, failed = PrefetchResult(), dict[CandidateFile, str]()
     with (
         own_proxy(node, connection_settings(), relayed) as proxy,
-        closing(PrefetchClient(node, proxy, logins, quiet=quiet)) as client,
+        closing(PrefetchClient(node, proxy, credentials, quiet=quiet)) as client,
         stored_packages(settings.home, relayed, upstream) as stored,
     ):
         planner, began = Planner(stored, client), time.time()

@@ -48,15 +48,21 @@ ATTEMPTS = 3
 class PrefetchClient:
     """Requests through the home's node. Indexes are named as in `stored_packages.py`.
 
-    `logins` are user names and passwords by index. Unless it is `quiet`, it shows its progress.
+    `credentials` are user names and passwords by index. Unless it is `quiet`, it shows its
+    progress.
     """
 
     def __init__(
-        self, node: HomeNode, proxy: OwnProxy, logins: Mapping[str, tuple[str, str]], *, quiet: bool
+        self,
+        node: HomeNode,
+        proxy: OwnProxy,
+        credentials: Mapping[str, tuple[str, str]],
+        *,
+        quiet: bool,
     ) -> None:
         self._node = node
         self.proxy = proxy
-        self._logins = logins
+        self._credentials = credentials
         self._reading = Progress("resolving", quiet=quiet)
         self._loading = Progress("downloading", unit="B", quiet=quiet)
         self._resolvers: dict[tuple[tuple[str, ...], ...], Resolver] = {}
@@ -72,10 +78,10 @@ class PrefetchClient:
         """Return the URL at which an index is asked."""
         return self._node.index_url if index == OWN else index
 
-    def _with_login(self, index: str) -> str:
-        if index not in self._logins:
+    def _with_credentials(self, index: str) -> str:
+        if index not in self._credentials:
             return self.url_of(index)
-        user, password = (quote(part, safe="") for part in self._logins[index])
+        user, password = (quote(part, safe="") for part in self._credentials[index])
         return index.replace("://", f"://{user}:{password}@", 1)
 
     def resolver(
@@ -83,14 +89,14 @@ class PrefetchClient:
     ) -> Resolver:
         """Return a resolver that reads indexes through the node, and builds nothing.
 
-        It has the logins of these and of `sources` only: it sends a login to all of its host.
-        `links` are pages of --find-links.
+        It has the credentials of these and of `sources` only: it sends them to the whole
+        host. `links` are pages of --find-links.
         """
         if (indexes, sources, links) not in self._resolvers:
             config = IndexConfig(
-                tuple(map(self._with_login, indexes)),
+                tuple(map(self._with_credentials, indexes)),
                 find_links=links,
-                logins=tuple(map(self._with_login, sources)),
+                credentials=tuple(map(self._with_credentials, sources)),
                 # Every page must be requested, so that the node stores it.
                 refresh=True,
                 connection=self.proxy.connection,

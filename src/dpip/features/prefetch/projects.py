@@ -22,7 +22,7 @@ from dpip.base.http.pip_config import extra_index_urls
 from dpip.base.http.urls import index_root, split_credentials, without_credentials
 from dpip.client.project_indexes import (
     MAX_INDEXES,
-    logins_in_variables,
+    credentials_in_variables,
     project_indexes,
     user_indexes,
 )
@@ -117,7 +117,7 @@ class Needs:
     """The URLs in --find-links."""
     has_only_links: bool = False
     """Whether the tool asks no index besides those pages."""
-    logins: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
+    credentials: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
     """User names and passwords by index."""
     uv_settings: Inputs = field(default_factory=Inputs, repr=False)
     """Some of them also limit the requirements of builds, which no lock file has."""
@@ -140,19 +140,19 @@ class Needs:
             exclude_newer_packages=self.uv_settings.exclude_newer_packages,
         )
 
-    def add_logins(self, urls: Iterable[str]) -> None:
+    def add_credentials(self, urls: Iterable[str]) -> None:
         """Add the credentials in URLs of indexes, unless they are variables."""
         for url in urls:
             if (
                 (root := index_root(url))
                 and "${" not in url
-                and (login := split_credentials(url)[1])
+                and (credentials := split_credentials(url)[1])
             ):
-                self.logins[root] = login
+                self.credentials[root] = credentials
 
     def add_indexes(self, urls: Sequence[str]) -> None:
         """Add indexes and their credentials."""
-        self.add_logins(urls)
+        self.add_credentials(urls)
         roots = filter(None, map(index_root, urls))
         self.indexes = tuple(dict.fromkeys((*self.indexes, *roots)))[:MAX_INDEXES]
 
@@ -200,9 +200,9 @@ def read(
                     tasks.append(InstallTask(project, target, needs, platform is None))
     # Variables know an index by its name only. Any project below could claim it for its own host.
     chosen = places[0] if len(places) == 1 else Path()
-    logins = logins_in_variables(chosen.resolve(), os.environ)
+    credentials = credentials_in_variables(chosen.resolve(), os.environ)
     for task in tasks:
-        task.needs.logins.update(logins)
+        task.needs.credentials.update(credentials)
     covered = {folder for task in tasks for folder in task.needs.folders}
     return [task for task in tasks if not _is_covered(task.project, covered)]
 
@@ -219,7 +219,7 @@ def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
     """Add what variables and the user's files say to the tool of a project."""
     tool, folder = tool_of(project.path), project.folder.absolute()
     configured = list(user_indexes(folder, os.environ))
-    needs.add_logins(index.url for index in configured)
+    needs.add_credentials(index.url for index in configured)
     needs.default_index = needs.default_index or default_index(tool, folder, os.environ)
     # The other tools do not read pip's configuration.
     own = [
@@ -243,8 +243,8 @@ def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
     needs.digest = _digest([needs.digest, needs.default_index, *needs.indexes, str(unread)])
 
 
-def _digest(texts: Iterable[str]) -> str:
-    return hashlib.sha256(ascii(list(texts)).encode()).hexdigest()
+def _digest(strings: Iterable[str]) -> str:
+    return hashlib.sha256(ascii(list(strings)).encode()).hexdigest()
 
 
 def _is_covered(project: LocalProject, covered: Set[Path]) -> bool:
@@ -484,7 +484,7 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
     needs.extra_index_urls.update(filter(None, map(index_root, everything.extra_index_urls)))
     needs.default_index = index_root(everything.index_url or "") or ""
     sourced = [source.index for inputs, _ in parts for source in inputs.sources]
-    needs.add_logins(sourced)
+    needs.add_credentials(sourced)
     needs.source_indexes.update(filter(None, map(index_root, sourced)))
     if everything.requirements:
         needs.requests.append(tuple(to_request(inputs, target) for inputs, _ in parts))

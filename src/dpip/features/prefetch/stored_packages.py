@@ -279,8 +279,8 @@ class StoredUrls(StoredIndex):
         """Return the files on a page of --find-links; None if it is not stored."""
         if url not in self._links:
             indexes = (
-                stored_links(self._catalog, as_requested(url), is_verified=is_verified)
-                for is_verified in {True, self.needs_certificate(url)}
+                stored_links(self._catalog, as_requested(url), verify_tls=verify_tls)
+                for verify_tls in {True, self.needs_certificate(url)}
             )
             index = next(filter(None, indexes), None)
             if index is None or (page := index.project(LINKS)) is None:
@@ -346,7 +346,7 @@ class StoredUrls(StoredIndex):
         return file.sha256 or self._last_hash(file.url)
 
     def _last_hash(self, url: str) -> str:
-        last = last_content(self._catalog, url, is_verified=self.needs_certificate(url))
+        last = last_content(self._catalog, url, verify_tls=self.needs_certificate(url))
         return last.sha256 if last else self._hash_on_public_page(url)
 
     def _hash_on_public_page(self, url: str) -> str:
@@ -413,7 +413,7 @@ class StoredPackages:
         places = [self._get(url)]
         if not self.urls.needs_certificate(url):
             places.append(self._get(url + UNVERIFIED))
-        # Pages of upstream are there if they came with the node's own login.
+        # Pages of upstream are there if they came with the node's own credentials.
         return [*places, self.own] if url in self.upstream else places
 
     def answering(self, url: str, name: str) -> StoredIndex:
@@ -440,7 +440,7 @@ class StoredPackages:
         return max(records, key=lambda pair: (not pair[0].absent, pair[0].confirmed_at))[1]
 
     def index_at(self, url: str) -> str:
-        """Return the index that answers for a URL: that URL without its login, or OWN."""
+        """Return the index that answers for a URL: that URL without its credentials, or OWN."""
         root = index_root(url)
         return root if root and root in self.relayed else OWN
 

@@ -128,7 +128,7 @@ class ImportSource:
             if error.status == 407 or not self._client.authorization:
                 raise
             raise AccessDenied(
-                f"{self.name} refuses the login ({error.status})",
+                f"{self.name} refuses the credentials ({error.status})",
                 hint="check the user name and the password, and that they may read this index",
                 status=error.status,
             ) from None

@@ -62,7 +62,7 @@ class PrivateService(Service):
         self.uploads = PrivateUploads(core, self.packages)
         self.routes = [
             Route("/integrity/{filename}", GET, Access.PROJECTS, self._attestations),
-            Route(f"/legacy{AND_BELOW}", None, Access.OWN_LOGIN, self._upload_server),
+            Route(f"/legacy{AND_BELOW}", None, Access.OWN_CREDENTIALS, self._upload_server),
         ]
         operation = core.changes.operation
         self.commands: Operations = {

@@ -2,8 +2,8 @@
 
 That is its archives, its pins, and its published and followed indexes. The daemon never gets
 private packages or those of other indexes, nor anything that links to one, because it shares its
-content with everybody. If upstream needs a login, it gets only the archives of published indexes.
-Commands update it before they report, and a node whenever the home changes.
+content with everybody. If upstream needs credentials, it gets only the archives of published
+indexes. Commands update it before they report, and a node whenever the home changes.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ FULL_INTERVAL = 3600.0
 REST = 5
 """After a sync, a node rests for this many times its duration, but at most `LONGEST_REST`."""
 LONGEST_REST = 30.0
-_LOGIN = re.compile(r"(?<=://)([^/]*)@")
+_CREDENTIALS = re.compile(r"(?<=://)([^/]*)@")
 
 
 class KuboUnavailable(DpipError):
@@ -65,9 +65,9 @@ class KuboUnavailable(DpipError):
 def client(settings: Settings) -> Kubo:
     """Return a client for the daemon. Raises UsageError for an invalid address."""
     # Not `split_credentials`: a token and a user with an empty password differ by the colon.
-    match = _LOGIN.search(settings.kubo)
+    match = _CREDENTIALS.search(settings.kubo)
     try:
-        url = server_url(_LOGIN.sub("", settings.kubo)).removesuffix("/api/v0")
+        url = server_url(_CREDENTIALS.sub("", settings.kubo)).removesuffix("/api/v0")
     except InvalidArgument as error:
         raise UsageError(f"setting kubo: {error}") from None
     return Kubo(url, authorization=unquote(match[1]) if match else None)

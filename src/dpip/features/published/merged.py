@@ -95,7 +95,7 @@ def merge(
                 hashes=ours.hashes | theirs.hashes,
                 size=theirs.size or ours.size,
                 requires_python=ours.requires_python,
-                # An empty text is a yank without a reason, so only None means "not yanked".
+                # An empty string is a yank without a reason, so only None means "not yanked".
                 yanked=theirs.yanked if ours.yanked is None else ours.yanked,
             )
     versions = dict.fromkeys([*upstream.versions, *versions_of(files.values())])

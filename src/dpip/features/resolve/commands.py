@@ -281,7 +281,7 @@ def _depends_on_texts_only(given: CommandInputs) -> bool:
     inputs, files = given.inputs, given.files
     if given.urls() or inputs.find_links or files.has_read_other or inputs.warnings:
         return False
-    # A variable may change too, and a login must not get into the cache.
+    # A variable may change too, and credentials must not get into the cache.
     return not any(re.search(r"\$\{|://[^/\s]*@", text) for text in files.texts.values())
 
 

@@ -132,22 +132,22 @@ def index_config(options: ResolveOptions, inputs: Inputs, default: DefaultIndex)
         connection=default.connection.trusting((*options.trusted_host, *inputs.trusted_hosts)),
         builds=_builds(options, inputs),
         no_sources=tuple(inputs.no_sources),
-        logins=tuple(inputs.logins),
+        credentials=tuple(inputs.credentials),
     )
 
 
 def _builds(options: ResolveOptions, inputs: Inputs) -> BuildOptions | None:
     """Return the options for builds of source distributions, if there are any."""
-    texts = [*inputs.config_settings, *options.config_settings]
-    if not (inputs.build_constraints or texts or options.no_build_isolation):
+    strings = [*inputs.config_settings, *options.config_settings]
+    if not (inputs.build_constraints or strings or options.no_build_isolation):
         return None
     values: dict[str, list[str]] = {}
-    for text in texts:
+    for text in strings:
         key, equals, value = text.partition("=")
         if not equals:
             raise UsageError(f"invalid setting {text!r}", hint="write it as KEY=VALUE")
         values.setdefault(key, []).append(value)
-    # As in pip, the backend gets a text for a key that is given once, and else a list.
+    # As in pip, the backend gets a string for a key that is given once, and else a list.
     settings = {key: each if len(each) > 1 else each[0] for key, each in values.items()}
     python = ""
     if options.no_build_isolation:

@@ -20,7 +20,7 @@ import msgspec
 
 from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
-from dpip.base.http.credentials import FixedLogin
+from dpip.base.http.credentials import FixedCredentials
 from dpip.base.http.pip_config import connection_settings
 from dpip.features.team import protocol
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
@@ -92,7 +92,7 @@ class TeamClient:
         self.settings = settings
         self._pool = AsyncPool()
         self._connection = connection
-        self._login = {"Authorization": f"Bearer {invitation.token}"}
+        self._credentials = {"Authorization": f"Bearer {invitation.token}"}
         self._files: dict[bool, IndexClient] = {}
         """By `public_only`."""
         self._proven_at = 0.0
@@ -203,7 +203,7 @@ class TeamClient:
 
     async def _exchange_once(self, query: protocol.Query) -> protocol.Answer:
         base, received = self.invitation.url, bytearray()
-        url, headers, limit = base + protocol.PATH, self._login, self.settings.page_size_limit
+        url, headers, limit = base + protocol.PATH, self._credentials, self.settings.page_size_limit
         if isinstance(query, protocol.AskKey):
             # It may go to a stranger.
             headers, limit = {}, MAX_HELLO
@@ -244,8 +244,10 @@ class TeamClient:
         url = self.invitation.url
         transport = partial(AsyncTransport, url, self._connection, pool=self._pool)
         if not self._files:
-            login = FixedLogin(url, self._login["Authorization"])
-            with_token = partial(transport, timeout=self.settings.upstream_timeout, login=login)
+            credentials = FixedCredentials(url, self._credentials["Authorization"])
+            with_token = partial(
+                transport, timeout=self.settings.upstream_timeout, credentials=credentials
+            )
             client = partial(IndexClient, url, retry_delay=self.settings.timeouts.index_retry)
             self._files = {
                 False: client(transport=with_token()),
@@ -254,8 +256,8 @@ class TeamClient:
         timeout = self.settings.timeouts.team_response
         if is_held:
             timeout += protocol.HOLD
-        # No login, not even one from netrc: the caller decides whether the token is sent.
-        return transport(timeout=timeout, login=FixedLogin(url, None))
+        # No credentials, not even one from netrc: the caller decides whether the token is sent.
+        return transport(timeout=timeout, credentials=FixedCredentials(url, None))
 
 
 def _clock_offset() -> float:

@@ -146,7 +146,8 @@ def _join(args: argparse.Namespace) -> Result:
         done = setup.set_up(settings.load(), record, as_service=not args.no_service)
         lines += setup.describe(done, dry_run=False)
     elif not args.no_setup:
-        # The tools were set up before. They still need the login, or that of a new invitation.
+        # The tools were set up before. They still need the credentials, or those of a new
+        # invitation.
         done = setup.set_up(settings.load(), record, as_service=False)
         # How the node is started has not changed.
         lines += setup.describe({k: v for k, v in done.items() if k != "service"}, dry_run=False)
@@ -240,15 +241,15 @@ def _summary(rules: TeamRules) -> str:
     return ", ".join(parts) or "none yet"
 
 
-def _remove_logins(record: setup.SetupRecord) -> list[str]:
+def _remove_credentials(record: setup.SetupRecord) -> list[str]:
     """Set up the user's tools anew, without the team; returns what the user has to know."""
     way = current_uv_way("user", os.environ)
-    # A file that has nothing but the login would not be written again.
+    # A file that has nothing but the credentials would not be written again.
     for name, scope in record.files.items():
         if scope == "user" and Path(name).is_file():
             write(Path(name), restore(read(Path(name))))
     done = setup.set_up(settings.load(), record, as_service=False, uv_way=way)
-    lines = ["Your own `dpip setup` still holds, without the team's login", *done["warnings"]]
+    lines = ["Your own `dpip setup` still holds, without the team's credentials", *done["warnings"]]
     if done["uv"] and (command := done["uv"]["command"]):
         # Their variables name the team's index, which uv.toml no longer has.
         lines.append(f"note: in open shells, uv stops until you run `{command}`")
@@ -283,7 +284,7 @@ def _leave(_: argparse.Namespace) -> Result:
         setup.undo(home, record, restored)
     config.apply(home, "team", config.change(home, "team", None))
     changes.change(home, leave_team, user=changes.user_name())
-    about_setup = _remove_logins(record) if has_own_setup else []
+    about_setup = _remove_credentials(record) if has_own_setup else []
     with Databases(home) as databases:
         forget_senders(databases.catalog, lambda name: not name.startswith(TEAM_SENDER)).result()
     lines = [

@@ -110,7 +110,7 @@ class RulesIssuer:
             routes=decisions.routes,
             rule_entries=[replace(entry, issuer="") for entry in in_force],
             cooldown=decisions.cooldown,
-            cooldown_exceptions=policy.cooldown.exceptions_without_logins(),
+            cooldown_exceptions=policy.cooldown.exceptions_without_credentials(),
             malicious=policy.advisories.malicious(),
             public_hosts=self._core.defaults.public_hosts.entries,
             quarantines=decisions.quarantines,
@@ -142,7 +142,7 @@ class RulesIssuer:
             quarantines=policy.quarantines_for_team(),
             feed_count=policy.feed_count,
             lists={
-                "cooldown_exceptions": policy.cooldown.exceptions_without_logins(),
+                "cooldown_exceptions": policy.cooldown.exceptions_without_credentials(),
                 "public_hosts": self._core.defaults.public_hosts.entries,
             },
         )

@@ -146,7 +146,7 @@ class Members:
                     query.is_answered.set()
 
     async def who_has(self, subject: str) -> dict[str, list[Holding] | str]:
-        """Return each member's copies of a subject, or a text that says why it did not answer."""
+        """Return each member's copies of a subject, or a string that says why it did not answer."""
         recent = time.time() - PATIENCE
         query = _Query(subject, {name for name, c in self._seen.items() if c.at > recent})
         self._queries.append(query)

@@ -13,7 +13,7 @@ from dpip.cli.additions import DoctorReport
 from dpip.client.command_files import read_text
 from dpip.client.lock_files import LockText, packages_in
 from dpip.client.project_indexes import project_indexes, read_toml, rows, table, uv_documents
-from dpip.client.team_login import login_url
+from dpip.client.team_credentials import credentials_url
 from dpip.simple.names import normalize
 from dpip.simple.routing import TEAM
 from dpip.store.routing_table import routes_at
@@ -67,8 +67,8 @@ def problems_in(
         return
     documents = uv_documents(folder, environ).values()
     urls = {str(row.get("url")) for document in documents for row in rows(document, "index")}
-    if login_url(team) not in urls:
-        yield "plain uv has no login for the team's index: run `dpip setup`"
+    if credentials_url(team) not in urls:
+        yield "plain uv has no credentials for the team's index: run `dpip setup`"
     strategies = [environ.get("UV_INDEX_STRATEGY")]
     strategies += [document.get("index-strategy") for document in documents]
     strategy = next(filter(None, strategies), "first-index")
@@ -141,8 +141,8 @@ def _dependencies(document: dict[str, Any]) -> set[str]:
         *table(document, "project", "optional-dependencies").values(),
         *table(document, "dependency-groups").values(),
     ]
-    texts = (text for group in groups if isinstance(group, list) for text in group)
-    matches = (_NAME.match(text) for text in texts if isinstance(text, str))
+    strings = (text for group in groups if isinstance(group, list) for text in group)
+    matches = (_NAME.match(text) for text in strings if isinstance(text, str))
     # A path, a repository or a member of the workspace needs no index. Nor do its own extras.
     elsewhere = [
         *table(document, "tool", "uv", "sources"),

@@ -125,7 +125,7 @@ class CopiesWanted(msgspec.Struct, tag=True):
 
 
 class PageAnswer(msgspec.Struct, tag=True):
-    """The page of a project. With `has_login`, the node keeps its upstream for readers."""
+    """The page of a project. With `has_credentials`, the node keeps its upstream for readers."""
 
     response: PageResponse
 

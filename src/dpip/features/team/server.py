@@ -200,14 +200,16 @@ class TeamServer:
         stored = await asyncio.to_thread(lambda: page.content.response)
         if stored is None or stored.url != f"{query.index}{name}/":
             return Nothing()
-        if stored.has_login or not stored.accepts_json:
+        if stored.has_credentials or not stored.accepts_json:
             return Nothing()
         headers = stored.headers | (_STALE if page.is_stale else {})
         if query.etag is not None and query.etag == stored.headers.get("etag"):
             stored = PageResponse(stored.url, 304, headers)
         # A client certificate or a VPN may protect the index. The member then shares as little.
-        has_login = self._core.index.is_restricted()
-        return PageAnswer(msgspec.structs.replace(stored, headers=headers, has_login=has_login))
+        has_credentials = self._core.index.is_restricted()
+        return PageAnswer(
+            msgspec.structs.replace(stored, headers=headers, has_credentials=has_credentials)
+        )
 
 
 def _is_from_earlier_dpip(query: protocol.Query) -> bool:

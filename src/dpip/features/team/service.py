@@ -129,7 +129,13 @@ class TeamService(Service, Explainer):
         self._server = TeamServer(core, self._issuer, self.members, key)
         # Members believe only what the team's node has signed, so it signs refusals too.
         self.routes = [
-            Route(protocol.PATH, POST, Access.OWN_LOGIN, self._endpoint, refuses_logins=True)
+            Route(
+                protocol.PATH,
+                POST,
+                Access.OWN_CREDENTIALS,
+                self._endpoint,
+                refuses_credentials=True,
+            )
         ]
         self.queries: Operations = {
             "team": self.status,

@@ -34,7 +34,7 @@ class WebService(Service):
         self._core = core
         self._features = guard, peers, team
         self.routes = [
-            Route(f"/{path}{AND_BELOW}", GET, Access.OWN_LOGIN, lambda _: self.answer)
+            Route(f"/{path}{AND_BELOW}", GET, Access.OWN_CREDENTIALS, lambda _: self.answer)
             for path in WEB_PATHS
         ]
         self._pages: WebPages | None = None

@@ -113,7 +113,7 @@ class Views:
         return f"{files[name]}\n".encode()
 
     async def search(self, visitor: Visitor, text: str, start: str) -> View:
-        """Show the projects whose names begin with a text, from the name `start` on."""
+        """Show the projects whose names begin with a string, from the name `start` on."""
         text = text[:MAX_QUERY].strip()
         projects = self._projects(visitor, normalize(text), start)
         results = await self.run(lambda: list(islice(projects, PAGE_SIZE + 1)))
@@ -123,7 +123,7 @@ class Views:
     def _projects(self, visitor: Visitor, prefix: str, start: str) -> Iterator[tuple[str, str]]:
         """Yield name and source of the visible projects with a prefix, in order. Blocks."""
         routes = self._core.index.routes()
-        # A mirror has too many names to look for a text inside each of them.
+        # A mirror has too many names to look for a string inside each of them.
         while rows := self._catalog.read(_NAMES, max(prefix, start), prefix + "~"):
             for name, source in rows:
                 # Uploads beside upstream's files are found by the page of their project.

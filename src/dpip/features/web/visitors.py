@@ -35,7 +35,7 @@ class Visitor:
 
     Everybody sees public packages, and whether the node is ready. Readers also see private packages
     and the node's activity: traffic, alarms, peers, members and rules. The owner also sees details
-    of problems. If upstream needs a login, only readers are admitted to any package.
+    of problems. If upstream needs credentials, only readers are admitted to any package.
     """
 
     is_reader: bool

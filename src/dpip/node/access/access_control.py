@@ -9,7 +9,7 @@ too. Three checks, in this order:
    read what is public, and change nothing.
 3. Caller. Private packages are for readers: clients with an address in `private_readers`, a token
    or the owner's session. For all others such packages do not exist.
-   Handlers ask `Readers` about it. A login that is not valid is refused (`policy.py`).
+   Handlers ask `Readers` about it. Credentials that are not valid are refused (`policy.py`).
 
 Nothing here grants the right to change anything: uploads need a token, and settings, routes and
 mirrors are changed by whoever may write the home's files.
@@ -162,7 +162,7 @@ class Readers:
         return self.has_valid_token(request) or self._has_session(request)
 
     def has_valid_token(self, request: Request) -> bool:
-        """Return whether the login of a request is a valid token, wherever it comes from."""
+        """Return whether the credentials of a request are a valid token, wherever it comes from."""
         secret = token_from_header(header(request, b"authorization") or "")
         return secret is not None and self._grants(secret)
 

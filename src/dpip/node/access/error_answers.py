@@ -15,16 +15,16 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import NOT_CACHED, ErrorResponse
 from dpip.base.http.urls import without_urls
-from dpip.simple.repository import LoginRequired, status_of
+from dpip.simple.repository import CredentialsRequired, status_of
 
 if TYPE_CHECKING:
     from starlette.requests import Request
 
 
-class PoetryLoginRequired(DpipError):
+class PoetryCredentialsRequired(DpipError):
     """poetry has sent no valid token. It gets HTTP 409, because it would ignore a 401."""
 
-    slug = "poetry-login-required"
+    slug = "poetry-login-required"  # Scripts rely on this name.
     http_status = 409
     default_hint = "run `dpip join`, or `poetry config http-basic.SOURCE __token__ TOKEN`"
 
@@ -35,7 +35,7 @@ def error_response(error: DpipError, *, for_owner: bool) -> ErrorResponse:
     if _has_urls(error) and not for_owner:
         message, hint = without_urls(message), without_urls(hint)
     headers = {"content-type": "application/json", **NOT_CACHED, **error.headers}
-    if isinstance(error, LoginRequired):
+    if isinstance(error, CredentialsRequired):
         headers["www-authenticate"] = 'Basic realm="dpip"'
     if error.retry_after is not None:
         headers["retry-after"] = str(max(1, math.ceil(error.retry_after)))
@@ -56,8 +56,8 @@ def stopping_poetry(error: DpipError, request: Request) -> DpipError:
     them, so it has no use for a 401.
     """
     is_poetry = (header(request, b"user-agent") or "").startswith("poetry/")
-    if is_poetry and request.method == "GET" and isinstance(error, LoginRequired):
-        return PoetryLoginRequired(error.message)
+    if is_poetry and request.method == "GET" and isinstance(error, CredentialsRequired):
+        return PoetryCredentialsRequired(error.message)
     return error
 
 

@@ -3,7 +3,7 @@
 No handler decides this by itself. Each route names an `Access` rule, and its handler is built
 over a `View`: the pages and blocks that one kind of caller may have. There are two, for
 readers of private packages and for everybody else. Neither has what the guard withholds.
-If upstream needs a login, everybody else gets no package at all (`cache/sharing.py`).
+If upstream needs credentials, everybody else gets no package at all (`cache/sharing.py`).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from dpip.node.access.private_packages import PublicPages, without_sharing
 from dpip.node.access.sessions import has_token, is_admin
 from dpip.simple.names import project_from_filename
 from dpip.simple.page import PageRequest
-from dpip.simple.repository import FileNotFound, InvalidLogin, LoginRequired
+from dpip.simple.repository import CredentialsRequired, FileNotFound, InvalidCredentials
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
@@ -47,7 +47,9 @@ class Access(enum.Enum):
     """The access rule of a route."""
 
     ANYONE = "it shows no package"
-    OWN_LOGIN = "it has a login of its own: upload tokens, signatures, proofs or the web session"
+    OWN_CREDENTIALS = (
+        "it has its own credentials: upload tokens, signatures, proofs or the web session"
+    )
     PROJECTS = "private projects exist only for readers"
     FILE_FACTS = "as PROJECTS, and a private file exists only for readers"
     FILES = "as FILE_FACTS, and a blocked file is refused"
@@ -57,7 +59,7 @@ class Access(enum.Enum):
 
 _PACKAGES = frozenset({Access.PROJECTS, Access.FILE_FACTS, Access.FILES})
 _CONTENT = frozenset({Access.PROJECTS, Access.FILE_FACTS, Access.FILES, Access.BLOCKS})
-_NEEDS_LOGIN = "the packages of this node need a login"
+_NEEDS_CREDENTIALS = "the packages of this node need credentials"
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -83,8 +85,8 @@ class Route:
     """None if the handler decides."""
     access: Access
     build: Callable[[View], Endpoint]
-    refuses_logins: bool = False
-    """The handler itself answers a login that is not valid. The path must have no parameters."""
+    refuses_credentials: bool = False
+    """The handler itself answers invalid credentials. The path must have no parameters."""
 
     @property
     def first_segment(self) -> str:
@@ -121,24 +123,29 @@ class Policy:
         public_pages = PublicPages(pages, access.index.is_private)
         self.everybody = View(False, public_pages, guarded(access.public_blocks))
 
-    def with_valid_logins(self, handler: Handler, routes: Sequence[Route] = ()) -> Handler:
-        """Answer 401 to a request with a login that is not valid, whatever it asks for.
+    def with_valid_credentials(self, handler: Handler, routes: Sequence[Route] = ()) -> Handler:
+        """Answer 401 to a request with credentials that are not valid, whatever it asks for.
 
         Taken for anonymous, it would get 404 for a private name. uv would then go on to its next
         index, where a stranger may own the name, and pip would not ask its keyring.
         """
         readers = self._access.readers
         exempt = {
-            (m, each.path) for each in routes if each.refuses_logins for m in each.methods or ()
+            (m, each.path)
+            for each in routes
+            if each.refuses_credentials
+            for m in each.methods or ()
         }
 
         async def checked(request: Request) -> Response:
-            has_login = header(request, b"authorization") is not None
+            has_credentials = header(request, b"authorization") is not None
             is_exempt = (request.method, request["path"]) in exempt
-            if has_login and not (
+            if has_credentials and not (
                 is_exempt or self._is_admin(request) or readers.has_valid_token(request)
             ):
-                raise InvalidLogin("the login is not `__token__` with a valid token of this node")
+                raise InvalidCredentials(
+                    "the credentials are not `__token__` with a valid token of this node"
+                )
             return await handler(request)
 
         return checked
@@ -172,7 +179,7 @@ class Policy:
             return await full(request, **parameters)
 
         match access:
-            case Access.ANYONE | Access.OWN_LOGIN:
+            case Access.ANYONE | Access.OWN_CREDENTIALS:
                 return public
             case Access.PROJECTS:
                 return by_caller
@@ -203,7 +210,7 @@ class Policy:
     async def _if_admitted(
         self, request: Request, answer: Callable[[], Awaitable[Response]]
     ) -> Response:
-        """Raise LoginRequired if upstream needs a login and the caller is no reader.
+        """Raise CredentialsRequired if upstream needs credentials and the caller is no reader.
 
         Tools then ask their keyring or stop. After a 404 they would go on to another index.
         """
@@ -211,14 +218,14 @@ class Policy:
 
         async def require_admission() -> None:
             if is_restricted() and not readers.is_allowed_by_credential(request):
-                raise LoginRequired(_NEEDS_LOGIN)
+                raise CredentialsRequired(_NEEDS_CREDENTIALS)
 
         if readers.is_allowed_by_address(request):
             return await answer()
         if is_restricted():
             await require_admission()
             return without_sharing(await answer())
-        # This very request may make the node find a login in the keyring.
+        # This very request may make the node find credentials in the keyring.
         return await checked_throughout(answer(), require_admission)
 
 

@@ -7,7 +7,7 @@ Beyond what ASGI specifies, applications can rely on this:
 - `client` and `scheme` come from the socket, never from the headers of a proxy.
 - `send` raises ConnectionError if the client is gone; `receive` does if the body is incomplete.
 - A response that is not finished reaches the client as a broken transfer.
-- A text under the key "reason" of `http.response.start` becomes the reason phrase, which is all
+- A string under the key "reason" of `http.response.start` becomes the reason phrase, which is all
   that installers show of an error.
 """
 

@@ -87,10 +87,10 @@ class RecentRequests:
         if (name := project_of_placeholder(path)) is not None:
             # It is no file: the tool has found on the page that it cannot have this release.
             path, error = f"/simple/{name}/", None
-        texts = None
+        strings = None
         if error is not None:
-            texts = error.slug, error.message[:LONGEST_TEXT], error.hint[:LONGEST_TEXT]
-        self._requests.append(PackageRequest(began, client_address(request), path, texts))
+            strings = error.slug, error.message[:LONGEST_TEXT], error.hint[:LONGEST_TEXT]
+        self._requests.append(PackageRequest(began, client_address(request), path, strings))
 
     def since(self, began: float, client: str) -> list[PackageRequest]:
         """Return the last request of a client for each path, newest first."""

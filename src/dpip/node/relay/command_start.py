@@ -42,7 +42,7 @@ class CommandStart:
         # As in `dpip run -- sh -c 'uv sync && dpip prefetch'`, whose outer command has not ended.
         await self.files.store_now()
         # With older credentials than the tool's, the node would not take its pages for upstream's.
-        await self.index.upstream.read_login_again()
+        await self.index.upstream.read_credentials_again()
         hosts = await self.defaults.describe(self.pages.upstream)
         # Each uv.lock names upstream too, whose origins are in `hosts` already.
         extra = (url for url in indexes if url != self.index.upstream.root)

@@ -1,4 +1,4 @@
-"""Connections to the hosts of tools, with each tool's own login and settings."""
+"""Connections to the hosts of tools, with each tool's own credentials and settings."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from cachetools import LRUCache
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import header
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
-from dpip.base.http.credentials import FixedLogin
+from dpip.base.http.credentials import FixedCredentials
 from dpip.base.http.urls import filename_in, origin
 from dpip.cache.outages import HostHealth
 from dpip.cache.pages.clients import IndexFailure
@@ -63,16 +63,16 @@ class ToolConnections:
         """The `_cookie_key` of cookies that came with pages."""
 
     def has_session(self, request: ToolRequest) -> bool:
-        """Return whether a request has a cookie that may be a login.
+        """Return whether a request has a cookie that may hold credentials.
 
         One that came with a page, as from a load balancer, gives no more than that request had.
         """
         cookies = request.cookie.split(";") if request.cookie else ()
         return any(_cookie_key(request, cookie) not in self._cookies for cookie in cookies)
 
-    def is_logged_in(self, request: ToolRequest) -> bool:
+    def sends_credentials(self, request: ToolRequest) -> bool:
         """Return whether the host may show a tool more than others, be it for a cookie."""
-        return request.has_login or self.has_session(request)
+        return request.has_credentials or self.has_session(request)
 
     def health(self, request: ToolRequest) -> HostHealth:
         """Return what is known about the host of a request."""
@@ -103,11 +103,13 @@ class ToolConnections:
             if response.status in TEMPORARY_STATUSES:
                 raise IndexFailure(response)
         if not self.has_session(request):
-            # These cookies are no login. One that renews a session would be.
+            # These cookies are not credentials. One that renews a session would be.
             for cookie in response.cookies:
                 self._cookies[_cookie_key(request, cookie.partition(";")[0])] = None
         return msgspec.structs.replace(
-            response, accepts_json=request.accepts_json, has_login=self.is_logged_in(request)
+            response,
+            accepts_json=request.accepts_json,
+            has_credentials=self.sends_credentials(request),
         )
 
     async def aclose(self) -> None:
@@ -115,7 +117,7 @@ class ToolConnections:
         await asyncio.gather(*self._closing, *(host.pool.aclose() for host in self._hosts.values()))
 
     def client(self, request: ToolRequest, *, accept: str = "") -> IndexClient:
-        """Return a client with the login and the connection settings of a tool."""
+        """Return a client with the credentials and the connection settings of a tool."""
         host, headers = self._host(request), {"Accept": accept} if accept else {}
         if agent := header(request.http, b"user-agent"):
             headers["User-Agent"] = agent
@@ -124,7 +126,7 @@ class ToolConnections:
             request.context.connection,
             timeout=max(self._settings.upstream_timeout, request.context.timeout),
             pool=host.pool,
-            login=FixedLogin(request.url, request.authorization),
+            credentials=FixedCredentials(request.url, request.authorization),
             headers=headers,
             cookie=request.cookie,
         )

@@ -64,11 +64,11 @@ class LinkPages:
         return replace(request, context=direct)
 
     def _listed_hash(self, request: ToolRequest) -> str | None:
-        """Return the SHA-256 in the link to a URL, or an empty text; None if there is no link."""
+        """Return the SHA-256 in the link to a URL, or an empty string; None if there is no link."""
         wanted = url_digest(storable_url(request.url))
         for url in request.context.link_pages:
-            is_verified = request.for_page(url).is_verified
-            index = stored_links(self._catalog, url, is_verified=is_verified)
+            verify_tls = request.for_page(url).verify_tls
+            index = stored_links(self._catalog, url, verify_tls=verify_tls)
             page = index.project(LINKS) if index else None
             for file in page.files if page else ():
                 is_candidate = file.filename == request.filename and index_root(file.url)
@@ -126,7 +126,7 @@ class LinkPages:
             return self._catalog.is_stored(file.sha256)
         # Whether an unverified copy will do is decided when the file is requested.
         is_valid = index_root(file.url) is not None
-        return is_valid and last_content(self._catalog, file.url, is_verified=False) is not None
+        return is_valid and last_content(self._catalog, file.url, verify_tls=False) is not None
 
 
 def _without(project: Project, names: set[str]) -> Project:

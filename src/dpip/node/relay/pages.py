@@ -1,6 +1,6 @@
 """The pages of the index that a tool has named, asked for with that tool's own request.
 
-This module chooses the cache and the login, and says when a request is left to the host.
+This module chooses the cache and the credentials, and says when a request is left to the host.
 `cache/pages/cache.py` gets the page, as for any other client.
 
 A response is stored under the URL of its index, for the owner alone. That of upstream goes into the
@@ -80,9 +80,9 @@ class ToolClient(PageClient):
         *,
         nearest: NearestPages | None,
     ) -> None:
-        has_login = connections.is_logged_in(request)
+        has_credentials = connections.sends_credentials(request)
         policy = FreshnessPolicy.for_tool(
-            settings.page_max_age, has_login=has_login, offline=settings.offline
+            settings.page_max_age, has_credentials=has_credentials, offline=settings.offline
         )
         super().__init__(policy, connections.health(request), address.root)
         self.request, self.address = request, address
@@ -90,18 +90,18 @@ class ToolClient(PageClient):
         self._nearest = nearest
         self._is_known_index = address.root in _known_indexes(defaults, request)
         self._is_usual_url = request.url == address.url
-        # A public index has no login that could expire, so its 403 is that of an object store for a
-        # missing page. Upstream's counts only if it is known for that: others read its pages.
+        # A public index has no credentials that could expire, so its 403 is that of an object store
+        # for a missing page. Upstream's counts only if it is known for that: others read its pages.
         is_listed = nearest is None and defaults.public_hosts.lists(address.url)
         is_public = is_listed or address.url.startswith(DENIES_UNKNOWN_NAMES)
-        self._denies_unknown_names = is_public and not has_login
+        self._denies_unknown_names = is_public and not has_credentials
 
     @property
     def key(self) -> Hashable:
         """All that is sent to the host and may change its answer."""
         request = self.request
-        login = request.authorization, request.cookie, request.context.connection
-        return request.url, request.accept, login
+        credentials = request.authorization, request.cookie, request.context.connection
+        return request.url, request.accept, credentials
 
     async def fetch(self, name: str, known: Validators | None) -> Fetched:
         """Return a page that is not decoded. Raises IndexRefusal and IndexFailure, too."""
@@ -117,12 +117,14 @@ class ToolClient(PageClient):
         return received(response, known, self.index_url)
 
     def can_use(self, stored: PageContent) -> bool:
-        """Return whether a page has come in the same format, and with or without a login alike."""
+        """Return whether a page came in the same format, and with or without credentials alike."""
         request, response = self.request, stored.response
         if response is None or not self._is_usual_url or response.url != request.url:
             return False
         is_same_format = response.accepts_json == request.accepts_json
-        return is_same_format and response.has_login == self._connections.is_logged_in(request)
+        return is_same_format and response.has_credentials == self._connections.sends_credentials(
+            request
+        )
 
     def may_store(self, response: PageResponse) -> bool:
         """Return whether a response is from the usual URL, and has no password in its links."""
@@ -310,11 +312,11 @@ class RelayedPages:
         request, address = client.request, client.address
         others = []
         if address.root == self._index.upstream.root:
-            # Upstream has a cache for tools with another login, and one for the node's own.
+            # Upstream has a cache for tools with other credentials, and one for the node's own.
             others = [self._pages.of_index(address.root)]
             # With `trusted-host` in pip.conf, anybody may have written the node's own pages. They
             # are no fallback for a tool that checks the certificate.
-            if not (request.is_verified and self._index.upstream.is_unverified):
+            if not (request.verify_tls and self._index.upstream.is_unverified):
                 others.append(self._pages.upstream)
         cache = self._pages.of_index(self._index_url(request, address))
         return await cache.get(wanted, client, others)
@@ -332,7 +334,7 @@ class RelayedPages:
         is_same = root == upstream.root and upstream.identity() == request.identity(root)
         if is_same and not self._connections.has_session(request):
             return OWN_INDEX
-        return root if request.identity(root).is_verified else root + UNVERIFIED
+        return root if request.identity(root).verify_tls else root + UNVERIFIED
 
     def _has_rules(self, request: ToolRequest, address: PageAddress) -> bool:
         if address.name == LINKS:
@@ -342,7 +344,7 @@ class RelayedPages:
 
 def is_anonymous(content: PageContent) -> bool:
     """Return whether a page is known to have come without credentials."""
-    return content.response is not None and not content.response.has_login
+    return content.response is not None and not content.response.has_credentials
 
 
 def _known_indexes(defaults: DefaultIndexes, request: ToolRequest) -> set[str]:

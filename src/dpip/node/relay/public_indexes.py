@@ -5,9 +5,9 @@ asks for a file with `?sha256=`. None of them need be the owner, and yet they ch
 may choose the hash. So they get exactly what anybody could get from the host, less what the rules
 withhold:
 
-- Only listed URLs are requested, and only pages and archives. No login, cookie, query or client
-  certificate goes with the request, neither the caller's nor the node's.
-- A page that the owner has fetched with a login is neither sent nor searched.
+- Only listed URLs are requested, and only pages and archives. No credentials, cookie, query or
+  client certificate goes with the request, neither the caller's nor the node's.
+- A page that the owner has fetched with credentials is neither sent nor searched.
 - A stored file that is not for everybody is not sent. The host has to send those bytes itself.
 - A name that has another source is not requested, unless its route leads to that very index. For
   a caller who is no reader, a decoy is requested in its place (`node/access/decoys.py`).
@@ -58,7 +58,7 @@ MAX_INDEXES = 1000
 
 @dataclass(frozen=True)
 class AnonymousRequest(ToolRequest):
-    """A request of which nothing that may be a login reaches the host."""
+    """A request from which nothing that may hold credentials reaches the host."""
 
     decoy_url: str = ""
     """What the host is asked for, if the client has named a private project."""
@@ -129,7 +129,8 @@ class PublicIndexes:
             if self._defaults.is_public_url(AnonymousRequest(http, RelayContext(scheme)).url):
                 await self._defaults.load()
                 if self._connection is None:
-                    # A certificate is a login, and what comes unverified is not the host's.
+                    # A certificate counts as credentials, and what comes unverified is not the
+                    # host's.
                     configured = await asyncio.to_thread(connection_settings)
                     self._connection = configured._replace(client_certificate="", trusted_hosts=())
                 return AnonymousRequest(http, RelayContext(scheme, self._connection, sha256=sha256))
@@ -162,7 +163,7 @@ class PublicIndexes:
             page = renamed_page(await self._pages.filtered(asked, address), name)
         except IndexRefusal as refusal:
             status, target = refusal.response.status, refusal.response.headers.get("location")
-            if status in REDIRECTS and target and not refusal.response.has_login:
+            if status in REDIRECTS and target and not refusal.response.has_credentials:
                 link = self._link(request, urljoin(request.url, target.replace(address.name, name)))
                 return Response(None, 307, {"location": link})
             # Indexes on object stores, such as PyTorch's, answer 403 for the names that they lack.

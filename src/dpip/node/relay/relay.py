@@ -1,9 +1,9 @@
 """The relay: requests of a package tool behind the proxy, sent on to the host that the tool named.
 
 Through dpip a command must give the same result as without it. So the node sends the tool's own
-request (target, Accept, User-Agent, login), connects as the tool would, and returns the host's
-status and bytes. On the way it keeps pages and files, for outages and for the next time. This
-module decides who answers:
+request (target, Accept, User-Agent, credentials), connects as the tool would, and returns the
+host's status and bytes. On the way it keeps pages and files, for outages and for the next time.
+This module decides who answers:
 
     a page     `pages.py`; one of --find-links also `link_pages.py`
     a file     `files/`
@@ -28,7 +28,7 @@ from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.node.access.sessions import has_token
 from dpip.node.default_indexes import project_in_json_api
 from dpip.node.extended_pages import ExtendedPages
-from dpip.node.private_index import PrivateIndex, require_login
+from dpip.node.private_index import PrivateIndex, require_credentials
 from dpip.node.relay.errors import NotForPackages, OtherSource
 from dpip.node.relay.files.model import WayIn
 from dpip.node.relay.host_links import writes_no_lock
@@ -115,7 +115,7 @@ class Relay:
         for source in self.index.named_sources.values():
             if path := source.path_at(location):
                 if not own.is_reader:
-                    return await require_login(http)
+                    return await require_credentials(http)
                 return await self._for_named_source(http, source, path)
         response = await self.public.answer(http, location, own)
         return response or await own.answer(http, location)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from dpip.ipc.relay_protocol import RelayContext
     from dpip.simple.page import PageResponse
 
-_LINK_WITH_LOGIN = re.compile(rb"""(?:^|["'=])https?:\\?/\\?/[^/\s"'<>@]{1,8192}@""")
+_LINK_WITH_CREDENTIALS = re.compile(rb"""(?:^|["'=])https?:\\?/\\?/[^/\s"'<>@]{1,8192}@""")
 
 
 @dataclass(frozen=True)
@@ -127,7 +127,7 @@ class ToolRequest:
 
     @cached_property
     def authorization(self) -> str | None:
-        """The login of the tool. It is meant for one host only."""
+        """The credentials of the tool. They are meant for one host only."""
         return self._for_host(INDEX_AUTHORIZATION.encode())
 
     @cached_property
@@ -139,21 +139,21 @@ class ToolRequest:
         return header(self.http, name) if origin(self.url) == origin(self._target) else None
 
     def has_password_in(self, response: PageResponse) -> bool:
-        """Return whether a response to a login has links with credentials in them."""
+        """Return whether the response to an authenticated request has links with credentials."""
         if not self.authorization:
             return False
         texts = response.body, response.headers.get("location", "").encode()
-        return any(map(_LINK_WITH_LOGIN.search, texts))
+        return any(map(_LINK_WITH_CREDENTIALS.search, texts))
 
     @property
-    def has_login(self) -> bool:
+    def has_credentials(self) -> bool:
         """Whether the host may show the tool more than others."""
         return bool(self.authorization or self.context.connection.client_certificate)
 
     @cached_property
-    def is_verified(self) -> bool:
+    def verify_tls(self) -> bool:
         """False if the tool accepts any TLS certificate of the host."""
-        return self.identity(self.url).is_verified
+        return self.identity(self.url).verify_tls
 
     def identity(self, url: str) -> Identity:
         """Return as whom the tool connects to an index."""

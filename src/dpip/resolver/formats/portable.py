@@ -45,7 +45,7 @@ def portable(
             None, paths start at the working directory.
     """
     indexes = [*inputs.written.values(), *(pin.written for pin in solution.pins if not pin.url)]
-    # Logins are not part of the URLs of files, and a user name may be any short word.
+    # Credentials are not part of the URLs of files, and a user name may be any short word.
     names = {name for url in indexes for name in VARIABLE.findall(re.sub("//[^/]*@", "//", url))}
     values = {name: without_credentials(environ.get(name, "")) for name in sorted(names)}
     relative = [

@@ -122,7 +122,7 @@ class Inputs(msgspec.Struct):
     """Where single packages come from, as in `[tool.uv.sources]`."""
     no_sources: list[str] = []
     """Names or ":all:"."""
-    logins: list[str] = []
+    credentials: list[str] = []
     """URLs of indexes with the credentials for their hosts."""
     overrides: list[UserRequirement] = []
     """Requirements that replace all others on the same project."""
@@ -424,7 +424,7 @@ def _given(
 def _split(text: str, *, is_path: bool) -> tuple[str, str, str]:
     """Return name with extras, location and marker; the location is empty for a specifier.
 
-    With `is_path`, a text that may be a name or a path is a path.
+    With `is_path`, a string that may be a name or a path is a path.
     """
     named = _NAMED.fullmatch(text)
     head, text = (named["name"], named["location"]) if named else ("", text)

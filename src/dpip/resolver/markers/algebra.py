@@ -12,8 +12,8 @@ For example, `python_version >= "3.12" and sys_platform != "win32"` is
                          └─ from 3.12 ── sys_platform ─┬─ "win32" ──── FALSE
                                                        └─ any other ── TRUE
 
-A node has a branch for each range between "cuts" in the order of its variable's values. Texts are
-only compared for equality, so each has a cut on both sides, and all ranges between texts lead to
+A node has a branch for each range between "cuts" in the order of its variable's values. Strings are
+only compared for equality, so each has a cut on both sides, and all ranges between strings lead to
 the same node. Any other condition, such as one with `in`, is an independent Boolean variable.
 
 The module has three parts: nodes and the operations on them, from text to a diagram (`from_text`),
@@ -402,7 +402,7 @@ def _options(node: Diagram) -> Iterator[tuple[Clause, Marker]]:
         yield (variable,), branches[1]
         yield (_negations[variable],), branches[0]
     else:
-        # Cuts come in pairs around a text. The branches outside of these are all the same.
+        # Cuts come in pairs around a string. The branches outside of these are all the same.
         values = [cut.value for cut in node.cuts[::2]]
         for value, branch in zip(values, branches[1::2], strict=True):
             yield (f"{variable} == '{value}'",), branch

@@ -48,7 +48,7 @@ _OLD_NAMES = {
     "python_implementation": "platform_python_implementation",
 }
 _TURNED = {"<": ">", "<=": ">=", ">": "<", ">=": "<="}
-_FOR_TEXTS = {"==": eq, "===": eq, "!=": ne, "<": lt, "<=": le, ">": gt, ">=": ge}
+_FOR_STRINGS = {"==": eq, "===": eq, "!=": ne, "<": lt, "<=": le, ">": gt, ">=": ge}
 _TOKEN = re.compile(
     r"""\s*(?:
     (?P<paren>[()])
@@ -201,7 +201,7 @@ def evaluate(node: Node, environment: Mapping[str, str], extra: str = "") -> boo
     if variable in VERSIONS or variable == "platform_release":
         with suppress(InvalidSpecifier, InvalidVersion):
             return _specifier(operator + literal).contains(parse_version(value), prereleases=True)
-    return operator in _FOR_TEXTS and _FOR_TEXTS[operator](value, literal)
+    return operator in _FOR_STRINGS and _FOR_STRINGS[operator](value, literal)
 
 
 @lru_cache(maxsize=1024)

@@ -69,7 +69,7 @@ def declared_indexes(
             )
 
 
-def login_of(name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
+def credentials_of(name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
     """Return the user name and password for an index, from the variables of uv or poetry.
 
     Args:
@@ -78,14 +78,14 @@ def login_of(name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
     """
     for tool in ("UV_INDEX", "POETRY_HTTP_BASIC"):
         prefix = f"{tool}_{re.sub('[^A-Z0-9]', '_', name.upper())}"
-        login = environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")
-        if any(login):
-            return login
+        credentials = environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")
+        if any(credentials):
+            return credentials
     return None
 
 
-def with_login(url: str, login: tuple[str, str]) -> str:
+def with_credentials(url: str, credentials: tuple[str, str]) -> str:
     """Return a URL with a user name and a password."""
     parts = urlsplit(url)
-    secret = ":".join(quote(each, safe="") for each in login)
+    secret = ":".join(quote(each, safe="") for each in credentials)
     return parts._replace(netloc=f"{secret}@{parts.netloc.rpartition('@')[2]}").geturl()

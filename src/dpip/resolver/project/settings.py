@@ -19,7 +19,7 @@ from dpip.resolver.formats.requirements_txt import apply_names
 from dpip.resolver.formats.toml_document import dotted
 from dpip.resolver.locations import expand_variables, relative_path
 from dpip.resolver.names import normalize
-from dpip.resolver.project.indexes import declared_indexes, login_of, with_login
+from dpip.resolver.project.indexes import credentials_of, declared_indexes, with_credentials
 from dpip.resolver.project.workspace import UV
 from dpip.resolver.search.request import ALL, RESOLUTIONS
 
@@ -177,13 +177,13 @@ class _Settings(msgspec.Struct):
             case "index-url":
                 inputs.index_url = document.get(str, *keys)
             case "extra-index-url":
-                inputs.extra_index_urls += self.texts(keys)
+                inputs.extra_index_urls += self.strings(keys)
             case "find-links":
-                inputs.find_links += map(self.place, self.texts(keys))
+                inputs.find_links += map(self.place, self.strings(keys))
             case "no-index":
                 inputs.no_index |= document.get(bool, *keys)
             case "allow-insecure-host":
-                inputs.trusted_hosts += self.texts(keys)
+                inputs.trusted_hosts += self.strings(keys)
             case "no-binary" | "no-binary-package":
                 inputs.apply("--no-binary", self.names(keys))
             case "no-build" | "no-build-package" | "only-binary":
@@ -216,13 +216,13 @@ class _Settings(msgspec.Struct):
     def warn(self, keys: Keys, effect: str = "is ignored") -> None:
         self.inputs.warnings.append(f"{self.document.origin(keys)}: {dotted(keys)} {effect}")
 
-    def texts(self, keys: Keys) -> list[str]:
+    def strings(self, keys: Keys) -> list[str]:
         return [text for _, text in self.document.items(str, *keys)]
 
     def names(self, keys: Keys) -> str:
         """Return a list of packages, or all of them for `true`, as pip's options have it."""
         value = self.document.find(*keys)
-        return (ALL if value else "") if isinstance(value, bool) else ",".join(self.texts(keys))
+        return (ALL if value else "") if isinstance(value, bool) else ",".join(self.strings(keys))
 
     def requirements(self, keys: Keys) -> list[UserRequirement]:
         """Return a list of requirements. Tables, which are for one dependent, give a warning."""
@@ -236,8 +236,8 @@ class _Settings(msgspec.Struct):
 
     def markers(self, keys: Keys) -> list[str]:
         value = self.document.find(*keys)
-        texts = [value] if isinstance(value, str) else self.texts(keys)
-        return [requirement.parse(f"environment ; {text}").marker for text in texts]
+        strings = [value] if isinstance(value, str) else self.strings(keys)
+        return [requirement.parse(f"environment ; {text}").marker for text in strings]
 
     def place(self, written: str) -> str:
         """Return a value of --find-links. A path starts at the project."""
@@ -279,8 +279,12 @@ class _Settings(msgspec.Struct):
             expand_variables(self.document.get(str, *index.keys, key), self.environ)
             for key in ("username", "password")
         )
-        if login := (user, password) if password else login_of(index.name, self.environ):
-            inputs.logins.append(with_login(url, login))
+        if (
+            credentials := (user, password)
+            if password
+            else credentials_of(index.name, self.environ)
+        ):
+            inputs.credentials.append(with_credentials(url, credentials))
         if index.is_explicit:
             if is_default:
                 self.warn((*index.keys, "default"), "is ignored for an explicit index")

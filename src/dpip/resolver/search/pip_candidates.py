@@ -81,7 +81,7 @@ def applies(requirement: Requirement, markers: Mapping[str, str], extras: Iterab
     if not requirement.marker:
         return True
     if "platform_release" in requirement.marker or "platform_version" in requirement.marker:
-        # These are rarely valid versions. Some pips then compare texts, and others fail.
+        # These are rarely valid versions. Some pips then compare strings, and others fail.
         raise PipMayDiffer(f"versions of pip disagree about the marker of {requirement}")
     marker = parser.parse(requirement.marker)
     return any(parser.evaluate(marker, markers, extra) for extra in ("", *extras))

@@ -537,7 +537,7 @@ def _any_of(versions: str) -> str:
 
 
 def _were(versions: str) -> str:
-    """Return the verb for a text from `Wording.versions`: the plural for ranges and lists."""
+    """Return the verb for a string from `Wording.versions`: the plural for ranges and lists."""
     return "were" if any(sign in versions for sign in ("≥", "≤", " to ", ",")) else "was"
 
 

@@ -52,10 +52,10 @@ class SolutionScope:
         markers = {(each.requirement.marker, "") for each in given}
         markers |= {(source.marker, "") for source in request.sources}
         for pin in solution.pins:
-            texts = [requirement.marker for requirement in pin.record.requires]
+            strings = [requirement.marker for requirement in pin.record.requires]
             if pin.url and isinstance(project := facts.direct(pin.url), DirectReference):
-                texts += [source.marker for source in project.sources]
-            markers |= {(text, extra) for text in texts for extra in ("", *pin.extras)}
+                strings += [source.marker for source in project.sources]
+            markers |= {(text, extra) for text in strings for extra in ("", *pin.extras)}
         self._markers = [(parser.parse(text), extra) for text, extra in markers if text]
         self._target = request.target.variables
         self._decisions = self._decide(self._target)

@@ -288,11 +288,11 @@ class UniversalSearch:
             self.pins.values(), key=lambda each: (each[0].name, Version(each[0].version))
         )
         # A part that is the whole has the empty marker: then nothing was split.
-        texts = [algebra.text(part, everywhere) for part in self.solved]
+        strings = [algebra.text(part, everywhere) for part in self.solved]
         return Solution(
             tuple(replace(pin, marker=algebra.text(where, everywhere)) for pin, where in ordered),
             tuple(sorted(self.warnings)),
-            tuple(texts) if any(texts) else (),
+            tuple(strings) if any(strings) else (),
         )
 
 

@@ -115,13 +115,13 @@ class Universe:
 
     def _first(self, wanted: Callable[[Version], bool], start: int = 1) -> int:
         """Return the first number from `start` for which the monotone function `wanted` is true."""
-        count, texts = len(self.newest_first), self.newest_first
+        count, strings = len(self.newest_first), self.newest_first
         return bisect_left(
             range(count + 1),
             x=True,
             lo=start,
             hi=count + 1,
-            key=lambda number: wanted(parse(texts[count - number])),
+            key=lambda number: wanted(parse(strings[count - number])),
         )
 
     def _below(self, number: int) -> int:

@@ -96,8 +96,8 @@ def served_urls(files: Sequence[File]) -> list[str]:
     return [f"../../files/{key}/{name}" for key, name in zip(file_keys(files), names, strict=True)]
 
 
-def _consist_of(texts: Sequence[str], characters: bytes) -> bool:
-    return not "".join(texts).encode().translate(None, characters)
+def _consist_of(strings: Sequence[str], characters: bytes) -> bool:
+    return not "".join(strings).encode().translate(None, characters)
 
 
 def render(project: Project, urls: Sequence[str] | None = None) -> RenderedPage:

@@ -5,7 +5,8 @@ them. Put into a new catalog, it is an expired page. The index is asked for the 
 next request, and files that it has deleted meanwhile get their tombstones in the usual way.
 
 For example, the excerpt for a pinned `lamp-2.0-py3-none-any.whl` has the page of `lamp` with only
-the files of version 2.0, their metadata, and what says whether they were deleted or needed a login.
+the files of version 2.0, their metadata, and what says whether they were deleted or needed
+credentials.
 
 Excerpts are stored in `state.db`, so later releases have to read them. If a column in `_COLUMNS` or
 a field of `PageRecord` changes, `write_excerpts` must still accept the old ones.
@@ -159,7 +160,7 @@ def _shortened(value: bytes, name: str, is_wanted: Callable[[str], bool]) -> tup
     if (whole := project_in(value, name)) is None:
         return Project(name), b""
     project = with_files(whole, (f for f in whole.files if f.url and is_wanted(f.filename)))
-    # The response says whether the page has needed a login, and so who may read it.
+    # The response says whether the page has needed credentials, and so who may read it.
     if response := response_in(value):
         body = (encode_json_page if response.is_json else encode_html_page)(project)
         headers = {"content-type": response.content_type}

@@ -73,7 +73,7 @@ class FileRecord(NamedTuple):
 
     @property
     def required_blake2b(self) -> str:
-        """The digest that its content must have besides any SHA-256, or an empty text.
+        """The digest that its content must have besides any SHA-256, or an empty string.
 
         Without a page, the SHA-256 is only a caller's word, and a peer or a bucket may have such a
         file. So the digest in the URL has to be right too, unless that URL sends a large file.

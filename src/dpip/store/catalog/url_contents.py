@@ -74,45 +74,48 @@ def record_at(
 def note_content(catalog: Catalog, file: FileRecord, content: UrlContent) -> Future[None]:
     """Note what the URL of a record has sent."""
     value = [content.sha256, content.validators.etag, content.validators.last_modified]
-    key = _mark(file.url, is_verified=not file.index_url.endswith(UNVERIFIED))
+    key = _mark(file.url, was_tls_verified=not file.index_url.endswith(UNVERIFIED))
     return catalog.set_mark(key, json.dumps(value))
 
 
-def last_content(catalog: Catalog, url: str, *, is_verified: bool = True) -> UrlContent | None:
+def last_content(catalog: Catalog, url: str, *, verify_tls: bool = True) -> UrlContent | None:
     """Return what a URL has sent last, if that is still stored.
 
-    Only without `is_verified` does it count if it came without a check of the host's certificate.
+    Only without `verify_tls` does it count if it came without a check of the host's certificate.
     """
-    for was_verified in dict.fromkeys((is_verified, True)):
-        if mark := catalog.get_mark(_mark(storable_url(url), is_verified=was_verified)):
+    for was_tls_verified in dict.fromkeys((verify_tls, True)):
+        if mark := catalog.get_mark(_mark(storable_url(url), was_tls_verified=was_tls_verified)):
             sha256, etag, last_modified = json.loads(mark)
             if catalog.is_stored(sha256):
                 return UrlContent(sha256, Validators(etag, last_modified))
     return None
 
 
-def note_login(catalog: Catalog, url: str) -> None:
-    """Note that a URL has been requested with a login."""
-    if not has_had_login(catalog, url):
-        catalog.set_mark(_login_mark(storable_url(url)), "")
+def note_credentials(catalog: Catalog, url: str) -> None:
+    """Note that a URL has been requested with credentials."""
+    if not has_had_credentials(catalog, url):
+        catalog.set_mark(_credentials_mark(storable_url(url)), "")
 
 
-def has_had_login(catalog: Catalog, url: str) -> bool:
-    """Return whether `note_login` has noted a URL."""
-    return catalog.get_mark(_login_mark(storable_url(url))) is not None
+def has_had_credentials(catalog: Catalog, url: str) -> bool:
+    """Return whether `note_credentials` has noted a URL."""
+    return catalog.get_mark(_credentials_mark(storable_url(url))) is not None
 
 
 def marks_of_url(storable: str) -> list[str]:
     """Return the keys of all marks that the catalog may have about a `storable_url`."""
-    return [_login_mark(storable), *(_mark(storable, is_verified=each) for each in (True, False))]
+    return [
+        _credentials_mark(storable),
+        *(_mark(storable, was_tls_verified=each) for each in (True, False)),
+    ]
 
 
-def _login_mark(storable: str) -> str:
-    return f"login {url_digest(storable)}"
+def _credentials_mark(storable: str) -> str:
+    return f"login {url_digest(storable)}"  # Existing catalogs have this name.
 
 
-def _mark(storable: str, *, is_verified: bool) -> str:
-    return f"url {url_digest(storable)}{'' if is_verified else UNVERIFIED}"
+def _mark(storable: str, *, was_tls_verified: bool) -> str:
+    return f"url {url_digest(storable)}{'' if was_tls_verified else UNVERIFIED}"
 
 
 def release_name(url: str) -> str:
@@ -128,10 +131,10 @@ def release_name(url: str) -> str:
     return f"url_{url_digest(storable_url(url))[:32]}-0{suffix}"
 
 
-def stored_links(catalog: Catalog, url: str, *, is_verified: bool = True) -> Catalog | None:
+def stored_links(catalog: Catalog, url: str, *, verify_tls: bool = True) -> Catalog | None:
     """Return the index that has a page of `--find-links`, after its redirects; None if none has."""
     for _ in range(MAX_REDIRECTS):
-        index = catalog.for_index(url if is_verified else url + UNVERIFIED)
+        index = catalog.for_index(url if verify_tls else url + UNVERIFIED)
         record = index.page_record(LINKS)
         if record is None or not record.location:
             return None if record is None or record.absent else index

@@ -65,15 +65,17 @@ def test_builds_with_one_file_name_live_side_by_side(run: Run) -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize("reason", ["login", "query", "unlisted"])
+@pytest.mark.parametrize("reason", ["credentials", "query", "unlisted"])
 def test_peers_hear_nothing_of_other_files(run: Run, reason: str) -> None:
     async def scenario(local: LocalNetwork) -> None:
         index, file = second_index(local)
         peer = await local.fake(FakePeer(stage=""))
         url = await local.node(public_hosts=() if reason == "unlisted" else (index.origin,))
         file += "?token=secret" if reason == "query" else ""
-        login = basic("me", "secret") if reason == "login" else ""
-        content = await relay(local.nodes[url], url, file, sha256=CPU.sha256, login=login)
+        credentials = basic("me", "secret") if reason == "credentials" else ""
+        content = await relay(
+            local.nodes[url], url, file, sha256=CPU.sha256, credentials=credentials
+        )
         assert content == CPU.content
         assert not peer.seen
         assert not await offered(local, url)

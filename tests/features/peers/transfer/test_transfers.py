@@ -195,7 +195,7 @@ def test_private_and_blocked_files_are_not_shared(run: Run, command: str) -> Non
 
 
 @pytest.mark.parametrize(("share_upstream", "copies"), [(None, 2), (True, 1)])
-def test_what_needed_a_login_is_not_shared(
+def test_what_needed_credentials_is_not_shared(
     run: Run, share_upstream: bool | None, copies: int
 ) -> None:
     async def scenario(local: LocalNetwork) -> None:

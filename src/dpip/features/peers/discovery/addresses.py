@@ -33,7 +33,7 @@ class PeerAddresses:
         self.named: set[str] = set()
 
     def is_allowed(self, text: str) -> bool:
-        """Return whether a text is the IP address of a possible peer."""
+        """Return whether a string is the IP address of a possible peer."""
         try:
             address = ipaddress.ip_address(text)
         except ValueError:

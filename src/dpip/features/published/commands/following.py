@@ -84,16 +84,16 @@ def _keep(config: settings.Settings, wanted: Subscription, *, quiet: bool) -> No
         reading.keep_index(config, wanted, progress.show)
 
 
-def _save(config: settings.Settings, texts: list[str]) -> list[str]:
+def _save(config: settings.Settings, strings: list[str]) -> list[str]:
     # An empty list is written, too: without the setting, a default index would come back.
-    before = change(config.home, "followed_indexes", ",".join(texts), [check_followed_indexes])
-    if tuple(texts) != config.followed_indexes and Home(config.home).has_state():
+    before = change(config.home, "followed_indexes", ",".join(strings), [check_followed_indexes])
+    if tuple(strings) != config.followed_indexes and Home(config.home).has_state():
         with Databases(config.home) as databases:
             databases.catalog.expire_all_pages().result()
     if "DPIP_FOLLOWED_INDEXES" in os.environ:
         sys.stderr.write("warning: this has no effect while DPIP_FOLLOWED_INDEXES is set\n")
     apply(config.home, "followed_indexes", before)
-    now = {one.label: one for one in map(Subscription.parse, texts)}
+    now = {one.label: one for one in map(Subscription.parse, strings)}
     ended = [
         one
         for one in followed(config)
@@ -104,8 +104,8 @@ def _save(config: settings.Settings, texts: list[str]) -> list[str]:
             for one in ended:
                 release(archives, one.label, only_whole=one.label in now)
     if ended or any(one.keep or one.root for one in now.values()):
-        kubo.update_daemon(config._replace(followed_indexes=tuple(texts)), "the setting is saved")
-    return texts
+        kubo.update_daemon(config._replace(followed_indexes=tuple(strings)), "the setting is saved")
+    return strings
 
 
 def parse_address(text: str) -> tuple[str, int | None]:
@@ -145,6 +145,6 @@ def serve(config: settings.Settings, address: str | None, command: str) -> None:
     sys.stderr.write(f"Others follow it with: {command}@{url}\n")
     if UpstreamSharing(config).is_restricted():
         sys.stderr.write(
-            "warning: this node serves only readers, because upstream needs a login\n"
+            "warning: this node serves only readers, because upstream needs credentials\n"
             "hint: publish from another home, or run `dpip config set share_upstream on`\n"
         )

@@ -173,7 +173,7 @@ def _create(config: Settings, args: argparse.Namespace) -> None:
     public, private = _needed_files(config, args)
     if is_restricted := UpstreamSharing(config).is_restricted():
         sys.stderr.write(
-            "warning: upstream needs a login, but a home that imports this snapshot shares it\n"
+            "warning: upstream needs credentials, but a home that imports this snapshot shares it\n"
             "hint: run `dpip config set share_upstream off` there first\n"
         )
     with opened(config.home) as archives:

@@ -19,7 +19,12 @@ from dpip.base.errors import DpipError
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.files.model import LastDownload
 from dpip.simple.repository import FileNotFound, NoResponse, UpstreamUnavailable
-from dpip.store.catalog.url_contents import has_had_login, last_content, note_login, record_at
+from dpip.store.catalog.url_contents import (
+    has_had_credentials,
+    last_content,
+    note_credentials,
+    record_at,
+)
 
 if TYPE_CHECKING:
     from starlette.responses import Response
@@ -49,9 +54,9 @@ class DirectUrls:
         Raises NotForPackages if the host refuses, so that the tool sees how. Raises FileNotFound
         if the host has deleted the file, and the owner has not chosen to keep it.
         """
-        if has_login := self._connections.is_logged_in(request):
-            note_login(self._catalog, request.url)
-        last = last_content(self._catalog, request.url, is_verified=request.is_verified)
+        if has_credentials := self._connections.sends_credentials(request):
+            note_credentials(self._catalog, request.url)
+        last = last_content(self._catalog, request.url, verify_tls=request.verify_tls)
         if last is None:
             return None
         stale = LastDownload(sha256=last.sha256, is_unconfirmed=True)
@@ -64,14 +69,14 @@ class DirectUrls:
                 return stale
             return LastDownload(sha256=last.sha256) if asking.result() else None
         except FileNotFound as error:
-            # Some hosts hide a file behind 404, and tools try without their login first.
-            if has_had_login(self._catalog, request.url) and not has_login:
+            # Some hosts hide a file behind 404, and tools try without their credentials first.
+            if has_had_credentials(self._catalog, request.url) and not has_credentials:
                 raise NotForPackages(error.message) from None
             file = record_at(request.url, request.project, request.archive_name, last.sha256)
             await asyncio.to_thread(self._pages.deleted.require_kept, file)
             return LastDownload(sha256=last.sha256, is_deleted=True)
         except DpipError as error:
-            # A refused login is an UpstreamUnavailable too, but no temporary one.
+            # A refusal of credentials is an UpstreamUnavailable too, but no temporary one.
             is_temporary = isinstance(error, UpstreamUnavailable) and error.retry_after is not None
             if is_temporary or isinstance(error, NoResponse):
                 return stale
@@ -95,7 +100,7 @@ class DirectUrls:
             response.headers["cache-control"] = "no-store"
 
     async def _may_be_from_elsewhere(self, request: ToolRequest, sha256: str) -> bool:
-        last = last_content(self._catalog, request.url, is_verified=request.is_verified)
+        last = last_content(self._catalog, request.url, verify_tls=request.verify_tls)
         if last is not None and last.sha256 == sha256:
             return False
         if self._catalog.is_stored(sha256):

@@ -10,7 +10,7 @@ buckets have many tenants. And anybody can answer for a host whose certificate i
 3. Otherwise a stored file is sent for a URL that it has come from. For others, the host is asked.
 4. During an outage no host can be asked. Then a command trusts the indexes that it uses about their
    own hosts. It also trusts upstream and the public index about the hosts of their files, unless it
-   has a login or another index there.
+   has credentials or another index there.
 5. Without a hash, the file may be replaced at any time, so the host is asked if it can be.
 
 A hash that the command itself gives, as in a lock file, needs no page at all: see `decision.py`.
@@ -39,7 +39,7 @@ class PageClaim:
 
     url: str
     index_url: str
-    is_verified: bool
+    was_tls_verified: bool
     """Whether the page came with a check of the index's certificate."""
     is_default: bool
     """Whether the index is upstream or the public index."""
@@ -56,9 +56,9 @@ class WantedFile:
     """The request of a tool for the file at `url`."""
 
     url: str
-    is_verified: bool
+    verify_tls: bool
     """Whether the tool checks the certificate of the host."""
-    has_login: bool
+    has_credentials: bool
     indexes: tuple[str, ...]
     """The extra indexes that the command is configured with."""
     read_from: tuple[str, ...]
@@ -71,9 +71,9 @@ class WantedFile:
 
 def decide(claim: PageClaim, wanted: WantedFile) -> ClaimDecision:
     """Return what to do with a claim about the URL that is wanted."""
-    if wanted.is_verified and not claim.is_verified:
+    if wanted.verify_tls and not claim.was_tls_verified:
         return ClaimDecision.IGNORE
-    if claim.is_verified and not wanted.is_verified and not claim.has_hash:
+    if claim.was_tls_verified and not wanted.verify_tls and not claim.has_hash:
         # Nothing would check this download, and verified requests would get it later.
         return ClaimDecision.IGNORE
     is_read = claim.index_url in wanted.read_from
@@ -101,5 +101,5 @@ def _has_files_at_host(claim: PageClaim, wanted: WantedFile) -> bool:
     host = origin(wanted.url)
     if origin(claim.index_url) == host:
         return True
-    is_someone_elses = wanted.has_login or host in map(origin, wanted.indexes)
+    is_someone_elses = wanted.has_credentials or host in map(origin, wanted.indexes)
     return claim.is_default and wanted.is_at_default_host and not is_someone_elses

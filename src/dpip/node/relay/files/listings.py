@@ -173,7 +173,7 @@ class ToolListings:
         return PageClaim(
             url=file.url,
             index_url=url,
-            is_verified=not is_unverified,
+            was_tls_verified=not is_unverified,
             is_default=url in self.defaults.roots,
             has_hash=bool(file.other_hashes) or not listed.key.startswith("url-"),
             is_stored=is_stored,
@@ -183,8 +183,8 @@ class ToolListings:
     def _wanted(self, request: ToolRequest, query: FileQuery) -> WantedFile:
         return WantedFile(
             url=query.url,
-            is_verified=query.verify_tls,
-            has_login=bool(request.authorization),
+            verify_tls=query.verify_tls,
+            has_credentials=bool(request.authorization),
             indexes=query.indexes,
             read_from=request.context.read_from,
             is_at_default_host=query.is_at_default_host,

@@ -1,4 +1,4 @@
-"""A login that is not valid is refused, and never taken for no login."""
+"""Credentials that are not valid are refused, and never treated as missing."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dpip.base.http.credentials import basic
 from dpip.features.private.packages import PrivatePackages
 
 
-def invalid_logins(token: str) -> list[str]:
+def invalid_credentials(token: str) -> list[str]:
     return [
         basic("__token__", "wrong"),
         basic("__token__", ""),
@@ -31,9 +31,11 @@ def invalid_logins(token: str) -> list[str]:
 
 
 @in_office()
-async def test_an_invalid_login_is_refused_on_every_route(office: Office) -> None:
-    async def ask(method: str, url: str, login: str) -> tuple[int, str | None]:
-        async with office.session.request(method, url, headers={"Authorization": login}) as answer:
+async def test_invalid_credentials_are_refused_on_every_route(office: Office) -> None:
+    async def ask(method: str, url: str, credentials: str) -> tuple[int, str | None]:
+        async with office.session.request(
+            method, url, headers={"Authorization": credentials}
+        ) as answer:
             return answer.status, answer.headers.get("WWW-Authenticate")
 
     near = office.node("near")
@@ -41,12 +43,12 @@ async def test_an_invalid_login_is_refused_on_every_route(office: Office) -> Non
     for node, url in ((office.server, office.url), (near, await office.listen(near.application))):
         office.route("acme-*", "private", node)
         _, token = PrivatePackages(node.stored.state).add_token("ci", None, "2026", None)
-        for login in (basic("__token__", token), f"Bearer {token}"):
-            assert await ask("GET", f"{url}/simple/demo/", login) == (200, None)
+        for credentials in (basic("__token__", token), f"Bearer {token}"):
+            assert await ask("GET", f"{url}/simple/demo/", credentials) == (200, None)
         requests = [("GET", f"/simple/{name}/") for name in ("demo", "acme-tool", "unknown")]
         requests += [("GET", f"/{route}") for route in (*PATHS, "no/such/path")]
         requests += [("HEAD", f"/files/{GOOD.sha256}/{GOOD.filename}"), ("POST", "/legacy/")]
-        for login in invalid_logins(token):
+        for credentials in invalid_credentials(token):
             for method, path in requests:
-                found = await ask(method, url + path, login)
-                assert found == (401, 'Basic realm="dpip"'), (login, path)
+                found = await ask(method, url + path, credentials)
+                assert found == (401, 'Basic realm="dpip"'), (credentials, path)

@@ -1,4 +1,4 @@
-"""Upstream shows its pages to everybody, but its files only to a tool with a login."""
+"""Upstream shows its pages to everybody, but its files only to a tool with credentials."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, PASS_THROUGH, plan_head
 from dpip.ipfs.cid import CID, RAW
 
 pytestmark = pytest.mark.process
-LOGIN = basic("me", "secret")
+CREDENTIALS = basic("me", "secret")
 WAYS = {
-    "password": ("", {INDEX_AUTHORIZATION: LOGIN}),
+    "password": ("", {INDEX_AUTHORIZATION: CREDENTIALS}),
     "cookie": ("", {"Cookie": "session=secret"}),
     "signature": ("?token=secret", {}),
 }
@@ -29,7 +29,7 @@ WAYS = {
 
 class _ClosedFiles(IndexHandler):
     def _file(self, filename: str) -> None:
-        is_known = self.headers["Authorization"] == LOGIN
+        is_known = self.headers["Authorization"] == CREDENTIALS
         if is_known or "secret" in self.path + self.headers.get("Cookie", ""):
             return super()._file(filename)
         return self.send(401, "text/plain", b"who are you")
@@ -57,13 +57,13 @@ def as_tool(world: World, path: str, headers: dict[str, str]) -> tuple[int, byte
     return world.get(f"/upstream/{host}{path}", plan_headers([]) | owner | headers)
 
 
-def test_a_file_that_needed_the_login_of_a_tool_is_for_the_owner_alone(world: World) -> None:
+def test_a_file_that_needed_the_credentials_of_a_tool_is_for_the_owner_alone(world: World) -> None:
     for has_hash in (True, False):
         world.upstream.switches.hashes = has_hash
         for way, (query, headers) in WAYS.items():
             name = f"{way}{has_hash}".lower()
             world.upstream.add(name, file := wheel(name, "1.0", requires=["secret-plan"]))
-            # As after an attempt without the login, the node's own index has the page.
+            # As after an attempt without the credentials, the node's own index has the page.
             link, path = world.link(name), f"/packages/{file.filename}"
             for suffix, content in ((".metadata", file.metadata), ("", file.content)):
                 status, body = as_tool(world, path + suffix + query, headers)
@@ -81,11 +81,11 @@ def test_a_file_that_needed_the_login_of_a_tool_is_for_the_owner_alone(world: Wo
     world.upstream.switches.status = 503
     for name in ("passwordtrue", "passwordfalse"):
         [file] = world.upstream.projects[name]
-        # uv tries without its login first.
+        # uv tries without its credentials first.
         assert as_tool(world, f"/packages/{file.filename}", {}) == (200, file.content)
 
 
-def test_a_file_that_was_deleted_by_hand_is_fetched_with_the_login(world: World) -> None:
+def test_a_file_that_was_deleted_by_hand_is_fetched_with_the_credentials(world: World) -> None:
     """The catalog still has its row, and the node alone would be refused."""
     world.upstream.add("lamp", file := wheel("lamp", "1.0"))
     world.company.add("lamp", file)

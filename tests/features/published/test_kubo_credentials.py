@@ -1,4 +1,4 @@
-"""The login in the setting `kubo` reaches the daemon, and no message."""
+"""The credentials in the setting `kubo` reach the daemon, and no message."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Echo(BaseHTTPRequestHandler):
 
 
 @pytest.mark.parametrize(
-    ("login", "header"),
+    ("credentials", "header"),
     [
         ("", ""),
         ("to%2Fken=@", "Bearer to/ken="),
@@ -33,14 +33,14 @@ class Echo(BaseHTTPRequestHandler):
         ("ann:@", "Basic YW5uOg=="),
     ],
 )
-def test_the_login_in_the_url_is_sent(login: str, header: str) -> None:
+def test_the_credentials_in_the_url_are_sent(credentials: str, header: str) -> None:
     with HTTPServer(("127.0.0.1", 0), Echo) as server:
         threading.Thread(target=server.handle_request, daemon=True).start()
-        url = coerce("kubo", f"http://{login}127.0.0.1:{server.server_port}")
+        url = coerce("kubo", f"http://{credentials}127.0.0.1:{server.server_port}")
         with closing(kubo.client(Settings(Path(), kubo=url))) as daemon:
             assert daemon.call("version")["Version"] == header
 
 
-def test_an_invalid_address_is_shown_without_its_login() -> None:
+def test_an_invalid_address_is_shown_without_its_credentials() -> None:
     with pytest.raises(UsageError, match="setting kubo: 'http://host:port'"):
         kubo.client(Settings(Path(), kubo="http://ann:s3cret@host:port"))
