@@ -16,10 +16,11 @@ Why did a file come from upstream, and not from a peer?
 The sources are the shared bucket, peers, the team's node and the URL on the page ("upstream"), in
 this order. So upstream sends whatever the others have left. The node logs one line for each file:
 
-    lamp-1.0.tar.gz came from upstream (12 KiB): no peer was asked. Plan: the client gives its
+    lamp-1.0.tar.gz came from upstream (12 kB): no peer was asked. Plan: the client gives its
     hash; the request has credentials (for the owner; sources: store, host, tool)
 
-The plan is from `node/relay/files/decision.py`. The words before it are one of four reasons
+The plan is from `node/relay/files/decision.py`. A link of `/simple/` needs none, so its line ends
+with "the node's own index lists it". The words before the plan are one of four reasons
 (`FileTransfer.miss_reason`). If little was saved, `dpip status` shows the main one.
 
 - "no peer was asked", or in the status "files that are not shared": the plan says why. Of the
