@@ -214,6 +214,7 @@ def _add_variables(environ: dict[str, str], command: ToolCommand, url: str, upst
     elif name == "lock" and without_setup(url, upstream, own):
         # `pip lock` writes down the links of its index. Asked at upstream's URL, behind the proxy,
         # it gets upstream's links, and the files still come from the node.
+        # https://github.com/pypa/pip/blob/main/src/pip/_internal/utils/pylock.py
         environ.setdefault("PIP_INDEX_URL", upstream)
     environ |= fewer_downloads(command)
     is_pdm = command.program == "pdm"

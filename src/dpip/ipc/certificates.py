@@ -9,6 +9,7 @@ names. Then each command has an authority for all hosts, whose key exists only i
 
 On macOS and Windows, pip hands the certificates to the system. They follow Apple's "Requirements
 for trusted certificates" and RFC 5280, on which Microsoft's verifier is based.
+See https://pip.pypa.io/en/latest/topics/https-certificates/
 """
 
 from __future__ import annotations

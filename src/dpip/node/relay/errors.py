@@ -25,7 +25,8 @@ class PrivateIndexNotNamed(NotOnThisIndex):
     """Plain uv asks the public index for a private package: the project names no index for it."""
 
     slug = "private-index-not-named"
-    # For 403 and 404, uv shows words of its own.
+    # For 403 and 404, uv shows its own message in place of ours.
+    # https://github.com/astral-sh/uv/blob/main/crates/uv-distribution-types/src/status_code_strategy.rs
     http_status = 409
     has_public_urls = True
 
@@ -34,7 +35,7 @@ class NoPublicUrls(DpipError):
     """uv wants the URLs that files have on the public index, but upstream has paths of its own."""
 
     slug = "no-public-urls"
-    # For 403 and 404, uv shows words of its own.
+    # For 403 and 404, uv shows its own message in place of ours.
     http_status = 409
     default_hint = "name upstream as uv's default index, or run `dpip setup --undo`"
 

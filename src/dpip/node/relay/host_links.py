@@ -6,6 +6,9 @@
 
 A file that has no URL which the client may see gets a link to the node's `/files/`.
 
+uv's proxy indexes and their `artifact-base-url`: https://github.com/astral-sh/uv/pull/20790
+What `pip lock` writes: https://github.com/pypa/pip/blob/main/src/pip/_internal/utils/pylock.py
+
 A lock file must not say that a private name comes from the public index, where it may belong to a
 stranger. So only tools that write no lock file see private packages here, and dpip's own commands,
 which write down their true source. The same holds for the uploads of an extended project.

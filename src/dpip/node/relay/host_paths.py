@@ -4,7 +4,7 @@ Lock files name an index and the URLs of its files. So package tools keep their 
 node in its place, in one of three ways:
 
 - through the proxy of `dpip run`, where a rule keeps the relay from asking the host (`relay.py`);
-- at a URL below `/upstream/`, as with uv's proxy indexes;
+- at a URL below `/upstream/`, as with uv's proxy indexes (https://github.com/astral-sh/uv/pull/20790);
 - at `INDEX_FOR_LOCKS`, as plain `pip lock` does.
 
 The pages and files are those of `/simple/` and `/files/`, with other links (`host_links.py`).
@@ -122,7 +122,8 @@ class HostPaths:
             pages = self._pages
             if self.has_uploads_for(http, location, name):
                 # For `six==1.0` with hashes, uv would choose 1.0+acme1 and then refuse its hash.
-                # pip chooses among the files that have one of the hashes.
+                # pip chooses among the files with one of the hashes (`filter_unallowed_hashes`):
+                # https://github.com/pypa/pip/blob/main/src/pip/_internal/index/package_finder.py
                 is_uv = request.agent.startswith("uv/")
                 pages = ExtendedPages(pages, self._index.routes, only_if_pinned=is_uv)
             page = await pages.get(page_request(http, name, request.started))

@@ -4,6 +4,8 @@ The host's answer has more than the node knows, above all the vulnerabilities of
 pip-audit takes both their absence and a 404 for "none". So the node's own answer
 (`simple/server/legacy_json.py`) goes only to tools that write lock files, which want files and
 dependencies, and only for a rule or an outage. All other programs get the host's, or an error.
+
+See https://github.com/pypa/pip-audit/blob/main/pip_audit/_service/pypi.py
 """
 
 from __future__ import annotations

@@ -35,6 +35,7 @@ def unchanged_response(request: ToolRequest, page: Page) -> PageResponse | None:
         return None
     if response.content_type.endswith("json") and not request.accepts_json:
         # The page was stored for another tool. pip before 22.2, for one, reads only HTML.
+        # https://github.com/pypa/pip/pull/11158
         return None
     # Relative links are right only at the URL that the response has come from.
     return response if response.url == request.url else None

@@ -97,6 +97,7 @@ class DirectUrls:
             del response.headers["etag"]
         elif etag and await self._may_be_from_elsewhere(request, etag.partition(".")[0]):
             # uv installs from its cache without asking, whatever else a response says.
+            # https://github.com/astral-sh/uv/blob/main/crates/uv-installer/src/plan.rs
             response.headers["cache-control"] = "no-store"
 
     async def _may_be_from_elsewhere(self, request: ToolRequest, sha256: str) -> bool:
