@@ -66,13 +66,15 @@ def build(
 ) -> CompleteNode:
     """Build the node of a home. Raises UsageError and the errors of `Stores`.
 
+    `launch` says how the node was started, which it needs to reload its settings.
     `supervisor` decides when the background tasks run; by default, each on its own schedule.
     """
     # 1. The stores
     stored = Stores(settings.home)
     choose_team(settings, stored)
     foundation = Foundation(settings, stored)
-    # The KOI node starts later than all who use it, and they ask here whether it runs.
+    # The KOI-net node starts in the background, after the parts that use it have been built.
+    # Until then, `koi.node` is None.
     koi = KoiConnection()
     graph = PeerGraph(lambda: koi.node, settings)
 
@@ -122,8 +124,13 @@ def build(
 
 
 def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
-    private, guard, published = features.private, features.guard, features.published
-    peers, team, web = features.peers, features.team, features.web
+    """Collect the routes, admin operations and background tasks of all features."""
+    private = features.private
+    guard = features.guard
+    published = features.published
+    peers = features.peers
+    team = features.team
+    web = features.web
     sync = NodeSync(core, published.followed)
     return ServerExtensions(
         routes=[*private.routes, *published.routes, *peers.routes, *team.routes, *web.routes],

@@ -1,8 +1,8 @@
 """The client of the admin API, for commands.
 
-`GET /admin/NAME?KEY=TEXT` is a query, and `POST /admin/NAME` with a JSON object is a command. The
+`GET /admin/NAME?KEY=VALUE` is a query, and `POST /admin/NAME` with a JSON object is a command. The
 answer is one JSON value, or with a status other than 200 an error. Long operations answer with
-lines of JSON instead. `operations.py` has the names.
+lines of JSON instead. `node/application.py` lists the names, and each feature adds its own.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class Admin:
         raise NodeUnreachable(f"a node is using {home}, but cannot be reached")
 
     def get(self, name: str, /, **arguments: object) -> Any:
-        """Send a query. Arguments are sent as text."""
+        """Send a query. Arguments are sent as strings."""
         query = urlencode(arguments, errors="surrogateescape")
         with self._request(f"{name}?{query}", None, TIMEOUT) as response:
             return read_json(response)

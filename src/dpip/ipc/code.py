@@ -1,7 +1,7 @@
-"""Which code a process runs. A version number does not tell: a clone has many states under one.
+"""Identifies the code that a process runs. In a clone, it changes while the version does not.
 
 Each install compares its code with that of the node. Reading all files would delay it, so they are
-read only if a quick look finds a difference, as for two installations of the same wheel.
+read only if the results of `stat` differ, as for two installations of the same wheel.
 """
 
 from __future__ import annotations

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from dpip.store.stores import Stores
 
 TRAFFIC_MARK = "traffic"
+"""The key under which the catalog keeps the counters of `Traffic` between runs of the node."""
 
 
 class PublicIndexLookup:
@@ -46,7 +47,10 @@ class PublicIndexLookup:
 
 
 class Foundation:
-    """What the sources of packages are built on. Raises the errors of `State`."""
+    """The stores of a home, its routing table, its private files and its traffic counters.
+
+    This is step 1 of `compose.build`. Raises the errors of `State`.
+    """
 
     def __init__(self, settings: Settings, stored: Stores) -> None:
         save_index_url(settings, stored.catalog)
@@ -61,8 +65,9 @@ class Foundation:
             is_public_index=self.public_index.is_root,
         )
         self.routes = RoutingTable(stored.state, self._apply_routes)
-        # A secondary's catalog is a copy. A team would count the primary's savings once for each
-        # secondary.
+        """Call it for the current routes from project names to their sources."""
+        # A secondary counts from zero. Its catalog is a copy of the primary's, so a team would
+        # otherwise count the primary's savings once more for each secondary.
         counted = None if stored.home.is_secondary else stored.catalog.get_mark(TRAFFIC_MARK)
         self.traffic = Traffic.decode(counted or "")
 
@@ -71,6 +76,7 @@ class Foundation:
         return self.routes().source_of(name) != DEFAULT_SOURCE
 
     def _apply_routes(self, rows: Mapping[str, str]) -> Routes:
+        """Parse the routes of `state.db`, and tell `private_files` before they take effect."""
         routes = Routes.from_patterns(rows)
         self.private_files.add_routes(routes)
         return routes

@@ -65,13 +65,14 @@ class ToolConnections:
     def has_session(self, request: ToolRequest) -> bool:
         """Return whether a request has a cookie that may hold credentials.
 
-        One that came with a page, as from a load balancer, gives no more than that request had.
+        A cookie that the host has set with a page, as load balancers do, does not count: it gives
+        no more access than the request for that page had.
         """
         cookies = request.cookie.split(";") if request.cookie else ()
         return any(_cookie_key(request, cookie) not in self._cookies for cookie in cookies)
 
     def sends_credentials(self, request: ToolRequest) -> bool:
-        """Return whether the host may show a tool more than others, be it for a cookie."""
+        """Return whether a request has credentials of any kind, including a session cookie."""
         return request.has_credentials or self.has_session(request)
 
     def health(self, request: ToolRequest) -> HostHealth:
@@ -84,7 +85,7 @@ class ToolConnections:
 
     @contextlib.asynccontextmanager
     async def turn_for_lookup(self, request: ToolRequest) -> AsyncIterator[None]:
-        """Wait until few enough pages are being fetched that no tool has asked for."""
+        """Limit the number of concurrent requests for pages that no tool has asked for."""
         async with contextlib.AsyncExitStack() as stack:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(self._settings.timeouts.lookup_turn):

@@ -184,7 +184,7 @@ class RelayedPages:
         return None
 
     async def may_ask(self, request: ToolRequest, address: PageAddress) -> bool:
-        """Return whether an index may be asked for a name: a stranger may own it there."""
+        """Return whether an index may be asked for a name. This prevents dependency confusion."""
         root = address.root
         is_explicit = root in request.context.explicit and root != self._index.upstream.root
         return is_explicit or await self._index.may_ask(address.name, root)

@@ -181,7 +181,7 @@ class PublicIndexes:
         return with_notes(relayed(request, response, page.name, is_stale=page.is_stale), page)
 
     def _check_room(self, root: str) -> None:
-        """Raise UpstreamUnavailable for one index too many."""
+        """Raise UpstreamUnavailable if a new index would exceed the limit for their number."""
         is_named = root in self._defaults.public_hosts.indexes
         if root not in self._roots and not is_named and len(self._roots) >= MAX_INDEXES:
             hint = "name this one as an index in the setting public_hosts"

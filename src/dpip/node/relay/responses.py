@@ -127,7 +127,7 @@ def with_notes(response: Response, page: Page) -> Response:
 
 
 async def naming_routed(answering: Awaitable[Response], name: str) -> Response:
-    """Await a response, and say in it that a route has kept the tool's index from being asked."""
+    """Await a response, and add the header that says that its project is routed elsewhere."""
     note = {ROUTED: quote(name)}
     try:
         response = await answering

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SnapshotFallback:
-    """Its methods return None if no snapshot has what is requested, or if the host is there."""
+    """Serves pages and files of snapshots. None means that they have none, or the host is up."""
 
     layers: Sequence[UpstreamLayer]
     pages: PageSource
@@ -61,7 +61,7 @@ class SnapshotFallback:
         return naming_outage(await self.own.answer(request.http, location, files))
 
     async def _has_host(self, request: ToolRequest) -> bool:
-        """Return whether the host is there. Then its own answer counts, even if that is 404."""
+        """Return whether the host is reachable. Then its own answer counts, even if that is 404."""
         if self.connections.is_down(request):
             return False
         return await self.connections.health(request).accepts_connections()

@@ -147,7 +147,7 @@ class ToolRequest:
 
     @property
     def has_credentials(self) -> bool:
-        """Whether the host may show the tool more than others."""
+        """Whether the tool authenticates, with an Authorization header or a client certificate."""
         return bool(self.authorization or self.context.connection.client_certificate)
 
     @cached_property

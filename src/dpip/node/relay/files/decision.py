@@ -389,15 +389,15 @@ def _download(
         rules_of=OWN_INDEX if is_upstreams else file.index_url,
         # Others can read the node's own index, so it must not get what only this caller may have.
         as_node=query.way is WayIn.PYPI or has_other_credentials(query, file),
-        # `dpip resolve` and its kind go on with the store, and the response for a direct URL says
-        # what is stored about it. Only a plain install can have the file before it is stored.
+        # dpip's own commands read the store next, and the headers for a direct URL depend on what
+        # is stored. So only a plain install can have the file before it is stored.
         may_store_later=is_by_hash and query.way is WayIn.INDEX and not query.is_own_command,
     )
 
 
 def _why_no_peers(query: FileQuery, file: FileRecord, *, must_ask_host: bool) -> str:
     if query.is_private:
-        # Even the question would tell them something.
+        # Even a request for its hash would tell peers that this node uses the file.
         return "its project is private"
     if not file.is_verifiable:
         return "only its host can say what it contains"

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 
 class DirectUrls:
-    """Knows what the URLs of archives have."""
+    """Finds the stored copy of a direct URL, and asks the host whether it is still current."""
 
     def __init__(
         self, index: Index, catalog: Catalog, pages: Pages, connections: ToolConnections
@@ -89,7 +89,7 @@ class DirectUrls:
             return await self._connections.client(request).is_unchanged(request.url, known)
 
     async def limit_caching(self, request: ToolRequest, response: Response) -> None:
-        """Keep the tool from taking a file for that of its URL without asking again."""
+        """Set Cache-Control, so that the tool does not reuse a file that its URL may not have."""
         etag = response.headers.get("etag", "").strip('"')
         response.headers["cache-control"] = "no-cache"
         if etag.startswith("url-"):

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LatePages:
-    """Schedules these requests with `cache/pages/writes.py`."""
+    """Schedules the background requests for such pages with `cache/pages/writes.py`."""
 
     catalog: Catalog
     rules: ReleaseRules
@@ -61,7 +61,7 @@ class LatePages:
             self.own_pages.writes.fetch_later((origin(request.url), query.project), fetch)
 
     def fetch_as_node(self, query: FileQuery) -> None:
-        """Do the same with upstream's page, for a caller without a proxy."""
+        """Have upstream's page fetched later with the node's credentials, for a plain tool."""
         name = query.project
 
         async def fetch() -> None:

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ToolListings:
-    """Searches for a tool behind the proxy: all stored pages, and new ones with its credentials."""
+    """Finds listings for a tool behind the proxy, on stored pages or with its credentials."""
 
     upstream: ConfiguredIndex
     defaults: DefaultIndexes
@@ -141,7 +141,7 @@ class ToolListings:
     def _first_usable(
         self, request: ToolRequest, query: FileQuery, files: list[FileRecord]
     ) -> Listing | None:
-        """Return the first of some files of a page that counts for a request."""
+        """Return the first of `files` that has the requested URL and that `file_claims` accepts."""
         for file in (each for each in files if request.is_for(each.url)):
             claim = self._claim(file)
             trust = file_claims.decide(claim, self._wanted(request, query))
@@ -210,7 +210,7 @@ class ToolListings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PublicListings:
-    """Searches for anybody: only the pages that listed hosts have sent without credentials."""
+    """Finds listings for any caller, only on pages that listed hosts sent without credentials."""
 
     defaults: DefaultIndexes
     catalog: Catalog

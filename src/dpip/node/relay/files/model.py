@@ -50,13 +50,14 @@ class FileQuery:
     has_credentials: bool = False
     """Whether it sends a password, a client certificate or the cookie of a session."""
     has_nodes_credentials: bool = False
-    """Whether these are just the ones that the node itself sends to upstream."""
+    """Whether its credentials are the same that the node itself sends to upstream."""
     verify_tls: bool = True
     indexes: tuple[str, ...] = ()
     """The extra indexes that the command uses on this host."""
     has_explicit_index: bool = False
-    """Whether the user has chosen one of these for certain packages, as with uv's `explicit`."""
+    """Whether the user has tied certain packages to one of `indexes`, as with uv's `explicit`."""
     has_read_page: bool = False
+    """Whether the command has requested the project's page, unlike an install from a lock file."""
     is_own_command: bool = False
     """Whether it is `dpip resolve`, `pack` or `prefetch`."""
 
@@ -91,7 +92,9 @@ class FileQuery:
     pypi_index: str | None = None
     """The URL of PyPI's index, as pip knows it."""
     has_pypi_upstream: bool = False
+    """Whether upstream is PyPI itself, and not a mirror or a company's index."""
     has_bucket: bool = False
+    """Whether the node shares an object store with other nodes."""
     has_snapshots: bool = False
 
 
@@ -117,7 +120,7 @@ class Listing:
     trust: ClaimDecision
     """Whether a stored file with its hash may be sent for this URL."""
     file_as_listed: FileRecord | None = None
-    """For a revalidation: the same without a hash that only an earlier download has shown."""
+    """For a revalidation: `file` without the hash of its last download, which may be outdated."""
     has_stored_metadata: bool = False
 
 
@@ -148,10 +151,12 @@ class FileState:
     host_error: str = ""
     """Set if the host has refused to say whether the file has changed."""
     is_closed: bool = False
+    """Whether a closed index has the project, so that no other index may be asked for it."""
     is_on_upstreams_page: bool = False
     is_hash_refuted: bool = False
+    """Whether the digest in a URL of PyPI proves that the caller's hash is wrong."""
     copy_by_digest: str = ""
-    """The SHA-256 of that file."""
+    """The SHA-256 of the stored file that has the digest in the URL; empty if there is none."""
     is_on_stored_page: bool = False
     listing: Listing | None = None
     deleted: FileRecord | None = None
@@ -202,13 +207,14 @@ class Download:
     """A file that the cache is to get, from the first of its `sources` that has it."""
 
     file: FileRecord
-    """Its key is the hash. Its index says under which audience the catalog keeps it."""
+    """Its `key` is the hash. Its `index_url` determines who may read the stored file."""
     hash_source: HashSource
     audience: Audience
+    """For the log. Changing it changes no access: that follows from `file`."""
     sources: tuple[SourceKind, ...]
     """Some of STORE, PEERS and HOST, in this order."""
     index_url: str
-    """The index of the catalog whose metadata counts."""
+    """The index of the catalog under which the wheel's metadata file is looked up and stored."""
     rules_of: str = OWN_INDEX
     """The index of the catalog whose rules are checked before and while the file is sent."""
     as_node: bool = False
@@ -216,6 +222,7 @@ class Download:
     relays_metadata: bool = False
     """Whether a metadata file is the host's, and not read from the wheel."""
     may_store_later: bool = False
+    """Whether the response may end before the file is stored, which makes an install faster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -225,8 +232,9 @@ class FilePlan:
     steps: tuple[Download | SourceKind, ...]
     reason: str
     error: DpipError | None = None
-    """What the caller gets if no step has the file, or an error of its own."""
+    """What the caller gets if no step has the file, unless a step has failed with another error."""
     fetches_page_later: bool = False
+    """Whether the project's page is fetched in the background; see `late_pages.py`."""
 
     @property
     def download(self) -> Download | None:

@@ -122,7 +122,7 @@ class RelayedFiles:
                 reason = job.plan.reason if error is None else error.message
                 log.info("%s is left to its host, and not stored: %s", job.request.filename, reason)
                 raise NotForPackages(reason)
-        raise AssertionError(f"the source {step} belongs into a Download")
+        raise AssertionError(f"the source {step} belongs in a Download")
 
     async def _from_own_index(self, job: _Job) -> Response | DpipError:
         # Not `request.location`, which may name a decoy. The own index has decoys of its own.
@@ -212,7 +212,7 @@ class RelayedFiles:
         return self._of_indexes[index_url]
 
     async def _with_follow_ups(self, job: _Job, download: Download, response: Response) -> Response:
-        """Return the response with a file, and see to the warnings that its client should get."""
+        """Return the response, after scheduling the late page and warnings of a deleted file."""
         if job.plan.fetches_page_later and not job.query.way.has_proxy:
             # Only now: strangers can make up names faster than their pages are fetched.
             self.late_pages.fetch_as_node(job.query)
