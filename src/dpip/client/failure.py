@@ -35,7 +35,7 @@ def no_solution_reason(explanation: str, began: float) -> str:
 
 
 def withheld_reason(home: Path, text: str) -> str:
-    """Return why a node withholds files of a project in a text, or "". Raises DpipError."""
+    """Return why a node withholds files of a project in `text`, or "". Raises DpipError."""
     words = list(dict.fromkeys(re.findall(r"[a-z0-9][a-z0-9-]{0,60}", text)))[:100]
     notice = control.admin(home).get("withheld", names=",".join(words))
     return f"{notice['message']}; {notice['hint']}" if notice else ""

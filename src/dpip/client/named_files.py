@@ -208,7 +208,7 @@ def _add_direct(named: NamedFiles, urls: Iterable[str], hashes: set[str]) -> Non
 
 
 def _urls_in(text: str) -> list[str]:
-    """Return the URLs of the archives in a text, with their fragments."""
+    """Return the URLs of the archives in a string, with their fragments."""
     if "://" not in text or not any(mark in text for mark in ("@", ".whl", ".zip", ".t")):
         return []  # as for most projects and for the URL of an index, which need neither pattern
     # uv allows the semicolon of a marker directly after a URL.

@@ -190,8 +190,8 @@ class KoiNode:
         try:
             yield {
                 # These names are labels of metrics, so they keep the earlier word for events.
-                "peers: incoming news": importer.run,
-                "peers: outgoing news": lambda: publisher.run(should_publish, self._contacted),
+                "peers: incoming events": importer.run,
+                "peers: outgoing events": lambda: publisher.run(should_publish, self._contacted),
                 "peers: index heads": lambda: self._publish_heads(node),
             }
         finally:

@@ -126,7 +126,7 @@ class PrefetchClient:
         return page
 
     def why_withheld(self, text: str) -> str:
-        """Return why the node withholds files of a project that a text names; may be empty."""
+        """Return why the node withholds files of a project that a string names; may be empty."""
         with suppress(DpipError):
             # The node answers from the stored pages.
             self.proxy.wait_for_pages()
