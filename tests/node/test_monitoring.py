@@ -49,7 +49,7 @@ async def broken_off(request: Request) -> Response:
 
 
 def test_a_failed_request_has_a_line_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
-    stats = RequestStats(frozenset({"simple"}))
+    stats = RequestStats()
     ask(stats, down)
     (record,) = caplog.records
     for part in ("/simple/demo/", "the index is down"):
@@ -115,7 +115,7 @@ def test_every_request_is_counted_and_in_the_debug_log(caplog: pytest.LogCapture
 
     cached = Response()
     caplog.set_level(logging.DEBUG)
-    stats = RequestStats(frozenset({"simple"}))
+    stats = RequestStats()
     ask(stats, answer)
     ask(stats, answer)
     assert caplog.text.count("GET /simple/demo/: HTTP 200") == 2

@@ -42,7 +42,9 @@ def request_for(
 
 def monitored(handler: Any, stats: RequestStats | None = None) -> ASGIApp:
     """Return the application that answers with a handler as a node does, for strangers."""
-    return RequestMonitor(handler, stats or RequestStats(), is_owner=lambda _: False)
+    return RequestMonitor(
+        handler, stats or RequestStats(), is_owner=lambda _: False, routes=frozenset({"simple"})
+    )
 
 
 @dataclass(frozen=True)

@@ -55,7 +55,6 @@ class NodeApplication:
         self._serve_file = policy.protect(Access.FILES, self._packages.archives)
         self.relay = build_relay(core, build_own_index(core, policy.readers, self._serve_file))
         self.routes = (*self._package_routes(), *extensions.routes, *self._owner_routes())
-        self._stats.routes = frozenset(route.first_segment for route in self.routes)
         self.asgi = self._asgi()
 
     def _package_routes(self) -> list[Route]:
@@ -140,11 +139,12 @@ class NodeApplication:
         """Return the routes as one application, with what holds for all requests around each."""
         policy = self._policy
         access_control = AccessControl(self._core.settings)
+        segments = frozenset(route.first_segment for route in self.routes)
 
         def serve(handler: Handler) -> ASGIApp:
             checked = partial(
                 access_control.answer, policy.with_valid_credentials(handler, self.routes)
             )
-            return RequestMonitor(checked, self._stats, policy.is_owner)
+            return RequestMonitor(checked, self._stats, policy.is_owner, segments)
 
         return router(self.routes, policy.protect, serve)

@@ -43,12 +43,8 @@ prometheus_client.disable_created_metrics()  # type: ignore[no-untyped-call]
 class RequestStats:
     """Statistics of requests since the start. `registry` has them as metrics."""
 
-    def __init__(
-        self, routes: frozenset[str] = frozenset(), traffic: Traffic | None = None
-    ) -> None:
+    def __init__(self, traffic: Traffic | None = None) -> None:
         self._traffic = traffic or Traffic()
-        self.routes = routes
-        """First path segments with statistics of their own."""
         self.recent = RecentRequests()
         self.registry = registry = CollectorRegistry()
         self._durations = Histogram(
@@ -76,17 +72,15 @@ class RequestStats:
             registry=registry,
         )
 
-    def count(self, path: str, status: int, seconds: float, *, failed: bool) -> None:
+    def count(self, route: str, status: int, seconds: float, *, failed: bool) -> None:
         """Count one request. Its `status` is 0 if the client left before the response.
 
         `failed` is for errors of the node or upstream. Not every 5xx is one: 504 also means "not
         stored".
         """
-        route = path[1:].partition("/")[0]
-        key = route if route in self.routes else "other"
-        self._durations.labels(key).observe(seconds)
-        self._responses.labels(key, status).inc()
-        if key in _PACKAGE_ROUTES:
+        self._durations.labels(route).observe(seconds)
+        self._responses.labels(route, status).inc()
+        if route in _PACKAGE_ROUTES:
             self._package_requests.inc()
             self._package_failures.inc(failed)
             self._traffic.add(time.time(), requests=1, failures=failed)

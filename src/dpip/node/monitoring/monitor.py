@@ -38,15 +38,21 @@ class RequestMonitor:
     """The ASGI application for a handler.
 
     It counts each request in `stats`, and logs failures. It is the one place that turns the errors
-    of handlers into responses.
+    of handlers into responses. `routes` are the first path segments that have statistics of their
+    own; all others count as "other", so that clients cannot create labels.
     """
 
     def __init__(
-        self, handler: Handler, stats: RequestStats, is_owner: Callable[[Request], bool]
+        self,
+        handler: Handler,
+        stats: RequestStats,
+        is_owner: Callable[[Request], bool],
+        routes: frozenset[str] = frozenset(),
     ) -> None:
         self._handler = handler
         self._stats = stats
         self._is_owner = is_owner
+        self._routes = routes
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
@@ -89,7 +95,9 @@ class RequestMonitor:
             seconds = time.perf_counter() - began
             log.debug("%s %s: HTTP %d in %.3f s", request.method, path, status, seconds)
             failed = broke_off or (status >= 500 and refused is not None)
-            self._stats.count(path, status, seconds, failed=failed)
+            segment = path[1:].partition("/")[0]
+            route = segment if segment in self._routes else "other"
+            self._stats.count(route, status, seconds, failed=failed)
             self._stats.recent.add(request, began, refused)
 
     def _note_broken_off(self, path: str, error: DpipError) -> None:
