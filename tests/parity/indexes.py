@@ -50,10 +50,11 @@ class Wheel:
     more_members: tuple[Member, ...] = ()
     more_metadata: tuple[str, ...] = ()
     """Lines, such as `Provides-Extra: shade`."""
+    tag: str = "py3-none-any"
 
     @property
     def filename(self) -> str:
-        return f"{self.name}-{self.version}-py3-none-any.whl"
+        return f"{self.name}-{self.version}-{self.tag}.whl"
 
     @property
     def requires(self) -> list[str]:
@@ -78,7 +79,8 @@ class Wheel:
         members = {
             f"{self.name}.py": f"# {self.name} {self.version} by {self.maker}\n".encode(),
             f"{info}/METADATA": self.metadata,
-            f"{info}/WHEEL": b"Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+            f"{info}/WHEEL": b"Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: %b\n"
+            % self.tag.encode(),
         }
         record = f"{info}/RECORD,,\n"
         recorded = {x.path: x.content for x in self.more_members if x.is_in_record}
@@ -232,16 +234,18 @@ class Index:
 
     def _release(self, name: str, version: str) -> Response:
         """Answer as the public index's own JSON API, which poetry uses."""
-        for wheel in self.wheels:
-            if (wheel.name, wheel.version) == (name, version):
-                row = self._row(wheel)
-                row |= {"digests": row["hashes"], "packagetype": "bdist_wheel", "yanked": False}
-                row["upload_time_iso_8601"] = wheel.uploaded
-                info = {"name": name, "version": version, "summary": "", "yanked": False}
-                needs = {"requires_dist": wheel.requires, "requires_python": None}
-                body = json.dumps({"info": info | needs, "urls": [row]}).encode()
-                return Response(200, body, {"Content-Type": "application/json"})
-        return Response(404)
+        wheels = [each for each in self.wheels if (each.name, each.version) == (name, version)]
+        if not wheels:
+            return Response(404)
+        rows = [self._row(wheel) for wheel in wheels]
+        for wheel, row in zip(wheels, rows, strict=True):
+            kind = "sdist" if isinstance(wheel, Sdist) else "bdist_wheel"
+            row |= {"digests": row["hashes"], "packagetype": kind, "yanked": False}
+            row["upload_time_iso_8601"] = wheel.uploaded
+        info = {"name": name, "version": version, "summary": "", "yanked": False}
+        needs = {"requires_dist": wheels[0].requires, "requires_python": None}
+        body = json.dumps({"info": info | needs, "urls": rows}).encode()
+        return Response(200, body, {"Content-Type": "application/json"})
 
 
 def public_index() -> Index:

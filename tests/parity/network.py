@@ -29,6 +29,9 @@ from pip._internal.models.index import PyPI
 
 PUBLIC, PUBLIC_FILES = PyPI.netloc, PyPI.file_storage_domain
 COMPANY, STORE, LOOPBACK = "packages.company.test", "store.cloud.test", "127.0.0.1"
+TORCH = "download.pytorch.org"
+TORCH_FILES = "download-r2.pytorch.org"
+FORGE = "github.com"
 
 
 @dataclass(frozen=True)
@@ -94,7 +97,9 @@ class Certificates:
     def _issue(self, name: str, key: ec.EllipticCurvePrivateKey) -> bytes:
         is_authority, now = key is self._key, dt.datetime.now(dt.UTC)
         names: list[x509.GeneralName] = [x509.IPAddress(ipaddress.ip_address(LOOPBACK))]
-        names += map(x509.DNSName, (PUBLIC, PUBLIC_FILES, COMPANY, STORE))
+        names += map(
+            x509.DNSName, (PUBLIC, PUBLIC_FILES, COMPANY, STORE, TORCH, TORCH_FILES, FORGE)
+        )
         builder = x509.CertificateBuilder(
             issuer_name=x509.Name.from_rfc4514_string("CN=authority"),
             subject_name=x509.Name.from_rfc4514_string(f"CN={name}"),

@@ -1,0 +1,190 @@
+"""Both sides of an air gap, with real tools.
+
+The internet is behind a proxy on loopback. A connected machine has the variables for that proxy. A
+closed one has not, and the namespace in which tests run has no other network.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gzip
+import io
+import os
+import platform
+import subprocess
+import sys
+import tarfile
+import venv
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+from tests.air_gap.pytorch import PyTorchIndex
+from tests.parity.indexes import Gate, Index, Sdist, Wheel, public_index
+from tests.parity.network import (
+    COMPANY,
+    PUBLIC,
+    PUBLIC_FILES,
+    TORCH,
+    TORCH_FILES,
+    Certificates,
+    Network,
+)
+from tests.parity.tools import program_of
+
+
+def sources_of(wheel: Wheel) -> dict[str, str]:
+    """Return the files of a project that builds a wheel, and needs `saw` from PyPI for that."""
+    sources = wheel.sources
+    project = f"[project]\nname = '{wheel.name}'\nversion = '{wheel.version}'\n"
+    project += f"dependencies = {wheel.requires}\n"
+    return {
+        "pyproject.toml": sources["pyproject.toml"].replace("[]", "['saw']") + project,
+        "backend.py": "import saw" + sources["backend.py"],
+    }
+
+
+class SourceArchive(Sdist):
+    """A source archive with a build requirement."""
+
+    @cached_property
+    def content(self) -> bytes:
+        files = sources_of(Wheel(self.name, self.version, self.maker))
+        buffer = io.BytesIO()
+        with tarfile.open(fileobj=buffer, mode="w") as archive:
+            for path, text in {**files, "PKG-INFO": self.metadata.decode()}.items():
+                entry = tarfile.TarInfo(f"{self.name}-{self.version}/{path}")
+                entry.size = len(text.encode())
+                archive.addfile(entry, io.BytesIO(text.encode()))
+        return gzip.compress(buffer.getvalue(), mtime=0)
+
+
+DESK = Wheel("desk", "1.0", "PyPI")
+RUGS = [
+    Wheel(
+        "rug", "1.0", f"glibc 2.{minor}", tag=f"py3-none-manylinux_2_{minor}_{platform.machine()}"
+    )
+    for minor in (17, 28, 31)
+]
+LAMP = Wheel("lamp", "1.0+cpu", "PyTorch")
+"""It requires `bulb`, of which its index has an old copy."""
+SAFE = Wheel("safe", "1.0", "the company")
+VASE = Wheel("vase", "1.0+cpu", "a nightly build")
+ON_PYPI = [
+    DESK,
+    *RUGS,
+    *(Wheel("bulb", version, "PyPI") for version in ("1.0", "2.0")),
+    Wheel("lamp", "1.0", "PyPI"),
+    Wheel("saw", "1.0", "PyPI"),
+    SourceArchive("chair", "1.0", "a build"),
+]
+PASSWORD = "open-sesame"
+
+
+@dataclass
+class Machine:
+    """A user's home folder, with a `project` that has an empty virtual environment."""
+
+    home: Path
+    environ: dict[str, str]
+
+    @property
+    def project(self) -> Path:
+        return self.home / "project"
+
+    def run(self, commands: str, *, fails: bool = False) -> str:
+        """Run commands in a new shell, and return all output. With `fails`, one has to fail."""
+        done = subprocess.run(
+            ["bash", "-ec", commands],
+            cwd=self.project,
+            env=self.environ,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=300,
+            check=False,
+            start_new_session=True,
+        )
+        print(f"{self.home.name}$ {commands}\n{done.stdout}")
+        assert bool(done.returncode) == fails, done.stdout
+        return done.stdout
+
+    def write(self, files: dict[str, str]) -> None:
+        for name, text in files.items():
+            (self.project / name).write_text(text)
+
+    def files(self) -> dict[str, str]:
+        """Return the files of the project that would be committed."""
+        paths = (path for path in self.project.iterdir() if not path.name.startswith("."))
+        return {path.name: path.read_text() for path in paths if path.is_file()}
+
+    def installed(self) -> set[str]:
+        """Return a line such as "desk 1.0 by PyPI" for each package. No two files have the same."""
+        modules = self.project.glob(".venv/lib/*/site-packages/[a-z]*.py")
+        return {path.read_text().strip("# \n") for path in modules}
+
+    def start_afresh(self) -> None:
+        """Empty the virtual environment, and the caches of the tools."""
+        self.run("rm -rf ~/.cache/{pip,uv,pypoetry,pdm}")
+        venv.create(self.project / ".venv", clear=True, symlinks=True)
+
+
+class World(contextlib.ExitStack):
+    """The internet, and any number of machines. Their nodes are stopped at the end."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__()
+        self.folder = folder
+        self.network = self.enter_context(Network(Certificates(folder)).running())
+        self.pypi = public_index()
+        self.pypi.wheels = list(ON_PYPI)
+        self.pytorch = PyTorchIndex([LAMP, VASE, Wheel("bulb", "1.0", "PyPI")])
+        self.network.hosts |= {
+            **dict.fromkeys((PUBLIC, PUBLIC_FILES), self.pypi),
+            **dict.fromkeys((TORCH, TORCH_FILES), self.pytorch),
+            COMPANY: Gate(Index([SAFE]), credentials=f"me:{PASSWORD}"),
+        }
+        self._programs = folder / "bin"
+        self._programs.mkdir()
+        (self._programs / "dpip").symlink_to(Path(sys.executable).with_name("dpip"))
+        for tool in ("uv", "poetry", "pdm"):
+            (self._programs / tool).symlink_to(program_of(tool))
+        pip = self._programs / "pip"
+        pip.write_text(f'#!/bin/sh\nexec {program_of("pip")} -m pip --python .venv "$@"\n')
+        pip.chmod(0o755)
+
+    def closed(self, name: str) -> Machine:
+        """Add a machine without a network."""
+        home = self.folder / name
+        environment = home / "project/.venv"
+        venv.create(environment, symlinks=True)
+        (home / ".bashrc").touch()
+        environ = {
+            "HOME": str(home),
+            "BASH_ENV": str(home / ".bashrc"),
+            "SHELL": "/bin/bash",
+            "PATH": f"{environment}/bin:{self._programs}:{os.defpath}",
+            "VIRTUAL_ENV": str(environment),
+            # The settings of the machine that runs the tests must not count.
+            "XDG_CONFIG_DIRS": str(home / "etc"),
+            "PIP_DISABLE_PIP_VERSION_CHECK": "1",
+            "PIP_RETRIES": "1",
+            "UV_HTTP_RETRIES": "0",
+            "PDM_CHECK_UPDATE": "0",
+            "POETRY_KEYRING_ENABLED": "false",
+        }
+        machine = Machine(home, environ)
+        self.callback(machine.run, "dpip node stop || true")
+        return machine
+
+    def connected(self, name: str) -> Machine:
+        """Add a machine with the internet, and with the password for the company's index."""
+        machine = self.closed(name)
+        bundles = ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "PIP_CERT", "GIT_SSL_CAINFO")
+        machine.environ |= dict.fromkeys(bundles, str(self.network.certificates.bundle))
+        machine.environ["HTTPS_PROXY"] = f"http://{self.network.address}"
+        netrc = machine.home / ".netrc"
+        netrc.write_text(f"machine {COMPANY} login me password {PASSWORD}\n")
+        netrc.chmod(0o600)
+        return machine
