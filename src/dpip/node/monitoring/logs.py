@@ -21,6 +21,7 @@ _SIZE = 4 * 2**20
 _KEPT = 3
 _MINUTE = 60.0
 _MAX_CAUSES = 1000
+_QUERY = re.compile(r"(https?://[^\s?]{1,2000})\?\S+")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 
@@ -80,7 +81,13 @@ class _FaultCounter(logging.Handler):
 
 
 class _Formatter(logging.Formatter):
-    """Escapes control characters: messages may contain text from strangers."""
+    """Escapes control characters: messages may contain text from strangers.
+
+    It also hides the query of each URL, which may be a token or a signature.
+    """
+
+    def format(self, record: logging.LogRecord) -> str:
+        return _QUERY.sub(r"\1?****", super().format(record))
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - the library's name
         line = super().formatMessage(record)
