@@ -20,6 +20,7 @@ from tests.simple.public_index import PublicIndex
 from tests.waiting import until
 
 from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.home import Home
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.store.catalog.catalog import Catalog
@@ -234,3 +235,25 @@ def test_the_team_has_the_file_by_its_digest(world: World) -> None:
             with world.node(name=name, DPIP_TEAM=invited["invitation"]) as member:
                 assert world.get(member, LAMP) == (200, LAMP.content)
     assert world.asked().count("file") == 1
+
+
+def test_no_spelling_of_a_url_leads_around_a_mirror(world: World) -> None:
+    home = world.folder / "a"
+    home.mkdir()
+    Home(home).mirror_config.write_text('[mirror]\nallow = ["desk"]\n')
+    host, _, path = world.index._file_url(LAMP).removeprefix("https://").partition("/")
+    targets = [
+        f"/upstream/{host}/{path}",
+        f"/upstream/{host.upper()}/{path}",
+        f"/upstream/{host}:443/{path}",
+        f"/upstream/{host}:%3443/{path}",
+        f"/upstream/{host}%23:x/{path}",
+        f"/upstream%2Fother/{host}/{path}",
+        "/" + f"upstream/{host}/{path}".replace("/", "%2F"),
+    ]
+    with world.node() as running:
+        for target in (*targets, *(f"{each}?sha256={LAMP.sha256}" for each in targets)):
+            with closing(http.client.HTTPConnection(running.url.removeprefix("http://"))) as client:
+                client.request("GET", target)
+                assert client.getresponse().status == 404, target
+    assert world.asked() == []

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.http.public_hosts import PublicHosts, is_plain_url
-from dpip.base.http.urls import decoded_location, index_root, location_of, origin
+from dpip.base.http.urls import decoded_location, host_in, index_root, location_of, origin
 from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.page import PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -105,8 +105,7 @@ class DefaultIndexes:
         """Return those of the `roots` whose files may be at a location."""
         if self.is_at_public_index(location):
             return self.roots[1:]
-        host = location.partition("/")[0]
-        return self.roots[:1] if any(each.endswith(f"//{host}") for each in self._own) else []
+        return self.roots[:1] if any(_is_on_host(location, url) for url in self._own) else []
 
     def is_json_api(self, location: str) -> bool:
         """Return whether a location is in the JSON API of an index that the node has as its own."""
@@ -143,8 +142,8 @@ class DefaultIndexes:
 
     def is_at_public_index(self, location: str) -> bool:
         """Return whether a location is on a host of the public index."""
-        public, host = self.public, location.partition("/")[0]
-        return public is not None and host in {urlsplit(public.url).netloc, public.files}
+        urls = (f"https://{self.public.files}", self.public.url) if self.public else ()
+        return any(_is_on_host(location, url) for url in urls)
 
     def is_public_url(self, url: str) -> bool:
         """Return whether the setting `public_hosts` covers a URL. Call `load` before."""
@@ -186,6 +185,14 @@ def origins_of_files(catalog: Catalog, names: list[str]) -> set[str]:
     urls = {url for name in names for url in catalog.file_urls(name).values()}
     starts = {"/".join(url.split("/", 3)[:3]) for url in urls}
     return {_origin(root) for url in starts if (root := index_root(url))}
+
+
+def _is_on_host(location: str, url: str) -> bool:
+    """Return whether a location has the host of a URL, also in capitals or with a default port."""
+    try:
+        return origin(f"{urlsplit(url).scheme}://{host_in(location)}") == origin(url)
+    except ValueError:
+        return False
 
 
 def _origin(url: str) -> str:

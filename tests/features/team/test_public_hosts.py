@@ -108,6 +108,13 @@ async def test_a_local_version_is_downloaded_once_however_its_url_is_quoted(offi
 
 
 @in_office()
+async def test_the_port_of_a_listed_host_may_be_quoted_as_pip_does(office: Office) -> None:
+    url = "%3A".join(file_at(listed_index(office)).rsplit(":", 1))
+    assert await ask(office, f"{url}.metadata") == CPU.metadata
+    assert await ask(office, url) == CPU.content
+
+
+@in_office()
 async def test_the_teams_list_is_announced_and_ends_with_leave(office: Office) -> None:
     index, invitation = listed_index(office), (await office.invite()).text
     code, said = await dpip(office, "alice", "join", invitation, "--no-setup")

@@ -6,7 +6,7 @@ import re
 from functools import lru_cache
 from ipaddress import ip_address
 from pathlib import Path
-from urllib.parse import unquote, urljoin, urlsplit
+from urllib.parse import quote, unquote, urljoin, urlsplit
 
 from dpip import __version__
 from dpip.base.http.errors import BadAnswer
@@ -116,6 +116,11 @@ def decoded_location(url: str) -> str:
     as `1.0%2Bcpu`, and tools send either. Never decode the result again.
     """
     return unquote(location_of(url))
+
+
+def host_in(location: str) -> str:
+    """Return the host and the port of a decoded location, as they are written in a URL."""
+    return quote(location.partition("/")[0], safe=":[]")
 
 
 def filename_in(url: str) -> str:

@@ -6,11 +6,11 @@ import re
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 from dpip.base.handlers.requests import header
 from dpip.base.http.connection_settings import Identity
-from dpip.base.http.urls import decoded_location, origin
+from dpip.base.http.urls import decoded_location, host_in, origin
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, LOCKED_HASHES
 from dpip.simple.client import ACCEPT
 from dpip.simple.names import project_from_filename
@@ -38,10 +38,15 @@ class ToolRequest:
 
     @cached_property
     def _target(self) -> str:
-        path = self.http.get("raw_path") or quote(self.http["path"]).encode()
-        query = self.http["query_string"]
-        target = path.split(b"/", 2)[2] + (b"?" + query if query else b"")
-        return f"{self.context.scheme}://{target.decode('latin-1')}"
+        # Only the path keeps its quoting. To pip, the host is a folder: it sends `host%3A8080`.
+        decoded = self.original_location.partition("/")[2]
+        path = self.http.get("raw_path", b"").decode("latin-1").split("/", 3)[-1]
+        if unquote(path) != decoded:
+            # As for `/upstream%2Fa/b/…`. The download must be of the file that the rules judge.
+            path = quote(decoded)
+        url = f"{self.context.scheme}://{host_in(self.original_location)}/{path}"
+        query = self.http["query_string"].decode("latin-1")
+        return f"{url}?{query}" if query else url
 
     @property
     def url(self) -> str:
