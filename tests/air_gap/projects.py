@@ -70,5 +70,7 @@ def project(tool: str, *dependencies: Dependency) -> dict[str, str]:
         return {"requirements.txt": "\n".join([*options, *requirements, ""])}
     text = "[project]\nname = 'room'\nversion = '1'\nrequires-python = '>=3.11'\n"
     text += f"dependencies = {requirements}\n{_SETTINGS[tool]}"
-    text += "".join(_INDEX[tool].format(name=each.name, index=each.index_url) for each in with_index)
+    text += "".join(
+        _INDEX[tool].format(name=each.name, index=each.index_url) for each in with_index
+    )
     return {"pyproject.toml": text}

@@ -26,7 +26,7 @@ from dpip.node.relay.files.model import (
     SourceKind,
     WayIn,
 )
-from dpip.simple.repository import FileNotFound
+from dpip.simple.repository import FileNotFound, UpstreamUnavailable
 from dpip.store.catalog.file_records import OWN_INDEX, OWNER_URLS, UNVERIFIED, FileRecord
 
 Facts = dict[str, Any]
@@ -44,7 +44,7 @@ REVEALS = {
     Lookup.HASH_AND_DIGEST: {"is_hash_refuted": "is_hash_refuted"},
     Lookup.COPY_BY_DIGEST: {"copy_by_digest": "copy_by_digest"},
     Lookup.STORED_PAGE: {"is_on_stored_page": "is_on_stored_page"},
-    Lookup.PAGE: {"listing": "listing"},
+    Lookup.PAGE: {"listing": "listing", "closed_index_error": "outage"},
     Lookup.DELETION: {"deleted": "deleted"},
     Lookup.LAST_DOWNLOAD: {"last_download": "copy", "host_error": "host_error", "refusal": "gone"},
 }
@@ -228,6 +228,10 @@ PRIVACY: dict[str, tuple[Facts, str]] = {
     ),
     "a private name for an image": (IMAGE | LISTED | PRIVATE, "own index"),
     "a private name for a member": (MEMBER | LISTED | PRIVATE, "FileNotFound"),
+    "a closed index is down": (
+        PAGE | COMPANY | {"outage": UpstreamUnavailable("down"), "has_snapshots": True},
+        "snapshot, UpstreamUnavailable",
+    ),
     "a closed name for an image": (IMAGE | LISTED | {"is_closed": True}, "own index"),
     "a closed name for a member": (MEMBER | LISTED | {"is_closed": True}, "FileNotFound"),
     "a restricted upstream for an image": (IMAGE | LISTED | RESTRICTED, "own index"),

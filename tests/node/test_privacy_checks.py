@@ -24,6 +24,7 @@ from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import location_of
 from dpip.cache.files.sources import BucketSource, FileRequest
 from dpip.cache.pages.clients import IndexRefusal
+from dpip.features.guard.rules import Action
 from dpip.features.peers.transfer import exchange
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, RelayContext
 from dpip.node.relay import public_indexes
@@ -320,6 +321,12 @@ async def test_the_own_index_finds_no_upload_for_a_stranger(office: Office) -> N
     assert await for_readers._metadata(PATCH.sha256, PATCH.filename)
     with pytest.raises(FileNotFound):
         await for_strangers._metadata(PATCH.sha256, PATCH.filename)
+
+    await office.rule(Action.BLOCK, "demo==1.0+acme1")
+    asked = request_for(f"{office.index.origin}/demo-1.0+acme1-0withheld-py3-none-any.whl.metadata")
+    assert (await for_readers.answer(asked.http, asked.location)).status_code == 200
+    with pytest.raises(FileNotFound):
+        await for_strangers.answer(asked.http, asked.location)
 
     office.route("lamp", "private")
     await upload(office, CPU)

@@ -58,6 +58,9 @@ def decide(query: FileQuery, known: FileState) -> FilePlan | Lookup:
     """Return how to answer a request for a file, or what has to be found out first."""
     if known.refusal is not None:
         return _refuse(known.refusal)
+    if known.closed_index_error is not None:
+        # The project may be one of that index, so no host may hear of it.
+        return replace(_refuse(known.closed_index_error), steps=_snapshots(query))
     if query.way.has_proxy and (reason := _why_own_index(query)):
         return FilePlan(steps=(SourceKind.OWN_INDEX, *_snapshots(query)), reason=reason)
     match query.way:

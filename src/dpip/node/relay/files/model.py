@@ -152,6 +152,8 @@ class FileState:
     """Set if the host has refused to say whether the file has changed."""
     is_closed: bool = False
     """Whether a closed index has the project, so that no other index may be asked for it."""
+    closed_index_error: DpipError | None = None
+    """Set if a closed index could not be asked about that."""
     is_on_upstreams_page: bool = False
     is_hash_refuted: bool = False
     """Whether the digest in a URL of PyPI proves that the caller's hash is wrong."""

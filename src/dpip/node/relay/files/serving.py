@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import client_address
+from dpip.base.http.urls import without_urls
 from dpip.cache.files.downloads import Waiter
 from dpip.cache.files.hits import counting_hits
 from dpip.node.relay.errors import NotForPackages
@@ -90,7 +91,10 @@ class RelayedFiles:
         self, request: ToolRequest, own: HostPaths, query: FileQuery, known: FileState
     ) -> Response:
         while isinstance(plan := decide(query, known), Lookup):
-            known = await self.lookups.look_up(plan, request, query, known)
+            try:
+                known = await self.lookups.look_up(plan, request, query, known)
+            except UpstreamUnavailable as outage:
+                known = replace(known, closed_index_error=outage)
         log.debug("%s: %s", request.filename, plan)
         job = _Job(request, own, query, known, plan)
         error = plan.error
@@ -120,6 +124,7 @@ class RelayedFiles:
                 return await self._answer(job.request, job.own, query, job.known)
             case SourceKind.TOOL:
                 reason = job.plan.reason if error is None else error.message
+                reason = without_urls(reason)  # the path of an index may hold a token
                 log.info("%s is left to its host, and not stored: %s", job.request.filename, reason)
                 raise NotForPackages(reason)
         raise AssertionError(f"the source {step} belongs in a Download")
