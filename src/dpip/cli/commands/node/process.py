@@ -8,14 +8,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base.errors import AlreadyRunning, NotRunning, UsageError
+from dpip.base.errors import AlreadyRunning, NotRunning
 from dpip.base.http.urls import without_credentials
 from dpip.cache.upstream_index import is_of_one_command, is_upstream
 from dpip.cli.arguments import add_json
+from dpip.cli.commands.node.logs import print_log
 from dpip.cli.output import print_result
-from dpip.cli.streams import print_summary
 from dpip.client import control
-from dpip.home import Home
 from dpip.ipc.admin import Admin, NodeUnreachable
 from dpip.ipc.process import RunningNode, is_locked, read_record
 
@@ -39,6 +38,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     logs.add_argument(
         "-n", "--lines", type=int, default=50, metavar="N", help="Number of lines (default: 50)"
     )
+    logs.add_argument("-f", "--follow", action="store_true", help="Print new lines until Ctrl-C")
     for command in (run, start):
         _add_settings(command)
     backup = commands.add_parser(
@@ -56,7 +56,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
     if args.action == "logs":
-        return _logs(settings.find_home(), args.lines)
+        return print_log(settings.find_home(), args.lines, follow=args.follow)
     if args.action == "stop":  # also if the settings are invalid
         return _stop(settings.find_home(), args.json)
     flags = settings_in(args)
@@ -81,24 +81,6 @@ def settings_in(args: argparse.Namespace) -> dict[str, Any]:
     flags = {name: getattr(args, name, None) for name in _FLAGS}
     flags["offline"] = flags["offline"] or None
     return flags
-
-
-def _logs(home: Path, count: int) -> int:
-    log = Home(home).log
-    lines: list[bytes] = []
-    # The node rotates its log, so the current file may have only a few lines.
-    for path in (log.with_name(f"{log.name}.1"), log):
-        try:
-            lines += path.read_bytes().splitlines()
-        except FileNotFoundError:
-            continue
-        except OSError as error:
-            raise UsageError(f"cannot read {path}: {error.strerror or error}") from None
-    last = lines[-count:] if count > 0 else []
-    sys.stdout.writelines(f"{line.decode('utf-8', 'replace')}\n" for line in last)
-    if not lines:
-        print_summary(f"Nothing is logged in {log}")
-    return 0
 
 
 def _add_settings(command: argparse.ArgumentParser) -> None:
