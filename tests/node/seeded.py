@@ -1,12 +1,14 @@
-"""A node with some work behind it, for tests and screenshots of its web page.
+"""A node with a week's work behind it, for tests and screenshots of its web page.
 
-Downloads, peers, uploads and the mirror are real. The month's traffic and a failure of the
+Downloads, peers, uploads and the mirror are real. The past week's traffic and a failure of the
 mirror are made up. Archives are filler around the metadata of packages that dpip itself needs.
 """
 
 from __future__ import annotations
 
 import importlib.metadata
+import math
+import random
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
@@ -18,13 +20,13 @@ from tests.node.uploading import token, upload
 from tests.simple.fixture_index import Archive, FixtureIndex, noise, zip_bytes
 from tests.waiting import until
 
-from dpip.cache.files.traffic import MissReason, Traffic
+from dpip.cache.files.traffic import HOUR, MissReason, Traffic
 from dpip.features.mirror import mirror
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.node.foundation import TRAFFIC_MARK
 from dpip.store.catalog.catalog import Catalog
 
-MIRRORED = ("attrs", "cffi", "h11", "idna", "markupsafe", "multidict", "platformdirs", "yarl")
+MIRRORED = ("attrs", "cffi", "docutils", "idna", "markupsafe", "multidict", "platformdirs", "yarl")
 SHARED = ("zstandard", "uvloop", "filelock", "aiohttp", "cryptography", "msgspec", "jinja2")
 README = """\
 Summary: Invoices, taxes and payment reminders for Acme's services
@@ -76,12 +78,17 @@ def download(running: AnyNode, index: FixtureIndex, name: str) -> None:
     assert fetch(f"{running.url}/files/{archive.sha256}/{archive.filename}") == archive.content
 
 
-def _record_traffic(home: Path) -> None:
-    traffic, now = Traffic(), time.time()
-    traffic.add(now, cache=4_100_000_000, requests=18_240)
-    sizes = {"peer": 1_400_000_000, "upstream": 900_000_000}
-    traffic.count_download(sizes, MissReason.ABSENT, now)
+def _record_week(home: Path) -> None:
+    chance, traffic, now = random.Random(1), Traffic(), time.time() - 7 * 24 * HOUR
     with closing(Catalog(home / "cache.db")) as catalog:
+        for _ in range(7 * 24):
+            now += HOUR
+            moment = time.gmtime(now)
+            office = math.exp(-(((moment.tm_hour - 13) / 5) ** 2)) * (moment.tm_wday < 5 or 0.15)
+            load = (0.1 + office) * chance.uniform(0.6, 1.3)
+            sizes = [int(load * chance.uniform(0.5, 1.5) * mean) for mean in (9e7, 3e7, 2e7)]
+            traffic.add(now, cache=sizes[0], requests=int(load * 400))
+            traffic.count_download({"peer": sizes[1], "upstream": sizes[2]}, MissReason.ABSENT, now)
         catalog.set_mark(TRAFFIC_MARK, traffic.encode()).result(60)
 
 
@@ -102,7 +109,7 @@ def seeded(
         mirror.write(home, {"allow": list(index.projects)})
         with closing(Catalog(home / "cache.db")) as catalog:
             SyncQueue(catalog).mark_failed("cffi", 2, time.time(), "upstream answered 503")
-        _record_traffic(home)
+        _record_week(home)
 
         def start(name: str, *flags: str) -> NodeProcess:
             started = node_process(folder / name, "--index-url", index.url, "--name", name, *flags)

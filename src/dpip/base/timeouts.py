@@ -108,6 +108,10 @@ class Timeouts(NamedTuple):
     """For the first copy of the OSV feeds. Then requests are answered without it."""
     refusal_reason: float = 5.0
     """For the page that tells why an install has failed. Then no reason is given."""
+    web_search: float = 1.0
+    """For an update of the web page's search index. Then pages show what it has so far."""
+    web_readme: float = 10.0
+    """For a README to be formatted. Then it is shown as plain text."""
     quiet_store: float = 10.0
     """For another new file, because installs come in bursts. Then store maintenance begins."""
 

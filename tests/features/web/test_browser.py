@@ -93,11 +93,21 @@ def test_search_and_copy_by_keyboard(page: Page, office: Office) -> None:
     page.keyboard.press("Enter")
     copied = until(lambda: page.evaluate("navigator.clipboard.readText()"))
     assert copied == f"uv pip install --default-index {office[0].url}/simple/ -r requirements.txt"
-    page.keyboard.type("/acme-b")
-    expect(page.locator("#found .lead")).to_have_text("1 project on this node for “acme-b”")
-    page.keyboard.press("Tab")
+    page.keyboard.type("/invoi")
+    expect(page.locator("#found .lead")).to_have_text("1 project on this node for “invoi”")
+    for _ in ("All", "Private", "acme-billing"):
+        page.keyboard.press("Tab")
     page.keyboard.press("Enter")
     expect(page.locator("h1")).to_have_text("acme-billing 2.4.0")
+    expect(page.locator("#required-by")).to_contain_text("acme-shop")
+
+
+def test_the_filter_stays_while_typing(page: Page) -> None:
+    page.goto("/search")
+    page.get_by_role("link", name="Private").click()
+    page.wait_for_url("**private=1")
+    page.keyboard.type("/a")
+    expect(page.locator("#found .lead")).to_have_text("2 private projects on this node for “a”")
 
 
 def test_peers_and_mirror(page: Page) -> None:

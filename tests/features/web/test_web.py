@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import json
 import re
@@ -22,7 +23,11 @@ from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex
 from tests.timeouts import expiring
 
+from dpip.cache.files.traffic import HOUR, Traffic
 from dpip.features.web.commands import addresses
+from dpip.features.web.display import plot_week
+from dpip.features.web.markup import to_html
+from dpip.features.web.readme import ReadmeRenderer
 from dpip.settings import Settings
 from dpip.simple.archive_metadata import parse_metadata
 
@@ -30,14 +35,17 @@ PUBLIC = release(
     "pyyaml",
     "6.0",
     "Summary: Parser <script>alert(1)</script>\nProject-URL: Home, javascript:alert(1)\n"
-    "Requires-Dist: idna>=3\n\nIt is **fast**. <script>alert(2)</script>\n",
+    "Requires-Dist: idna>=3\n\nIt is **fast**.\n",
 )
 PRIVATE = release("acme-tool", "1.0", "Summary: A secret parser\nRequires-Dist: PyYAML\n")
 HOSTILE = {
     "nested": "Content-Type: message/rfc822\n\n" * 1500,
     "surrogate": r'Requires-Dist: a; os_name == "\ud800"',
     "quotes": r'Requires-Dist: a; os_name == "\x22\x27"',
+    "keywords": "Keywords: a\0b, =?utf-7?q?+2AA-?=",
     "digits": "Requires-Dist: a<2,>=" + "9" * 5000,
+    "unclosed": "Description-Content-Type: text/markdown\n\n"
+    f'<p><a href="https://a.example/{"x" * 10_000}">{"<p>x" * 300}',
 }
 
 
@@ -76,7 +84,7 @@ class TestRunningNode:
     def test_a_project_page(self, running: LocalNode) -> None:
         assert "GitHub yaml/py" in text(running, "/project/PyYAML")
         page = text(running, "/project/pyyaml/")
-        for part in ("pyyaml==6.0", "**fast**", "From upstream", "idna", "7.0"):
+        for part in ("pyyaml==6.0", "<strong>fast", "From upstream", "idna", "acme-tool", "7.0"):
             assert part in page
         assert f'href="/files/{PUBLIC.sha256}/{PUBLIC.filename}"' in page
         assert "<script>alert" not in page
@@ -85,13 +93,41 @@ class TestRunningNode:
 
     def test_a_private_project_is_installed_with_a_token(self, running: LocalNode) -> None:
         assert "-i http://__token__:TOKEN@127.0.0.1:" in text(running, "/project/acme-tool/")
+        command = f"uv add --index team={running.url}/private/ acme-tool==1.0"
+        assert command in text(running, "/project/acme-tool/")
         assert "TOKEN" not in text(running, "/project/pyyaml/")
 
     def test_search(self, running: LocalNode) -> None:
         assert found(running, "PyYA") == found(running, "&from=p")[:1] == ["pyyaml"]
         assert found(running, "acme_t") == ["acme-tool"]
-        for query in ("%22", "a+OR+NEAR(", "*", "%25", "%00%ff", "py&from=z"):
+        assert found(running, "YAM") == found(running, "ml") == ["pyyaml"]
+        assert found(running, "secret+pars") == found(running, "tool") == ["acme-tool"]
+        assert found(running, "parser") == ["acme-tool", "pyyaml"]
+        for part in (">1.0<", "A secret parser", ">6.0<", "Parser &lt;script"):
+            assert part in text(running, "/search?q=parser")
+        for query in ("%22", "ab%22c", "ab%00cd", "a+OR+NEAR(", "*", "%25", "%00%ff", "py&from=z"):
             assert found(running, query) == []
+
+    def test_the_filter_for_private_packages(self, running: LocalNode) -> None:
+        assert 'href="/search?q=parser&amp;private=1"' in text(running, "/search?q=parser")
+        assert found(running, "&private=1") == found(running, "parser&private=1") == ["acme-tool"]
+
+    def test_required_by_and_recently_stored(self, running: LocalNode) -> None:
+        assert "acme-tool" in text(running, "/project/pyyaml/").partition("Required by")[2]
+        recent = text(running, "/").partition("Recently stored")[2]
+        assert recent.index("acme-tool") < recent.index("pyyaml")
+
+    def test_metadata_without_its_file_is_searched(
+        self, running: LocalNode, index: FixtureIndex
+    ) -> None:
+        archive = release("locked", "1.0", "Summary: Only resolved\n")
+        index.add("locked", archive)
+        assert ask(running.url, "/simple/locked/").status == 200
+        running.wait_until_idle()
+        assert found(running, "resolved") == []
+        assert "Only" in text(running, f"/files/{archive.sha256}/{archive.filename}.metadata")
+        running.wait_until_idle()
+        assert found(running, "resolved") == ["locked"]
 
     def test_a_long_list_has_pages(
         self, running: LocalNode, monkeypatch: pytest.MonkeyPatch
@@ -117,13 +153,16 @@ class TestRunningNode:
     def test_strangers_see_only_public_packages(
         self, running: LocalNode, headers: dict[str, str]
     ) -> None:
-        for path in ("/search", "/search?q=ac", "/search?from=a"):
+        queries = ("", "q=ac", "q=tool", "q=secret", "from=a", "private=1")
+        for path in ("/", "/project/pyyaml/", *(f"/search?{query}" for query in queries)):
             assert "acme" in text(running, path)
             assert "acme" not in text(running, path, **headers)
         assert "pyyaml" in text(running, "/search", **headers)
         hidden, unknown = (
             text(running, f"/project/acme-{end}/", **headers) for end in ("tool", "x")
         )
+        assert "Sign in to see private packages" in unknown
+        assert "Sign in" not in text(running, "/project/acme-x/")
         assert hidden == unknown.replace("acme-x", "acme-tool")
         for path in ("/network", "/mirror"):
             assert "<h1>Sign in" in text(running, path, **headers)
@@ -139,6 +178,8 @@ class TestRunningNode:
         assert PRIVATE.sha256 in page
         assert "secret" not in page
         assert ">stored<" not in page
+        assert "secret" not in text(running, "/search?q=evil", Via="proxy")
+        assert "evil" not in text(running, "/project/pyyaml/", Via="proxy")
 
     def test_no_install_command_without_a_version(
         self, running: LocalNode, index: FixtureIndex
@@ -167,7 +208,7 @@ def test_hostile_metadata_breaks_neither_page_nor_search(tmp_path: Path) -> None
             index.add(name, release(name, "1.0", f"Summary: Harmless\n{attack}"))
             download(running, index, name)
         running.wait_until_idle()
-        assert found(running, "") == sorted(HOSTILE)
+        assert found(running, "harmless") == sorted(HOSTILE)
         for name in HOSTILE:
             page = text(running, f"/project/{name}/")
             assert len(page) < 2**20, name
@@ -199,7 +240,7 @@ def test_blocks_and_alarms_are_shown(tmp_path: Path) -> None:
 
 
 @pytest.mark.process
-def test_savings_count_downloads(tmp_path: Path) -> None:
+def test_savings_and_plots_count_downloads(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         index.add("demo", release("demo", "1.0", size=10**6))
         with node(tmp_path, "--index-url", index.url) as running:
@@ -208,7 +249,7 @@ def test_savings_count_downloads(tmp_path: Path) -> None:
             running.wait_until_idle()
             assert ">50 %<" in text(running, "/")
     with node(tmp_path, "--offline") as running:
-        for part in ("1 MB saved this month", "no peer had it"):
+        for part in ("1 MB saved this month", "no peer had it", "Upstream sent 1 MB of 2 MB"):
             assert part in text(running, "/")
 
 
@@ -217,7 +258,40 @@ def test_a_node_starts_without_the_libraries_of_the_web_page() -> None:
     code = "import sys, dpip.compose; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
     assert "dpip.features.web.service" in loaded
-    assert "jinja2" not in loaded
+    assert not {"jinja2", "nh3", "docutils", "markdown_it"}.intersection(loaded)
+
+
+@pytest.mark.parametrize(
+    ("kind", "attack"),
+    [
+        ("markdown", "<script>evil()</script><style>evil{}</style>"),
+        ("markdown", '<p onclick="evil()" id="evil" class="evil" style="evil" data-evil>x</p>'),
+        ("markdown", '<a href="javascript:evil()">x</a> [x](/evil) [x](//evil.example)'),
+        ("markdown", '![](https://evil.example) <form action="evil"><iframe src="evil">'),
+        ("x-rst", f".. include:: {__file__}\n   :literal:"),
+        ("x-rst", f".. csv-table::\n   :file: {__file__}"),
+        ("x-rst", ".. raw:: html\n\n   <b>evil</b>"),
+        ("x-rst", ".. image:: https://evil.example/badge.svg"),
+    ],
+    ids=range(8),
+)
+def test_a_hostile_readme_is_harmless(kind: str, attack: str) -> None:
+    html = to_html(f"**good**\n\n{attack}\n", f"text/{kind}")
+    assert "<strong>good</strong>" in html
+    assert "evil" not in html
+
+
+@pytest.mark.process
+def test_markdown_is_rendered_and_other_types_are_plain_text() -> None:
+    render = ReadmeRenderer(timeout=3600).render
+    assert asyncio.run(render("# Café", "text/markdown; variant=GFM")) == "<h3>Café</h3>\n"
+    assert asyncio.run(render("# <b>", "text/html")) == "<pre># &lt;b&gt;</pre>"
+
+
+@pytest.mark.process
+def test_a_readme_that_takes_too_long_is_plain_text() -> None:
+    html = asyncio.run(ReadmeRenderer(timeout=0).render("<b>", "text/markdown"))
+    assert html == "<pre>&lt;b&gt;</pre>"
 
 
 def test_only_fields_of_core_metadata_are_parsed() -> None:
@@ -227,6 +301,21 @@ def test_only_fields_of_core_metadata_are_parsed() -> None:
         assert parse_metadata(unknown + body) == parse_email(body)[0]
     # Its time grows with the square of the number of names.
     parse.assert_called_once_with(body)
+
+
+def test_traffic_is_counted_by_hour_and_survives_a_restart() -> None:
+    traffic, now = Traffic(), 100 * 24 * HOUR
+    for amounts in ({"cache": 5, "peers": 2, "upstream": 1}, {"cache": 10, "upstream": 3}):
+        now += 24 * HOUR
+        traffic.add(now, **amounts)
+        traffic = Traffic.decode(traffic.encode())
+    week = plot_week(traffic.hours, now)
+    assert [day.size for _, day in week.days] == [0, 0, 0, 0, 0, 8, 13]
+    assert week.saved[-1] == week.total.saved == 17
+
+
+def test_traffic_that_was_saved_without_hours_is_kept() -> None:
+    assert Traffic.decode('["", {}, {"cache": 5}, []]').total == {"cache": 5}
 
 
 def test_the_link_to_a_server_has_an_address_that_a_browser_can_open(tmp_path: Path) -> None:

@@ -159,6 +159,13 @@ def lower_priority() -> None:
             os.nice(19)
 
 
+def limit_memory(size: int) -> None:
+    """Let this process allocate at most `size` bytes, where the system can enforce that."""
+    if sys.platform != "win32":
+        with contextlib.suppress(ValueError, OSError):
+            resource.setrlimit(resource.RLIMIT_DATA, (size, size))
+
+
 def allow_open_files(needed: int) -> int:
     """Raise the soft limit of open files; return how many of those `needed` it allows."""
     if sys.platform == "win32":

@@ -18,6 +18,8 @@ from dpip.base.units import format_size
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+HOUR = 3600
+HOURS_KEPT = 8 * 24
 SOURCES = ("cache", "peers", "upstream")
 GOOD_PERCENT = 60
 """Savings below which the summary names a reason."""
@@ -46,7 +48,7 @@ class SavingsSummary:
 
 
 class Traffic:
-    """Counters since the home was created, and for this month.
+    """Counters since the home was created, for this month, and for each of the latest hours.
 
     Times are seconds since the epoch. The counters are:
 
@@ -64,6 +66,8 @@ class Traffic:
 
     def __init__(self) -> None:
         self.total: Counter[str] = Counter()
+        self.hours: dict[int, Counter[str]] = {}
+        """By hours since the epoch."""
         self.has_changed = False
         """Whether something was counted since the last `encode`."""
         self._month = ""
@@ -103,10 +107,18 @@ class Traffic:
         """Add to counters."""
         if self._month != (month := _month(now)):
             self._month, self._monthly = month, Counter()
-        for counters in (self.total, self._monthly):
+        for counters in (self.total, self._monthly, self._hour(int(now // HOUR))):
             for name, amount in amounts.items():
                 counters[name] += amount
         self.has_changed = True
+
+    def _hour(self, hour: int) -> Counter[str]:
+        # By number, not by age: a clock that is wrong for a moment must not erase the week.
+        if hour not in self.hours:
+            if len(self.hours) >= HOURS_KEPT:
+                del self.hours[next(iter(self.hours))]
+            self.hours[hour] = Counter()
+        return self.hours[hour]
 
     def this_month(self, now: float) -> Counter[str]:
         """Return the counters of the current calendar month, in UTC."""
@@ -129,17 +141,20 @@ class Traffic:
     def encode(self) -> str:
         """Return the counters as JSON."""
         self.has_changed = False
+        hours = {hour: +counters for hour, counters in self.hours.items()}
         unserved = list(self._unserved)[-SAVED_UNSERVED:]
-        return json.dumps([self._month, self._monthly, self.total, unserved])
+        return json.dumps([self._month, self._monthly, self.total, hours, unserved])
 
     @classmethod
     def decode(cls, text: str) -> Traffic:
         """Return the counters in that JSON; invalid data counts as zero."""
         traffic = cls()
         try:
-            # Earlier versions had counters by hour before the last item.
-            traffic._month, monthly, total, *_, unserved = json.loads(text)
+            traffic._month, monthly, total, *optional, unserved = json.loads(text)
+            # Some earlier versions saved no counters by hour.
+            hours = optional[0] if optional else {}
             traffic._monthly, traffic.total = _counters(monthly), _counters(total)
+            traffic.hours = {int(hour): _counters(table) for hour, table in hours.items()}
             traffic._unserved = dict.fromkeys(unserved)
         except (ValueError, TypeError, AttributeError):
             return cls()

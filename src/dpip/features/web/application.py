@@ -20,6 +20,7 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import base_path, header
 from dpip.base.http.urls import without_urls
 from dpip.features.web.display import FILTERS
+from dpip.features.web.search import Query
 from dpip.features.web.visitors import SignInRequired, identify
 from dpip.simple.repository import FileNotFound, status_of
 
@@ -36,10 +37,11 @@ POLICY = (
 )
 PROTECTION = {
     "x-content-type-options": "nosniff",
-    # The URL of a page may contain a private name, and projects link to other sites.
+    # The URL of a page may contain a private name, and READMEs link to other sites.
     "referrer-policy": "no-referrer",
     "cross-origin-resource-policy": "same-origin",
 }
+MAX_QUERY = 100
 NO_STORE = {"cache-control": "no-store"}
 STATIC = {"app.js": "text/javascript", "icon.svg": "image/svg+xml"}
 
@@ -111,7 +113,9 @@ class WebPages:
             case []:
                 view = await views.overview(visitor, self._own_url(request))
             case ["search"]:
-                view = await views.search(visitor, query.get("q", ""), query.get("from", ""))
+                text = query.get("q", "")[:MAX_QUERY].strip()
+                search = Query(text, query.get("from", ""), only_private="private" in query)
+                view = await views.search(visitor, search)
             case ["project", name, *version] if len(version) <= 1:
                 view = await views.project(visitor, self._own_url(request), name, *version)
             case ["network"]:

@@ -1,18 +1,25 @@
-"""The filters of the templates: sizes, times and names for people."""
+"""Numbers for people: sizes, times, and the series of the plots."""
 
 from __future__ import annotations
 
+import math
 import shlex
-from typing import TYPE_CHECKING, Any
+import time
+from dataclasses import dataclass
+from itertools import accumulate
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.units import counted, format_ago, format_size
+from dpip.cache.files.traffic import HOUR
 from dpip.features.guard.rules import issuer_name, moment
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable, Mapping
 
     from dpip.features.peers.peer import PeerStatus
 
+DAYS = 7
+BAR_HOURS = 3
 _ORIGINS = {
     "upstream": "from upstream",
     "peer": "from a peer",
@@ -20,6 +27,71 @@ _ORIGINS = {
     "disk": "found on disk",
     "pip-cache": "from pip's cache",
 }
+
+
+class TrafficSample(NamedTuple):
+    """The counters of `Traffic` that are plotted."""
+
+    cache: int
+    peers: int
+    upstream: int
+    requests: int
+    failures: int
+
+    @classmethod
+    def of(cls, hours: Iterable[Mapping[str, int]]) -> TrafficSample:
+        """Return the sums over some hours."""
+        counters = list(hours)
+        return cls._make(sum(one.get(name, 0) for one in counters) for name in cls._fields)
+
+    @property
+    def saved(self) -> int:
+        """Bytes that upstream did not have to send."""
+        return self.cache + self.peers
+
+    @property
+    def size(self) -> int:
+        """All bytes."""
+        return self.saved + self.upstream
+
+
+@dataclass(frozen=True, slots=True)
+class WeekPlot:
+    """The traffic of seven days in UTC. Bars and days have labels; the bars end at the present."""
+
+    bars: list[tuple[str, TrafficSample]]
+    days: list[tuple[str, TrafficSample]]
+    total: TrafficSample
+    saved: list[int]
+    """The running total of saved bytes before the first bar, and after each."""
+    width: int = DAYS * 24 // BAR_HOURS
+
+
+def plot_week(hours: Mapping[int, Mapping[str, int]], now: float) -> WeekPlot:
+    """Return the series for today and the six days before."""
+    last = int(now // HOUR)
+    first = (last // 24 - DAYS + 1) * 24
+
+    def series(step: int, label: str) -> list[tuple[str, TrafficSample]]:
+        return [
+            (
+                time.strftime(label, time.gmtime(start * HOUR)),
+                TrafficSample.of(hours.get(hour, {}) for hour in range(start, start + step)),
+            )
+            for start in range(first, last + 1, step)
+        ]
+
+    bars = series(BAR_HOURS, "%a %H:%M")
+    saved = list(accumulate((bar.saved for _, bar in bars), initial=0))
+    return WeekPlot(
+        bars, series(24, "%a"), TrafficSample.of(bar._asdict() for _, bar in bars), saved
+    )
+
+
+def axis_top(value: int) -> int:
+    """Return a round number that is at least `value`, and whose half is round too."""
+    power: int = 10 ** int(math.log10(max(value, 1000)))
+    return next(step * power for step in (1, 2, 3, 4, 6, 8, 10) if step * power >= value)
 
 
 def peer_name(peer: PeerStatus) -> str:
@@ -31,12 +103,14 @@ def peer_name(peer: PeerStatus) -> str:
 
 FILTERS: dict[str, Callable[..., Any]] = {
     "ago": format_ago,
+    "axis_top": axis_top,
     "counted": counted,
     "issuer": issuer_name,
     "moment": moment,
     "number": "{:,}".format,
     "origin": lambda origin: _ORIGINS.get(origin, origin),
     "peer_name": peer_name,
+    "percent": lambda part, whole: round(100 * part / whole, 1) if whole else 0,
     "quote": shlex.quote,
     "size": format_size,
 }

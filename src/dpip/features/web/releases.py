@@ -68,6 +68,8 @@ class ReleaseView:
     versions: list[VersionRow]
     files: list[tuple[File, ArchiveRecord | None]]
     metadata: RawMetadata
+    metadata_key: str
+    """The key of the file that `metadata` describes; empty if there is none."""
     needs: list[DependencyRow]
 
     @property
@@ -77,6 +79,16 @@ class ReleaseView:
             return f"{self.name}=={Version(self.version)}"
         except ValueError:
             return ""
+
+    @property
+    def readme(self) -> str:
+        """The source text of the description."""
+        return self.metadata.get("description", "")
+
+    @property
+    def readme_type(self) -> str:
+        """Its content type; the default is that of the core metadata specification."""
+        return self.metadata.get("description_content_type", "text/x-rst")
 
     @property
     def warnings(self) -> list[str]:
@@ -134,11 +146,18 @@ class ReleaseReader:
             (file, self._catalog.archive(file_key(file)) if file_key(file) in stored else None)
             for file in files
         ]
-        body = self._metadata([file for file in files if file_key(file) in keys])
+        metadata_key, body = self._metadata([file for file in files if file_key(file) in keys])
         metadata = parse_metadata(body[:MAX_METADATA].decode(errors="replace").encode())
-        needs = list(_needs(metadata))
         return ReleaseView(
-            project_of(name), record.source, project, version, versions, archives, metadata, needs
+            name=project_of(name),
+            source=record.source,
+            project=project,
+            version=version,
+            versions=versions,
+            files=archives,
+            metadata=metadata,
+            metadata_key=metadata_key,
+            needs=list(_needs(metadata)),
         )
 
     def publishers(self, release: ReleaseView) -> dict[str, str]:
@@ -151,20 +170,20 @@ class ReleaseReader:
                     publishers[file.filename] = " ".join(str(claim) for claim in claims if claim)
         return publishers
 
-    def _metadata(self, files: list[File]) -> bytes:
+    def _metadata(self, files: list[File]) -> tuple[str, bytes]:
         for key in map(file_key, files):
             if body := self._catalog.metadata(key):
-                return body
+                return key, body
         for file in files[:1]:
             archive = self._stored.contents.files.find(file_key(file), file.filename)
             # An archive in an object store would have to be downloaded.
             if archive is not None and archive.path is not None:
                 with suppress(DpipError):
                     if file.is_wheel:
-                        return read_wheel_metadata(file.filename, archive)
+                        return file_key(file), read_wheel_metadata(file.filename, archive)
                     if archive.size <= MAX_SDIST:
-                        return read_pkg_info(archive)
-        return b""
+                        return file_key(file), read_pkg_info(archive)
+        return "", b""
 
 
 def _order(version: str) -> Version:

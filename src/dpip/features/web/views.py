@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import logging
+import sqlite3
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import lru_cache, partial
-from itertools import islice
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
 
@@ -21,14 +22,17 @@ from dpip.features.mirror.sync import queue
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.overview import about_members
 from dpip.features.team.status import rules_age
+from dpip.features.web.display import plot_week
+from dpip.features.web.readme import ReadmeRenderer
 from dpip.features.web.releases import ReleaseReader
+from dpip.features.web.search import Query, SearchIndex
 from dpip.features.web.visitors import may_describe
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, ProjectNotFound
-from dpip.simple.routing import project_of, uploads_of
+from dpip.simple.routing import TEAM, project_of, uploads_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable
 
     from dpip.base.http.public_hosts import PublicHosts
     from dpip.features.guard.service import GuardService
@@ -38,18 +42,14 @@ if TYPE_CHECKING:
     from dpip.node.core import NodeCore
     from dpip.simple.model import File
 
+log = logging.getLogger(__name__)
 T = TypeVar("T")
 View = tuple[str, dict[str, Any]]
 """The name of a template, and its values."""
 PAGE_SIZE = 40
-MAX_QUERY = 100
-_NAMES = (
-    "SELECT name, source FROM projects WHERE index_url='' AND name>=? AND name<? AND NOT absent"
-    " ORDER BY name LIMIT 1000"
-)
-"""All characters of project names sort between "!" and "~"."""
+RECENT_PROJECTS = 6
 MAX_ROWS = 500
-"""Members, or rules of one kind, on the page about the team."""
+"""Members, or rules of one kind, on the page about the team; also the rows of "Required by"."""
 COUNT_INTERVAL_FACTOR = 50
 """Counting a mirror's files scans the catalog; the result is kept this many times as long."""
 
@@ -66,6 +66,10 @@ class Views:
         self._team = team
         self._catalog = core.stored.catalog
         self._releases = ReleaseReader(core.stored, partial(may_describe, core.index))
+        self._readmes = ReadmeRenderer(core.settings.timeouts.web_readme)
+        self._search = SearchIndex(self._catalog, core.index, self._releases)
+        self._indexing: asyncio.Task[bool] | None = None
+        self._indexing_deadline = 0.0
         self._thread = ThreadPoolExecutor(1, "web")
         self._coverage: tuple[float, queue.Coverage] | None = None
 
@@ -74,7 +78,10 @@ class Views:
         return await asyncio.wrap_future(self._thread.submit(work, *arguments))
 
     async def aclose(self) -> None:
-        """Wait for the work that still reads the catalog."""
+        """Delete the search index, after the work that still reads the catalog."""
+        if self._indexing is not None:
+            self._indexing.cancel()
+        await self.run(self._search.close)
         await asyncio.to_thread(self._thread.shutdown)
 
     async def overview(self, visitor: Visitor, url: str) -> View:
@@ -93,12 +100,17 @@ class Views:
                 alarms = await self.run(self._guard.watch.alarms)
             with suppress(DpipError):
                 members = await self._team.listed_members()
+            recent = []
+            with suppress(DpipError):
+                await self._update_index()
+                recent = await self.run(self._search.recent, visitor, RECENT_PROJECTS)
             values |= {
+                "recent": recent,
                 "alarms": alarms,
                 "team": team and {**team, "rules": rules_age(team)},
                 "members": sum(member.is_invited for member in members),
                 "about_members": about_members(members),
-                "month": core.traffic.this_month(time.time()),
+                "week": plot_week(core.traffic.hours, time.time()),
                 "savings": core.traffic.summary(time.time()),
                 "totals": await self.run(self._catalog.totals),
                 "store": await self.run(core.maintenance.use),
@@ -112,24 +124,18 @@ class Views:
             raise FileNotFound("this node has no pip, so it does not know the public index")
         return f"{files[name]}\n".encode()
 
-    async def search(self, visitor: Visitor, text: str, start: str) -> View:
-        """Show the projects whose names begin with a string, from the name `start` on."""
-        text = text[:MAX_QUERY].strip()
-        projects = self._projects(visitor, normalize(text), start)
-        results = await self.run(lambda: list(islice(projects, PAGE_SIZE + 1)))
-        following = results.pop()[0] if len(results) > PAGE_SIZE else ""
-        return "search", {"query": text, "results": results, "following": following}
-
-    def _projects(self, visitor: Visitor, prefix: str, start: str) -> Iterator[tuple[str, str]]:
-        """Yield name and source of the visible projects with a prefix, in order. Blocks."""
-        routes = self._core.index.routes()
-        # A mirror has too many names to look for a string inside each of them.
-        while rows := self._catalog.read(_NAMES, max(prefix, start), prefix + "~"):
-            for name, source in rows:
-                # Uploads beside upstream's files are found by the page of their project.
-                if name == project_of(name) and visitor.may_see(routes, name, source):
-                    yield name, source
-            start = name + "!"
+    async def search(self, visitor: Visitor, query: Query) -> View:
+        """Show one page of the projects that match a query; an empty query matches all."""
+        is_complete = await self._update_index()
+        results, is_truncated = await self.run(self._search.find, visitor, query, PAGE_SIZE + 1)
+        return "search", {
+            "query": query.text,
+            "only_private": query.only_private,
+            "results": results[:PAGE_SIZE],
+            "following": results[PAGE_SIZE].name if len(results) > PAGE_SIZE else "",
+            "is_complete": is_complete,
+            "is_truncated": is_truncated,
+        }
 
     async def project(self, visitor: Visitor, url: str, name: str, version: str = "") -> View:
         """Show a release. A hidden project is answered like one that is not stored."""
@@ -139,13 +145,24 @@ class Views:
             if release is None:
                 release = await self.run(self._releases.read, page, version)
         if release is None:
+            lacks = "does not have" if visitor.is_reader else "has no public package"
             raise ProjectNotFound(
-                f"this node does not have {name} {version}"[:200].strip(),
+                f"this node {lacks} {name} {version}"[:200].strip(),
                 hint="a project appears here after its first install through the node",
             )
         notices = await self.run(self._guard.guard.notices, name)
         needs = [need.name for need in release.needs]
+        readme, is_complete = await asyncio.gather(
+            self._readmes.render(release.readme, release.readme_type), self._update_index()
+        )
+        # A lock file must have the address of the team's node, not that of a member's own.
+        team_index = self._core.defaults.private_index if release.source == TEAM else ""
         return "project", {
+            "readme": readme,
+            "required_by": await self.run(self._search.required_by, visitor, name, MAX_ROWS + 1),
+            "most": MAX_ROWS,
+            "is_complete": is_complete,
+            "private_index": team_index or f"{url}/private/",
             "release": release,
             "warnings": release.warnings,
             "notices": [notice for notice in notices if visitor.may_see_notice(notice.kind)],
@@ -177,6 +194,29 @@ class Views:
         """Show how complete the mirror is, and what fails."""
         visitor.require_reader()
         return "mirror", await self.run(self._mirror)
+
+    async def _update_index(self) -> bool:
+        """Return whether the search index is current. If that takes long, the work goes on."""
+        if self._indexing is None or self._indexing.done():
+            # All visits share the deadline, so a long update delays only the first of them.
+            self._indexing_deadline = time.monotonic() + self._core.settings.timeouts.web_search
+            self._indexing = asyncio.create_task(self._index_changes())
+        indexing = self._indexing
+        await asyncio.wait([indexing], timeout=max(0, self._indexing_deadline - time.monotonic()))
+        return indexing.done() and indexing.result()
+
+    async def _index_changes(self) -> bool:
+        try:
+            while True:
+                began = time.monotonic()
+                if not await self.run(self._search.update):
+                    return True
+                if began > self._indexing_deadline:
+                    # Nobody is waiting any more, so leave half of the time to installs.
+                    await asyncio.sleep(time.monotonic() - began)
+        except (DpipError, sqlite3.Error) as error:
+            log.warning("cannot update the search index: %s", error)
+            return False
 
     def _mirror(self) -> dict[str, Any]:
         if not self._core.stored.home.mirror_config.exists():

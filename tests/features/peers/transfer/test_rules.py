@@ -92,7 +92,7 @@ def test_a_file_that_was_fetched_ahead_is_no_saving_after_a_restart() -> None:
 
 
 @pytest.mark.parametrize(
-    "text", ["", "no", "[1]", '["", {"cache": "many"}, {}, {}, []]', '["", {}, 1, []]']
+    "text", ["", "no", "[1]", '["", {"cache": "many"}, {}, {}, []]', '["", {}, {}, 1, []]']
 )
 def test_invalid_statistics_count_as_zero(text: str) -> None:
     assert Traffic.decode(text).encode() == Traffic().encode()

@@ -2,8 +2,6 @@
 
 const $ = (selector) => document.querySelector(selector);
 const parse = (html) => new DOMParser().parseFromString(html, "text/html");
-// Behind a reverse proxy, the node may be below a path.
-const root = $(".brand").pathname.slice(0, -1);
 const announce = (text) => ($("#announcement").textContent = text);
 
 document.addEventListener("click", async ({ target: button }) => {
@@ -35,7 +33,7 @@ async function search() {
   if (showResults) {
     try {
       await new Promise((resolve) => setTimeout(resolve, 80));
-      const response = await fetch(`${root}/search?q=${encodeURIComponent(query)}`, { signal });
+      const response = await fetch(`${field.form.action}?${new URLSearchParams(new FormData(field.form))}`, { signal });
       $("#found").replaceChildren(...parse(await response.text()).querySelector("#content").children);
       announce($("#found .lead").textContent);
       $("#lost").hidden = true;

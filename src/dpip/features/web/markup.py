@@ -1,0 +1,74 @@
+"""A program that converts Markdown or reStructuredText to safe HTML; see `readme.py`."""
+
+from __future__ import annotations
+
+import faulthandler
+import re
+import sys
+
+import nh3
+
+from dpip.base.system.processes import limit_memory
+
+MAX_HTML = 2**20
+MAX_MEMORY = 512 * 2**20
+MAX_SECONDS = 60
+# No images: loading one would tell its host who looks at which package.
+_TAGS = {
+    "a", "b", "blockquote", "br", "code", "dd", "del", "details", "div", "dl", "dt", "em", "h1",
+    "h2", "h3", "h4", "h5", "h6", "hr", "i", "kbd", "li", "ol", "p", "pre", "s", "strong", "sub",
+    "summary", "sup", "table", "tbody", "td", "th", "thead", "tr", "tt", "ul",
+}  # fmt: skip
+_DOCUTILS = {
+    "_disable_config": True,
+    "file_insertion_enabled": False,
+    "raw_enabled": False,
+    "doctitle_xform": False,
+    "syntax_highlight": "none",
+    "embed_stylesheet": False,
+    "report_level": 5,
+}
+
+
+def to_html(text: str, content_type: str) -> str:
+    """Return HTML without scripts, styles, forms, images, and links relative to the node."""
+    if content_type == "text/markdown":
+        from markdown_it import MarkdownIt  # noqa: PLC0415 - slow
+
+        html = MarkdownIt().enable(["table", "strikethrough"]).render(text)
+    else:
+        from docutils.core import publish_parts  # noqa: PLC0415 - slow
+
+        html = publish_parts(text, writer="html4css1", settings_overrides=_DOCUTILS)["body"]
+    # Badges leave empty links behind, and the page has headings of its own above these.
+    html = re.sub(r"<a [^<>]*>\s*</a>", "", _clean(html[:MAX_HTML]))
+    html = re.sub(r"<(/?)h([1-6])>", lambda tag: f"<{tag[1]}h{min(int(tag[2]) + 2, 6)}>", html)
+    return _clean(html)
+
+
+def _clean(html: str) -> str:
+    cleaned = nh3.clean(
+        html,
+        tags=_TAGS,
+        clean_content_tags={"object", "script", "style"},
+        attributes={"*": set(), "a": {"href"}, "td": {"colspan", "rowspan"}},
+        attribute_filter=_absolute_links,
+        set_tag_attribute_values={"table": {"tabindex": "0"}},
+        link_rel="nofollow noopener noreferrer",
+    )
+    # An HTML parser repeats an unclosed link in every paragraph that follows.
+    if len(cleaned) > 2 * MAX_HTML:
+        raise ValueError("the README is too large as HTML")
+    return cleaned
+
+
+def _absolute_links(_tag: str, attribute: str, value: str) -> str | None:
+    is_allowed = attribute != "href" or value.startswith(("https://", "http://", "mailto:"))
+    return value if is_allowed else None
+
+
+if __name__ == "__main__":
+    limit_memory(MAX_MEMORY)
+    # The node ends this process much sooner, unless the node has been killed.
+    faulthandler.dump_traceback_later(MAX_SECONDS, exit=True)
+    sys.stdout.buffer.write(to_html(sys.stdin.buffer.read().decode(), sys.argv[1]).encode())
