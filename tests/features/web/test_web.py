@@ -17,6 +17,7 @@ import pytest
 from packaging.metadata import parse_email
 from tests.attacks.test_private_bytes import Claim
 from tests.attacks.test_web_pages import ask
+from tests.features.team.office import Office, in_office
 from tests.node.nodes import LocalNode, dpip, node
 from tests.node.seeded import download, release
 from tests.node.uploading import token, upload
@@ -312,6 +313,21 @@ def test_traffic_is_counted_by_hour_and_survives_a_restart() -> None:
     week = plot_week(traffic.hours, now)
     assert [day.size for _, day in week.days] == [0, 0, 0, 0, 0, 8, 13]
     assert week.saved[-1] == week.total.saved == 17
+
+
+@in_office()
+async def test_a_member_shows_uv_the_index_that_has_the_package(office: Office) -> None:
+    with FixtureIndex() as company:
+        office.route("shared", company.url)
+        alice = await office.member()
+        await alice.problem()
+        office.route("own", company.url, alice.node)
+        for name, url in (("shared", office.url), ("own", alice.url)):
+            company.add(name, release(name, "1.0"))
+            assert await alice.versions(name) == ["1.0"]
+            await asyncio.wrap_future(alice.node.stored.catalog.write(lambda _: None))
+            page = (await alice.get(f"/project/{name}/"))[1].decode()
+            assert f"uv add --index team={url}/private/ {name}==1.0" in page
 
 
 def test_traffic_that_was_saved_without_hours_is_kept() -> None:
