@@ -82,7 +82,7 @@ def build(
     uploads = PrivateSource(foundation)
     team_source = TeamSource(foundation)
     mirror = MirrorLayer(stored)
-    followed = FollowedLayer(foundation, graph, uploads.named.pages)
+    followed = FollowedLayer(foundation, graph, uploads.named.pages, team_source.index)
     index = Index(
         foundation, named_sources=[uploads.named, team_source.named], layers=[mirror, followed]
     )

@@ -153,7 +153,7 @@ deleted           | member     | caller, everybody: store, peers, host
 snapshot          | lock file  | caller, everybody: store, peers, host, snapshot, tool
 snapshot          | page       | snapshot, tool
 snapshot          | direct URL | nobody, everybody: host, snapshot, tool
-snapshot          | no proxy   | nobody, everybody: host
+snapshot          | no proxy   | nobody, everybody: host, snapshot
 snapshot          | member     | caller, everybody: store, peers, host
 snapshot for PyPI | lock file  | own index, snapshot
 snapshot for PyPI | page       | own index, snapshot

@@ -222,6 +222,13 @@ class ConfiguredIndex:
         if not (is_running or self.is_offline or self.health.failure):
             self._network_check = asyncio.create_task(check())
 
+    async def is_out_of_reach(self) -> bool:
+        """Return whether the node is in a closed network, and not just in an outage."""
+        health = self.health
+        if self.is_offline or health.has_ever_answered:
+            return self.is_offline
+        return health.failure is not None or not await health.accepts_connections()
+
     async def watch(self) -> None:
         """Find the URL of upstream; while upstream is failing, check whether it answers again."""
         health = self.health

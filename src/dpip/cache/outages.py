@@ -59,6 +59,7 @@ class HostHealth:
         """Whether the last check could not connect to the host, and it has not answered since."""
         self.has_failed = asyncio.Event()
         """Set at each failure, for a task that watches the host."""
+        self.has_ever_answered = False
         self.is_watched = False
         """Whether such a task asks until the host answers. Otherwise failures are forgotten."""
         self.recoveries = 0
@@ -125,6 +126,7 @@ class HostHealth:
         self._answered_at, self.failure, self._down_since = time.monotonic(), None, None
         self._unresponsive_until = self._slow_until = -inf
         self.is_doubted = False
+        self.has_ever_answered = True
 
     def note_failure(self, error: UpstreamUnavailable, began: float) -> None:
         """Note that a request has failed which was sent at the time `began`."""

@@ -25,6 +25,15 @@ def failure_reason(began: float) -> str:
     return _UNPRINTABLE.sub(" ", next(_reasons(began), "")).strip()
 
 
+def missing_offline(began: float) -> str:
+    """Return what the command has lacked for want of a network, and how to get it; may be empty."""
+    try:
+        line = control.admin(settings.load().home).get("missing", since=began)
+    except DpipError:
+        return ""
+    return _UNPRINTABLE.sub(" ", line)
+
+
 def no_solution_reason(explanation: str, began: float) -> str:
     """Return why the home's node lacks or withholds what a failed resolve needs; may be empty."""
     home = settings.load().home

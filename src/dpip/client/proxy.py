@@ -31,6 +31,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import socket
 import threading
 from typing import TYPE_CHECKING, NamedTuple
@@ -69,6 +70,12 @@ class NodeAccess(NamedTuple):
     """Replaces connecting to `url`, see `NodeLink.connect`."""
     is_own_command: bool = False
     """Whether the only client is dpip itself, see `own_proxy.py`."""
+
+    def is_at(self, place: Origin) -> bool:
+        """Return whether an origin is the node. One on all addresses is also on loopback."""
+        scheme, host, port = origin(self.url)
+        aliases = {"127.0.0.1", "localhost"} if host in {"127.0.0.1", "0.0.0.0"} else set()
+        return any(place == (scheme, name, port) for name in {host, *aliases})
 
 
 class Proxy:
@@ -195,6 +202,9 @@ class Proxy:
         last = unquote(url.partition("?")[0].removesuffix("/").rpartition("/")[2])
         if project := project_from_filename(last):
             return [sha256] if sha256 and sha256 in self.locked.of(project) else []
+        if release := re.search("/pypi/([^/]+)/[^/]+/json$", url):
+            # poetry looks for the files of PyPI in its JSON API.
+            last = release[1]
         return sorted(self.locked.of(normalize(last)))[:MAX_LOCKED]
 
     def connect_to_node(self) -> socket.socket | None:

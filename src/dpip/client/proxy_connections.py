@@ -192,7 +192,7 @@ class _Requests:
     ) -> None:
         """Note which archives and indexes the command uses, and what the user must be told."""
         proxy = self._proxy
-        host = OWN_NODE if place == origin(proxy.node.url) else place[1]
+        host = OWN_NODE if proxy.node.is_at(place) else place[1]
         _note(proxy.report, host, response)
         name = unquote(path.partition("?")[0].rpartition("/")[2])
         if (request.method, response.status) == ("GET", 200) and name.endswith(_ARCHIVES):
@@ -206,7 +206,7 @@ class _Requests:
 
     def _is_for_node(self, place: Origin, request: ProxiedRequest) -> bool:
         proxy = self._proxy
-        if place == origin(proxy.node.url):
+        if proxy.node.is_at(place):
             # Any program that names the node gets its answer, with private packages.
             return True
         if not proxy.guards(place):
@@ -236,7 +236,7 @@ class _Requests:
                     return response
         self._close()
 
-        if host and host[0] != origin(self._proxy.node.url):
+        if host and not self._proxy.node.is_at(host[0]):
             self._server = _connect(*host)
         else:
             # Also if the tool names the node as its host: whoever listens on that port must
@@ -333,7 +333,7 @@ def _for_node(
     # The node has another name and other passwords than the index.
     added = {"host": urlsplit(node.url).netloc, "authorization": f"Bearer {node.token}"}
     locked: list[str] = []
-    if place != origin(node.url):
+    if not node.is_at(place):
         # As in /upstream/index.example/simple/flask/. What the node needs to ask that host as the
         # tool would have done travels in headers.
         read_from, named = proxy.expected(_url(place) + path)

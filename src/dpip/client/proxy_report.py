@@ -41,6 +41,8 @@ class ProxyReport:
         """Hosts for which a tool has not accepted the certificate of the proxy."""
         self.node_errors: set[str] = set()
         """Why the node could not be reached."""
+        self.missing = ""
+        """What a failed command has lacked without a network, and how to get it."""
         self.has_rules = False
         self.has_snapshots = False
         """Whether the node uses snapshots, whose purpose is to install without a network."""
@@ -98,6 +100,8 @@ class ProxyReport:
             )
         if self.node_errors:
             return [*lines, _named({min(self.node_errors)})]
+        if self.missing:
+            lines.append(self.missing)
         # If a rule is the reason, the failure says more about that.
         return [*lines, failure] if failure else lines + self._about_rules()
 

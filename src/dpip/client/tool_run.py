@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.client.environment import run
-from dpip.client.failure import failure_reason
+from dpip.client.failure import failure_reason, missing_offline
 from dpip.client.processes import package_tool
 from dpip.client.proxy_report import ProxyReport
 from dpip.client.tool_environment import environment_through_node
@@ -61,6 +61,7 @@ def run_through_node(
     reason = ""
     if code != 0 and code not in _STOPPED and environ:
         reason = failure_reason(began)
+        report.missing = missing_offline(began)
     if "--locked" in command or "--frozen" in command:
         # The note about followed indexes is a warning about the lock file, and uv has written none.
         # https://docs.astral.sh/uv/concepts/projects/sync/
@@ -78,7 +79,10 @@ def _is_pip(command: Sequence[str]) -> bool:
 
 
 def _only_installs(command: Sequence[str]) -> bool:
-    """Return whether a command is one of pip or `uv pip` that writes down no URLs of files."""
+    """Return whether a command is known to write down no URLs of files."""
+    # poetry.lock has only their names, and `pdm sync` writes no lock file.
+    if package_tool(command) == "poetry" or (package_tool(command) == "pdm" and "sync" in command):
+        return True
     is_pip = _is_pip(command) or package_tool(command) == "pip"
     has_report = any(arg.startswith("--report") for arg in command)
     return is_pip and not has_report and not {"install", "sync", "download"}.isdisjoint(command)

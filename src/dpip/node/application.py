@@ -117,6 +117,7 @@ class NodeApplication:
             "launch": live.launch,
             "settings": live.in_force,
             "refusal": refusals.latest,
+            "missing": refusals.missing,
             "withheld": refusals.withheld,
             "last_withheld": refusals.last_withheld,
             "store": partial(asyncio.to_thread, core.maintenance.use),

@@ -97,7 +97,7 @@ class DeletedFiles:
 
     async def apply(self, page: Page, request: PageRequest) -> Page:
         """Return a page with the deleted files that its client may have."""
-        if request.purpose is Purpose.INSPECT:
+        if request.purpose is Purpose.INSPECT and not request.wants_deleted:
             return page
         files: list[File] = []
         # A catalog that is damaged or full must not keep a client from the page itself.

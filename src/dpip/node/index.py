@@ -79,9 +79,9 @@ class UpstreamLayer:
         return False
 
     @property
-    def has_snapshots(self) -> bool:
-        """Whether the user has given it packages so that the node works without a network."""
-        return False
+    def snapshot_roots(self) -> tuple[str, ...]:
+        """The CIDs of the indexes that it was given so that the node works without a network."""
+        return ()
 
     @property
     def closed_since(self) -> float:
@@ -165,7 +165,12 @@ class Index:
 
     def has_snapshots(self) -> bool:
         """Return whether the node is meant to work without a network, if there is none."""
-        return any(layer.has_snapshots for layer in self.layers)
+        return bool(self.snapshot_roots)
+
+    @property
+    def snapshot_roots(self) -> tuple[str, ...]:
+        """The CIDs of the snapshots that the node uses, in order of priority."""
+        return tuple(root for layer in self.layers for root in layer.snapshot_roots)
 
     async def may_ask(self, name: str, index_url: str) -> bool:
         """Return whether the index at a URL may be asked for a name.

@@ -89,6 +89,8 @@ class PageRequest:
     """The hashes in the client's lock file, by which deleted files are put back."""
     is_anonymous: bool = False
     prefers_unyanked: bool = False
+    wants_deleted: bool = False
+    """Whether deleted files are put back even if the purpose is INSPECT."""
 
 
 @dataclass(frozen=True, slots=True)

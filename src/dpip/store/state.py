@@ -258,6 +258,15 @@ class State:
         )
         return [entry for (entry,) in self.read(query)]
 
+    def team_snapshots(self) -> tuple[list[str], bool]:
+        """Return the CIDs of the team's snapshots, and whether they are for readers only."""
+        query = (
+            "SELECT value, json_extract(CAST(rules AS TEXT), '$.are_snapshots_restricted')"
+            " FROM teams, json_each(CAST(rules AS TEXT), '$.snapshots') WHERE is_joined"
+        )
+        rows = self.read(query)
+        return [root for root, _ in rows], any(is_restricted for _, is_restricted in rows)
+
     def uploaded_names(self) -> list[str]:
         """Return the names that uploads have made private, whatever their routes say; sorted."""
         uploaded = self.read("SELECT DISTINCT project FROM uploads ORDER BY project")

@@ -32,6 +32,10 @@ class TeamRules(msgspec.Struct, frozen=True):
     public_hosts: tuple[str, ...] = ()
     receipt: SignedReceipt | None = None
     quarantines: list[Quarantine] = []
+    snapshots: tuple[str, ...] = ()
+    """The CIDs of the snapshots of a node in a closed network. Members use them too."""
+    are_snapshots_restricted: bool = False
+    """Whether that node serves them to readers only. A member then does the same."""
 
 
 encode_rules = msgspec.json.Encoder(order="deterministic").encode

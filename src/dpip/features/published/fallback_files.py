@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.features.published.snapshot import FILE_LIST
 from dpip.features.published.subscribed import SCHEME
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
+from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from dpip.cache.protocols import PageFetcher
     from dpip.features.published.subscribed import PublishedIndex
@@ -26,16 +26,17 @@ if TYPE_CHECKING:
 
 
 async def fallback_files(
-    indexes: Sequence[PublishedIndex], source: str, uploads: PageFetcher, name: str
+    indexes: Sequence[PublishedIndex], source: str, uploads: Mapping[str, PageFetcher], name: str
 ) -> FallbackFiles:
     """Return the files that snapshots have of a project, whose name has a `source`.
 
-    The private packages of a snapshot are among the uploads, so these count, too.
+    The private packages of a snapshot are among the `uploads` of the home or of its team, so these
+    count, too. The keys of `uploads` are sources.
     """
     pages: list[Project | None] = []
-    if source == PRIVATE:
+    if source in uploads:
         with contextlib.suppress(DpipError):
-            pages.append((await uploads.fetch(name)).project)
+            pages.append((await uploads[source].fetch(name)).project)
     for followed in indexes if source == DEFAULT_SOURCE else ():
         with contextlib.suppress(DpipError):
             if await _is_snapshot(followed):

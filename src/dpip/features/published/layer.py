@@ -9,30 +9,35 @@ from itertools import filterfalse
 from typing import TYPE_CHECKING
 
 from dpip.cache.files.fetchers import FilesByScheme
+from dpip.cache.sharing import UpstreamSharing
 from dpip.features.peers.peer_blocks import PeerBlockstore
 from dpip.features.published.fallback_files import fallback_files, fallback_names
 from dpip.features.published.followed import FollowedIndex
 from dpip.features.published.indexes import Subscription, ipns_names
 from dpip.features.published.keep import Replicator
 from dpip.features.published.refresh_heads import refresh
-from dpip.features.published.remotes import open_remotes
+from dpip.features.published.remotes import TeamGatewayHttp, open_remotes
 from dpip.features.published.snapshot_pages import SnapshotPages
 from dpip.features.published.snapshot_rules import for_exact_version, with_added
 from dpip.features.published.subscribed import CACHE, SCHEME
-from dpip.ipfs import CachedBlockstore, FailoverBlockstore
-from dpip.ipfs.remote import GatewayBlockstore, in_thread
+from dpip.ipfs import CID, CachedBlockstore, FailoverBlockstore
+from dpip.ipfs.errors import InvalidCid
+from dpip.ipfs.remote import GatewayBlockstore, GatewayClient, Remote, in_thread
 from dpip.node.explainer import Explainer, Refusal
 from dpip.node.index import UpstreamLayer
+from dpip.simple.model import is_valid_name
 from dpip.simple.repository import ProjectNotFound
+from dpip.simple.routing import PRIVATE, TEAM
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.content_store import splits_archives
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Sequence
 
     from dpip.cache.pages.cache import PageCache
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.features.peers.discovery.koi import PeerGraph
+    from dpip.features.team.sources import TeamIndex
     from dpip.ipfs import Blockstore
     from dpip.node.foundation import Foundation
     from dpip.node.index import FallbackFiles, Index
@@ -41,19 +46,26 @@ if TYPE_CHECKING:
     from dpip.simple.page import Page, PageRequest
     from dpip.store.catalog.file_records import FileRecord
 
+MAX_TEAM_SNAPSHOTS = 1000
+
 
 class FollowedLayer(UpstreamLayer, Explainer):
     """Follows the setting `followed_indexes`; `indexes` has them in order of priority.
 
-    Missing blocks come from the gateways of the indexes, then from the peers in `graph`, then from
-    the IPFS daemon. `uploads` has the pages of uploaded packages, among which are the private ones
-    of snapshots. Raises UsageError for an invalid index.
+    A member of a team in a closed network also follows the snapshots of the team's node, last.
+
+    Missing blocks come from the gateways of the indexes, then from the `team`, the peers in `graph`
+    and the IPFS daemon. `uploads` has the pages of uploaded packages, among which are the private
+    ones of snapshots. Raises UsageError for an invalid index.
     """
 
-    def __init__(self, foundation: Foundation, graph: PeerGraph, uploads: PageFetcher) -> None:
+    def __init__(
+        self, foundation: Foundation, graph: PeerGraph, uploads: PageFetcher, team: TeamIndex | None
+    ) -> None:
         self._foundation = foundation
         self._catalog = foundation.stored.catalog
-        self._uploads = uploads
+        self._team = team
+        self._uploads = {PRIVATE: uploads} if team is None else {PRIVATE: uploads, TEAM: team}
         self._local = foundation.private_files.blocks_for_indexes(foundation.stored.contents)
         self._peers = PeerBlockstore(
             lambda: graph.peers_for_heads(ipns_names(self.settings.followed_indexes)),
@@ -63,15 +75,20 @@ class FollowedLayer(UpstreamLayer, Explainer):
         self.snapshots: SnapshotPages | None = None
         self._closing = contextlib.AsyncExitStack()
         """Also has the indexes that were followed before, because downloads may still use them."""
-        self.follow(foundation.settings)
+        self.follow(foundation.settings, self.read_team_snapshots())
 
-    def _open(self, settings: Settings) -> tuple[FollowedIndex, ...]:
+    def _open(self, settings: Settings, of_team: Sequence[str]) -> tuple[FollowedIndex, ...]:
         subscriptions = [Subscription.parse(text) for text in settings.followed_indexes]
+        own_roots = {each.root for each in subscriptions}
+        subscriptions += [Subscription("", root=root) for root in of_team if root not in own_roots]
         source: Blockstore = self._local
         network = None
         if subscriptions and not settings.offline:
             gateways = [url for one in subscriptions for url in one.urls]
-            network = GatewayBlockstore(open_remotes(settings, gateways, self._peers))
+            remotes: list[Remote] = [self._peers]
+            if of_team and self._team is not None:
+                remotes.insert(0, GatewayClient(TeamGatewayHttp(self._team.client)))
+            network = GatewayBlockstore(open_remotes(settings, gateways, *remotes))
             self._closing.push_async_callback(asyncio.to_thread, network.close)
             source = CachedBlockstore(FailoverBlockstore([self._local, network]), CACHE)
         indexes, add_archives = [], not splits_archives(settings)
@@ -83,10 +100,25 @@ class FollowedLayer(UpstreamLayer, Explainer):
             self._closing.push_async_callback(indexes[-1].aclose)
         return tuple(indexes)
 
-    def follow(self, settings: Settings) -> None:
-        """Open the indexes that some settings name. Raises UsageError for an invalid one."""
-        self.indexes = self._open(settings)
+    def follow(self, settings: Settings, of_team: Sequence[str]) -> None:
+        """Open the indexes of some settings and of the team. Raises UsageError."""
+        self.indexes = self._open(settings, of_team)
         self.settings = settings
+        self.of_team = of_team
+
+    def read_team_snapshots(self) -> list[str]:
+        """Return the CIDs in the team's rules. Blocks, and raises the errors of `State`."""
+        if self._team is None:
+            return []
+        named, is_restricted = self._foundation.stored.state.team_snapshots()
+        if is_restricted:
+            UpstreamSharing(self._foundation.settings).note_credentials()
+        roots = []
+        for text in named[:MAX_TEAM_SNAPSHOTS]:
+            # The CID becomes the name of a folder.
+            with contextlib.suppress(InvalidCid):
+                roots.append(str(CID.parse(text).to_v1()))
+        return roots
 
     async def aclose(self) -> None:
         """Cancel open requests and close all connections."""
@@ -127,9 +159,9 @@ class FollowedLayer(UpstreamLayer, Explainer):
         return self.is_active
 
     @property
-    def has_snapshots(self) -> bool:
-        """Whether any index is followed by its CID, like a snapshot or a mirror from a file."""
-        return any(index.subscription.root for index in self.indexes)
+    def snapshot_roots(self) -> tuple[str, ...]:
+        """The indexes that are followed by their CID, like a snapshot or a mirror from a file."""
+        return tuple(root for index in self.indexes if (root := index.subscription.root))
 
     @property
     def closed_since(self) -> float:
@@ -177,11 +209,14 @@ class FollowedLayer(UpstreamLayer, Explainer):
 
     async def fallback_names(self) -> set[str]:
         """Return the projects that snapshots have."""
-        return await fallback_names(self.indexes, self._uploads)
+        names = await fallback_names(self.indexes, self._uploads[PRIVATE])
+        # The team's node lists no projects, but its rules name each one that has uploads.
+        routes = self._foundation.routes().patterns() if self.of_team else {}
+        return names | {name for name in routes if routes[name] == TEAM and is_valid_name(name)}
 
     async def fallback_files(self, name: str) -> FallbackFiles:
         """Return the files that snapshots have of a project."""
-        if not self.is_active:
+        if not self.snapshot_roots:
             return frozenset()
         source = self._foundation.routes().source_of(name)
         return await fallback_files(self.indexes, source, self._uploads, name)

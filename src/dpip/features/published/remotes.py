@@ -7,6 +7,7 @@ and another try after a temporary error.
 from __future__ import annotations
 
 import threading
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
@@ -14,6 +15,7 @@ from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import origin, without_credentials
 from dpip.features.published import kubo
+from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.ipfs.errors import Unavailable
 from dpip.ipfs.kubo import KuboBlockstore
 from dpip.ipfs.remote import Answer, GatewayClient
@@ -21,6 +23,7 @@ from dpip.ipfs.remote import Answer, GatewayClient
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from dpip.features.team.client import TeamClient
     from dpip.ipfs.remote import HttpRequest, Remote
     from dpip.settings import Settings
 
@@ -65,6 +68,22 @@ class GatewayHttp:
                     [self._given], connection_settings(), timeout=TIMEOUT, attempts=ATTEMPTS
                 )
             return self._transport
+
+
+class TeamGatewayHttp(GatewayHttp):
+    """The gateway of the team's node, which is asked only while it has shown its key."""
+
+    def __init__(self, team: TeamClient) -> None:
+        invitation = team.invitation
+        super().__init__(invitation.url.replace("://", f"://__token__:{invitation.token}@", 1))
+        self._team = team
+
+    def send(self, request: HttpRequest, limit: int) -> Answer:
+        """Return the response after redirects. Raises Unavailable."""
+        if not self._team.is_connected:
+            raise Unavailable(self._team.why_not().message)
+        # Any index can link to the blocks of a private file, which would then be public here.
+        return super().send(replace(request, headers={**request.headers, PUBLIC_ONLY: "1"}), limit)
 
 
 def open_remotes(settings: Settings, urls: Iterable[str], *more: Remote) -> list[Remote]:

@@ -27,7 +27,7 @@ from dpip.node.routing import AND_BELOW
 from dpip.node.service import Service
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
     from dpip.base.handlers.responses import Handler
     from dpip.features.published.layer import FollowedLayer
@@ -53,6 +53,7 @@ class PublishedService(Service):
         self.kubo = KuboConnection(settings, stored, stored.contents) if settings.kubo else None
         self.remote_blocks = [self.kubo.with_fallback] if self.kubo else []
         self.followed = followed
+        core.changes.after_reloading(self._follow_team)
         self._keeping = ReplicatorTasks(self.followed)
         self.heads = IndexHeads(
             ipfs_content.records(settings),
@@ -69,7 +70,16 @@ class PublishedService(Service):
 
     def follow(self, settings: Settings) -> None:
         """Apply a changed setting `followed_indexes`. Raises UsageError for an invalid one."""
-        self.followed.follow(settings)
+        self._follow(settings, self.followed.of_team)
+
+    async def _follow_team(self) -> None:
+        """Use the snapshots that the rules of the team name now."""
+        of_team = await asyncio.to_thread(self.followed.read_team_snapshots)
+        if of_team != self.followed.of_team:
+            self._follow(self.followed.settings, of_team)
+
+    def _follow(self, settings: Settings, of_team: Sequence[str]) -> None:
+        self.followed.follow(settings, of_team)
         self._core.index.apply_layers()
         self._core.pages.apply_layers()
         self._core.pages.upstream.expire_all()

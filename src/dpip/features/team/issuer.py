@@ -51,7 +51,11 @@ class RulesIssuer:
 
     def version(self) -> object:
         """Return a value that changes whenever the rules may have changed."""
-        return self._core.index.routes(), self._guard.policy.version, self._core.changes.count
+        index = self._core.index
+        health = index.upstream.health
+        roots = () if health.has_ever_answered else index.snapshot_roots
+        snapshots = roots and (roots, health.failure is None)
+        return index.routes(), self._guard.policy.version, self._core.changes.count, snapshots
 
     async def serial(self) -> int | None:
         """Return the serial of the rules that members get now; None if they get none."""
@@ -94,11 +98,19 @@ class RulesIssuer:
         async with self._lock:
             version = self.version()
             if self._built_for != version:
-                self._issue = await asyncio.to_thread(self._build)
+                self._issue = await asyncio.to_thread(self._build, await self._snapshots())
                 self._built_for = version
             return self._issue
 
-    def _build(self) -> _Issue | None:
+    async def _snapshots(self) -> tuple[str, ...]:
+        """Return the snapshots that members are to use."""
+        # Not those of a connected node: it can compare them with its index, but a member that
+        # reaches the index only through that node would take all their files on trust.
+        index = self._core.index
+        roots = index.snapshot_roots
+        return roots if roots and await index.upstream.is_out_of_reach() else ()
+
+    def _build(self, snapshots: tuple[str, ...]) -> _Issue | None:
         if restores.is_waiting(self._state):
             return None
         now = time.time()
@@ -114,6 +126,8 @@ class RulesIssuer:
             malicious=policy.advisories.malicious(),
             public_hosts=self._core.defaults.public_hosts.entries,
             quarantines=decisions.quarantines,
+            snapshots=snapshots,
+            are_snapshots_restricted=bool(snapshots) and self._core.index.is_restricted(),
         )
         digest = sha256(encode_rules((rules, decisions))).hexdigest()
         serial = self._teams.own_serial(digest, now)

@@ -121,7 +121,7 @@ class PackageAccess:
         if not self._private_files:
             return await full(request)
         await asyncio.to_thread(self._private_files.scan_blocks)
-        if not self.readers.is_allowed(request):
+        if not self.readers.is_allowed(request) or header(request, PUBLIC_ONLY.encode()):
             return await public(request)
         is_public = await asyncio.to_thread(self._leads_to_public, request["path"])
         response = await full(request)

@@ -98,7 +98,7 @@ class RequestMonitor:
             segment = path[1:].partition("/")[0]
             route = segment if segment in self._routes else "other"
             self._stats.count(route, status, seconds, failed=failed)
-            self._stats.recent.add(request, began, refused)
+            self._stats.recent.add(request, began, refused, is_passed_on=status == PASS_THROUGH)
 
     def _note_broken_off(self, path: str, error: DpipError) -> None:
         self._stats.errors.labels(error.slug).inc()

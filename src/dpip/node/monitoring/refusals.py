@@ -21,6 +21,8 @@ from typing import TYPE_CHECKING
 from dpip.base.handlers.requests import client_address
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.explainer import UNAVAILABLE, UNKNOWN, Explainer, Refusal
+from dpip.node.monitoring.missing import describe_missing
+from dpip.simple.model import SDIST_SUFFIXES
 from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.server import project_of_placeholder
@@ -58,6 +60,8 @@ class PackageRequest:
     client: str
     path: str
     error: tuple[str, str, str] | None
+    is_passed_on: bool = False
+    """Whether the proxy was told to ask the host itself."""
 
     @property
     def file_of(self) -> str | None:
@@ -79,7 +83,9 @@ class RecentRequests:
     def __init__(self) -> None:
         self._requests: deque[PackageRequest] = deque(maxlen=MAX_REQUESTS)
 
-    def add(self, request: Request, began: float, error: DpipError | None) -> None:
+    def add(
+        self, request: Request, began: float, error: DpipError | None, *, is_passed_on: bool = False
+    ) -> None:
         """Remember a request, unless it is for something else or from another web site."""
         path: str = request["path"]
         if not path.startswith(PATHS) or request.get(CROSS_SITE) or len(path) > LONGEST_TEXT:
@@ -90,7 +96,9 @@ class RecentRequests:
         strings = None
         if error is not None:
             strings = error.slug, error.message[:LONGEST_TEXT], error.hint[:LONGEST_TEXT]
-        self._requests.append(PackageRequest(began, client_address(request), path, strings))
+        self._requests.append(
+            PackageRequest(began, client_address(request), path, strings, is_passed_on)
+        )
 
     def since(self, began: float, client: str) -> list[PackageRequest]:
         """Return the last request of a client for each path, newest first."""
@@ -123,6 +131,25 @@ def unsuitable(requests: Iterable[PackageRequest]) -> list[str]:
     return [name for name in pages if name is not None and name not in used]
 
 
+def missing_files(requests: Iterable[PackageRequest]) -> list[str]:
+    """Return the names of the archives that the node did not have, or whose metadata."""
+    names = set()
+    for request in requests:
+        is_absent = request.error is not None and request.error[0] in UNKNOWN | UNAVAILABLE
+        name = request.path.rpartition("/")[2].removesuffix(".metadata")
+        if (is_absent or request.is_passed_on) and name.endswith((".whl", *SDIST_SUFFIXES)):
+            names.add(name)
+    return sorted(names)
+
+
+def missing_projects(requests: Sequence[PackageRequest]) -> list[str]:
+    """Return the projects that no index had, or else those of which no file was taken."""
+    read = {request.page_of for request in requests if request.error is None}
+    absent = {each.project for each in refused(requests) if each.is_missing} - read
+    # pip looks for a new version of itself after each command.
+    return sorted(absent - {"", "pip"}) or [name for name in unsuitable(requests) if name != "pip"]
+
+
 def unserved(requests: Iterable[PackageRequest]) -> Iterator[tuple[str, PackageRequest]]:
     """Yield each project with its last request, unless that got a file. Newest first, as given."""
     seen = set()
@@ -153,9 +180,25 @@ class Refusals:
 
         It is in seconds since the epoch: an age would be wrong by the delay of the query.
         """
-        age = time.time() - float(since)
-        requests = self._recent.since(time.perf_counter() - age, client)
+        requests = self._requests(since, client)
         return {"refusal": await self._reason(requests), "requests": len(requests)}
+
+    async def missing(self, since: str, client: str) -> str:
+        """Return what a client has lacked since a time because the node has no network, or ""."""
+        upstream = self._index.upstream
+        if not (upstream.is_offline or upstream.health.is_doubted or upstream.health.is_down):
+            return ""
+        requests = self._requests(since, client)
+        files = missing_files(requests)
+        projects = missing_projects(requests)
+        # No download would bring what a rule withholds.
+        if not files and await asyncio.to_thread(self._left_out, projects) is not None:
+            return ""
+        return describe_missing(files, projects, has_snapshots=self._index.has_snapshots())
+
+    def _requests(self, since: str, client: str) -> list[PackageRequest]:
+        age = time.time() - float(since)
+        return self._recent.since(time.perf_counter() - age, client)
 
     async def withheld(self, names: str) -> Refusal | None:
         """Return why files of one of some projects, separated by commas, are not on its page."""

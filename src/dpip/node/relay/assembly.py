@@ -52,7 +52,7 @@ def build_relay(core: NodeCore, own: HostPaths) -> Relay:
         connections=connections,
     )
     snapshots = SnapshotFallback(
-        layers=core.index.layers, pages=core.pages, own=own, connections=connections
+        layers=core.index.layers, pages=core.pages, connections=connections
     )
     direct_urls = DirectUrls(core.index, core.stored.catalog, core.pages, connections)
     files = _build_files(core, connections, pages, snapshots, direct_urls)
@@ -75,9 +75,13 @@ def build_relay(core: NodeCore, own: HostPaths) -> Relay:
         pages=pages,
         files=files,
         direct_urls=direct_urls,
-        json=RelayedJson(core.index, core.defaults, core.rules, connections, own),
+        json=RelayedJson(
+            core.index, core.defaults, core.rules, connections, pages=core.pages, own=own
+        ),
         snapshots=snapshots,
-        public=PublicIndexes(core.index, core.defaults, pages, core.pages.writes, files),
+        public=PublicIndexes(
+            core.index, core.defaults, pages, core.pages.writes, files=files, snapshots=snapshots
+        ),
         start=start,
     )
 

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
     from dpip.node.default_indexes import DefaultIndexes
     from dpip.node.index import FallbackFiles
-    from dpip.simple.model import Project
+    from dpip.simple.model import File, Project
     from dpip.store.catalog.catalog import Catalog
 
 PREFIX = "/upstream/"
@@ -55,6 +55,8 @@ _UV_RESOLVES = re.compile(
     r'uv/.*"subcommand":\["(?:lock|sync|add|remove|run|export|build|pip","compile)"'
 )
 """User agents of uv where it needs the files on a page, and may write their URLs."""
+_UV_BUILDS = re.compile(r'uv/.*"subcommand":\["(?:sync|run|build)"')
+"""Those among them that need pages for build requirements, even if the lock file is current."""
 FOLLOWED_FILES = "/dpip-followed-index/"
 """Start of the paths of files that only a followed index has; key and file name follow."""
 
@@ -152,6 +154,10 @@ class HostLinks:
             return Links([base + url.removeprefix("../..") for url in served_urls(project.files)])
         if request.context is not None and writes_no_lock(request.http):
             return Links(_links(request, project, {}))
+        if request.context is not None and request.fallback is not None:
+            # The project names this index, and a snapshot has brought the package from there.
+            filenames = {file.filename for file in project.files}
+            return Links(_links(request, project, {}, filenames), has_followed_files=True)
         message = f"{project.name!r} is private: a lock file must not name this index for it"
         if request.context is None and request.agent.startswith("uv/"):
             # No command of dpip explains this afterwards, and uv shows only the message.
@@ -172,8 +178,10 @@ class HostLinks:
         pairs = zip(project.files, links.urls, strict=True)
         return links._replace(urls=[by_url.get(file.url, link) for file, link in pairs])
 
-    def of_public(self, request: HostRequest, project: Project) -> Links:
+    def of_public(self, request: HostRequest, project: Project, *, is_outage: bool) -> Links:
         """Return the links for a project of upstream. Raises NoPublicUrls."""
+        if request.context is None and request.fallback is not None:
+            return self._for_listed_index(request, project)
         urls = {file.filename: file.url for file in project.files}
         canonical = self._defaults.canonical(request.location, urls)
         followed: set[str] = set()
@@ -184,13 +192,16 @@ class HostLinks:
             # As for private files: uv refuses links to a mirror with paths of its own.
             base = f"https://{public.files}/packages/"
             urls |= {name: base + quote(name) for name in urls if urls[name].startswith("http")}
+        elif request.context is None and _UV_RESOLVES.match(request.agent) and not canonical:
+            _refuse_other_paths(project.name, urls.values())
+        # In a closed network, even `uv sync --locked` needs a snapshot's page for each build.
+        may_build = is_outage and request.context is None and _UV_BUILDS.match(request.agent)
+        if (request.is_plain_uv_install or may_build) and (public := self._defaults.public):
             urls |= {
-                file.filename: f"{base[:-1]}{FOLLOWED_FILES}{file.sha256}/{quote(file.filename)}"
+                file.filename: _followed_url(f"https://{public.files}/packages/", file)
                 for file in project.files
                 if file.url.startswith("ipfs://")
             }
-        elif request.context is None and _UV_RESOLVES.match(request.agent) and not canonical:
-            _refuse_other_paths(project.name, urls.values())
         visible = self._without_tokens(request, project.name, urls | canonical)
         takes_any_source = request.is_own_command or writes_no_lock(request.http)
         return Links(
@@ -202,6 +213,18 @@ class HostLinks:
             are_wrong_for_lock=len(canonical.keys() | followed) < len(urls)
             and not takes_any_source,
         )
+
+    def _for_listed_index(self, request: HostRequest, project: Project) -> Links:
+        """Return the links of a snapshot that answers for an index in `public_hosts`."""
+        urls = {}
+        # uv accepts only links below the `artifact-base-url` of that index. Its commands that are
+        # meant to write a lock file refuse the others, as they should.
+        if request.is_plain_uv_install or _UV_BUILDS.match(request.agent):
+            root = request.http["path"].removeprefix(PREFIX).removesuffix(f"{project.name}/")
+            for index, base in self._defaults.public_hosts.indexes.items():
+                if location_of(index) == root:
+                    urls = {file.filename: _followed_url(base, file) for file in project.files}
+        return Links(_links(request, project, urls))
 
     def _without_tokens(
         self, request: HostRequest, name: str, urls: dict[str, str]
@@ -247,6 +270,11 @@ def _links(
 
     pairs = zip(project.files, served_urls(project.files), strict=True)
     return [link(file.filename, served) for file, served in pairs]
+
+
+def _followed_url(base: str, file: File) -> str:
+    """Return the made-up URL, below a `base`, of a file that only a followed index has."""
+    return f"{base.rstrip('/')}{FOLLOWED_FILES}{file.sha256}/{quote(file.filename)}"
 
 
 def _prefix(request: HostRequest) -> str:

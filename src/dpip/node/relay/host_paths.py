@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
@@ -286,7 +287,8 @@ class HostPaths:
         # Plain uv may be the first to ask: no command has had the hosts described.
         if is_private or (request.agent.startswith("uv/") and self._defaults.public is None):
             await self._defaults.load()
-        choose = self._links.of_private if is_private else self._links.of_public
+        of_public = partial(self._links.of_public, is_outage=page.is_outage)
+        choose = self._links.of_private if is_private else of_public
         links = await asyncio.to_thread(lambda: choose(request, page.content.project))
         if self.has_uploads_for(request.http, request.location, page.name):
             links = await asyncio.to_thread(

@@ -3,7 +3,8 @@
 The host's answer has more than the node knows, above all the vulnerabilities of a release, and
 pip-audit takes both their absence and a 404 for "none". So the node's own answer
 (`simple/server/legacy_json.py`) goes only to tools that write lock files, which want files and
-dependencies, and only for a rule or an outage. All other programs get the host's, or an error.
+dependencies, and only for a rule, an outage or a deleted release. All other programs get the
+host's, or an error.
 
 See https://github.com/pypa/pip-audit/blob/main/pip_audit/_service/pypi.py
 """
@@ -11,13 +12,16 @@ See https://github.com/pypa/pip-audit/blob/main/pip_audit/_service/pypi.py
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.cache.pages.clients import IndexFailure
+from dpip.node.deleted_files import YANK_REASON
 from dpip.node.relay.errors import NotForPackages, OtherSource
 from dpip.node.relay.responses import naming_routed, relayed
 from dpip.simple.client import TEMPORARY_STATUSES
+from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server import NoVulnerabilityData, locks_all_files, naming_outage
 from dpip.store.catalog.file_records import OWN_INDEX
@@ -27,6 +31,7 @@ if TYPE_CHECKING:
 
     from dpip.node.default_indexes import DefaultIndexes
     from dpip.node.index import Index
+    from dpip.node.pages import Pages
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.tool_request import ToolRequest
@@ -43,12 +48,15 @@ class RelayedJson:
         defaults: DefaultIndexes,
         rules: ReleaseRules,
         connections: ToolConnections,
+        *,
+        pages: Pages,
         own: HostPaths,
     ) -> None:
         self._index = index
         self._rules = rules
         self._defaults = defaults
         self._connections = connections
+        self._pages = pages
         self._own = own
 
     async def answer(self, request: ToolRequest, name: str) -> Response:
@@ -86,6 +94,8 @@ class RelayedJson:
         """Return the host's answer, unless it is down or offers what a rule withholds."""
         # The node's own answer is made in any case: that stores what it needs in a later outage.
         response, own = await asyncio.gather(self._hosts_answer(request), self._own_answer(request))
+        if response is not None and (kept := await self._with_deleted(request, name, response)):
+            return kept
         has_own = not isinstance(own, DpipError)
         if response is None or (response.status in TEMPORARY_STATUSES and has_own):
             is_outage = True
@@ -96,6 +106,21 @@ class RelayedJson:
         if isinstance(own, DpipError):
             raise own
         return naming_outage(own) if is_outage else own
+
+    async def _with_deleted(
+        self, request: ToolRequest, name: str, response: PageResponse
+    ) -> Response | None:
+        """Return the node's answer if it has put back files that the host's `response` lacks."""
+        lacks_locked = any(each.encode() not in response.body for each in request.locked.hashes)
+        if not (response.status in {404, 410} or (response.status == 200 and lacks_locked)):
+            return None
+        # The stored page may still list the files, and only a new one shows that they are deleted.
+        with contextlib.suppress(DpipError):
+            await self._pages.update(PageRequest(name, Freshness.CONFIRMED))
+        own = await self._own_answer(request)
+        if isinstance(own, DpipError) or YANK_REASON.encode() not in bytes(own.body):
+            return None
+        return own
 
     async def _hosts_answer(self, request: ToolRequest) -> PageResponse | None:
         """Return the host's response; None if it is down."""

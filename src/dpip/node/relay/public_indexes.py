@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from dpip.node.relay.files.serving import RelayedFiles
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.pages import RelayedPages
+    from dpip.node.relay.snapshot_fallback import SnapshotFallback
 
 MAX_INDEXES = 1000
 """Indexes whose pages are relayed. Any path on a host may be one, and each takes memory."""
@@ -91,13 +92,16 @@ class PublicIndexes:
         defaults: DefaultIndexes,
         pages: RelayedPages,
         writes: PageWrites,
+        *,
         files: RelayedFiles,
+        snapshots: SnapshotFallback,
     ) -> None:
         self._index = index
         self._defaults = defaults
         self._pages = pages
         self._writes = writes
         self._files = files
+        self._snapshots = snapshots
         self._connection: ConnectionSettings | None = None
         self._roots: set[str] = set()
 
@@ -121,7 +125,7 @@ class PublicIndexes:
         address = self._pages.address_in(request) if request else None
         if request is None or address is None or address.root in self._defaults.roots:
             return None
-        return await self._page(request, address, is_reader=own.is_reader)
+        return await self._page(request, address, own)
 
     async def _request(self, http: Request, sha256: str) -> AnonymousRequest | None:
         """Return the request for the host; None unless that is listed. The list has the scheme."""
@@ -139,16 +143,21 @@ class PublicIndexes:
     # Pages
 
     async def _page(
-        self, request: AnonymousRequest, address: PageAddress, *, is_reader: bool
+        self, request: AnonymousRequest, address: PageAddress, own: HostPaths
     ) -> Response:
         if request.url != address.url:
             # Each spelling of a name would be a request to the host.
             return Response(None, 301, {"location": self._link(request, address.url)})
         name = address.name
-        if self._index.is_private(name) and not is_reader:
+        if self._index.is_private(name) and not own.is_reader:
             address = PageAddress(address.root, decoy_for(name))
         with renaming_errors(address.name, name):
-            return await self._page_of_host(request, address, name)
+            try:
+                return await self._page_of_host(request, address, name)
+            except UpstreamUnavailable:
+                if (response := await self._snapshots.page(request, address.name, own)) is None:
+                    raise
+                return response
 
     async def _page_of_host(
         self, request: AnonymousRequest, address: PageAddress, name: str

@@ -178,7 +178,7 @@ class Relay:
             # A kind of ProjectNotFound, but the result of a rule, and not of an outage.
             raise
         except (NotForPackages, UpstreamUnavailable, ProjectNotFound):
-            if (response := await self.snapshots.page(request, address.name)) is None:
+            if (response := await self.snapshots.page(request, address.name, self.own)) is None:
                 raise
             return response
 
@@ -197,6 +197,10 @@ class Relay:
             # The name has another source, so the node's own index answers. `host_links.py` refuses
             # tools such as `uv lock`, which would write down the wrong index for it.
             return await self.own.answer(request.http, self.own.location_of_page(address.name))
+        if self.index.is_private(address.name) and (
+            response := await self.snapshots.private_page(request, address.name, self.own)
+        ):
+            return response
         raise OtherSource(f"{address.name!r} has another source than {address.root}")
 
     async def _own_page(self, request: ToolRequest, address: PageAddress) -> Response:

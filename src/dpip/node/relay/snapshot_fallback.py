@@ -30,14 +30,16 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SnapshotFallback:
-    """Serves pages and files of snapshots. None means that they have none, or the host is up."""
+    """Serves pages and files of snapshots. None means that they have none, or the host is up.
+
+    The argument `own` is the node's own index, as the caller may see it.
+    """
 
     layers: Sequence[UpstreamLayer]
     pages: PageSource
-    own: HostPaths
     connections: ToolConnections
 
-    async def file(self, request: ToolRequest) -> Response | None:
+    async def file(self, request: ToolRequest, own: HostPaths) -> Response | None:
         """Return the file of a snapshot that has the requested name."""
         location = request.location
         archive = request.archive_name
@@ -48,17 +50,30 @@ class SnapshotFallback:
         files = await self._files_of(name) if name else frozenset()
         if all(filename != archive for filename, _ in files) or await self._has_host(request):
             return None
-        return naming_outage(await self.own.answer(request.http, location, files))
+        return naming_outage(await own.answer(request.http, location, files))
 
-    async def page(self, request: ToolRequest, name: str) -> Response | None:
+    async def page(self, request: ToolRequest, name: str, own: HostPaths) -> Response | None:
         """Return a page with the files that snapshots have of a project, or of all for LINKS."""
         files = await self._files_of(name)
         if not files or await self._has_host(request):
             return None
         if name == LINKS:
             return naming_outage(page_of_snapshots(await self._without_displacing(request, files)))
-        location = self.own.location_of_page(name)
-        return naming_outage(await self.own.answer(request.http, location, files))
+        location = own.location_of_page(name)
+        return naming_outage(await own.answer(request.http, location, files))
+
+    async def private_page(
+        self, request: ToolRequest, name: str, own: HostPaths
+    ) -> Response | None:
+        """Return the same for an extra index that is not asked, because the name is private.
+
+        It may be the very index from which the package went into a snapshot. If that can be
+        reached, only a lock file with the package's hash shows this.
+        """
+        files = await self._files_of(name)
+        if files and await self._has_host(request):
+            files = frozenset(file for file in files if file[1] in request.locked.hashes)
+        return await own.answer(request.http, own.location_of_page(name), files) if files else None
 
     async def _has_host(self, request: ToolRequest) -> bool:
         """Return whether the host is reachable. Then its own answer counts, even if that is 404."""

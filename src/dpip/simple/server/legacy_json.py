@@ -28,7 +28,7 @@ from dpip.simple.codecs.rendering import file_key, served_urls
 from dpip.simple.filenames import parse_version
 from dpip.simple.model import is_valid_name, version_in
 from dpip.simple.names import normalize
-from dpip.simple.page import PageRequest, Purpose
+from dpip.simple.page import LOCKED_FILES, LockedFiles, PageRequest, Purpose
 from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamInvalid
 from dpip.simple.server.lock_writers import locks_all_files
 
@@ -98,7 +98,13 @@ class JsonResponses:
             raise NoVulnerabilityData("this node does not know all about a release")
         if not is_valid_name(name):
             raise ProjectNotFound(f"invalid project name {name[:200]!r}")
-        return await self._pages.get(PageRequest(normalize(name), purpose=Purpose.INSPECT))
+        # poetry installs from the answer about a version.
+        locked = request.get(LOCKED_FILES) or LockedFiles()
+        return await self._pages.get(
+            PageRequest(
+                normalize(name), purpose=Purpose.INSPECT, locked=locked, wants_deleted=bool(version)
+            )
+        )
 
     async def respond(
         self, request: Request, page: Page, urls: Sequence[str], version: str

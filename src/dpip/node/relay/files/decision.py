@@ -271,6 +271,8 @@ def _of_pypi(query: FileQuery, known: FileState) -> FilePlan | Lookup:
 
 
 def _of_listed_host(query: FileQuery, known: FileState) -> FilePlan | Lookup:
+    if query.is_nodes_link:
+        return FilePlan(steps=(SourceKind.OWN_INDEX,), reason="only a followed index has it")
     if Lookup.NAME not in known.done:
         return Lookup.NAME
     if query.is_private or known.is_closed:
@@ -286,7 +288,7 @@ def _of_listed_host(query: FileQuery, known: FileState) -> FilePlan | Lookup:
     listing = known.listing
     if query.is_metadata:
         if listing is None or not listing.file.sidecar:
-            return _refuse(FileNotFound(_NO_METADATA))
+            return replace(_refuse(FileNotFound(_NO_METADATA)), steps=_snapshots(query))
         return _metadata(query, known, listing)
     if listing is None or listing.file.sha256 is None:
         return _by_last_download(query, known)
@@ -419,14 +421,17 @@ def _plan(query: FileQuery, download: Download) -> FilePlan:
         reason += f"; {why}"
     elif must_ask_host:
         reason += "; the stored copy is not known to be from this URL"
-    # The host may want credentials, or be slower than the node's time-out.
-    may_fall_back = query.way.has_proxy and not query.is_offline
-    fallbacks = (*_snapshots(query), SourceKind.TOOL) if may_fall_back else ()
+    if not query.way.has_proxy:
+        # If a page gives the hash, no other file of this name may take its place.
+        fallbacks = _snapshots(query) if download.hash_source is HashSource.NOBODY else ()
+    else:
+        # The host may want credentials, or be slower than the node's time-out.
+        fallbacks = () if query.is_offline else (*_snapshots(query), SourceKind.TOOL)
     return FilePlan(steps=(download, *fallbacks), reason=reason)
 
 
 def _snapshots(query: FileQuery) -> tuple[SourceKind, ...]:
-    return (SourceKind.SNAPSHOT,) if query.has_snapshots and query.way.has_proxy else ()
+    return (SourceKind.SNAPSHOT,) if query.has_snapshots else ()
 
 
 def _leave_to_tool(query: FileQuery, reason: str) -> FilePlan:

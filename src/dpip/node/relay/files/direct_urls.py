@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.files.model import LastDownload
-from dpip.simple.repository import FileNotFound, NoResponse, UpstreamUnavailable
+from dpip.simple.repository import AccessDenied, FileNotFound, NoResponse, UpstreamUnavailable
 from dpip.store.catalog.url_contents import (
     has_had_credentials,
     last_content,
@@ -48,8 +48,10 @@ class DirectUrls:
         self._pages = pages
         self._connections = connections
 
-    async def usable_copy(self, request: ToolRequest) -> LastDownload | None:
+    async def usable_copy(self, request: ToolRequest, *, is_public: bool) -> LastDownload | None:
         """Return the copy that answers a request without a hash; None if it takes a download.
+
+        `is_public` says that the URL is in `public_hosts`, and the request has no credentials.
 
         Raises NotForPackages if the host refuses, so that the tool sees how. Raises FileNotFound
         if the host has deleted the file, and the owner has not chosen to keep it.
@@ -68,7 +70,11 @@ class DirectUrls:
             if not asking.done():
                 return stale
             return LastDownload(sha256=last.sha256) if asking.result() else None
-        except FileNotFound as error:
+        except (FileNotFound, AccessDenied) as error:
+            # A public bucket, such as PyTorch's, answers 403 for what it does not have.
+            is_missing = is_public and error.context.get("status") == 403
+            if isinstance(error, AccessDenied) and not is_missing:
+                raise NotForPackages(error.message) from None
             # Some hosts hide a file behind 404, and tools try without their credentials first.
             if has_had_credentials(self._catalog, request.url) and not has_credentials:
                 raise NotForPackages(error.message) from None
@@ -76,7 +82,6 @@ class DirectUrls:
             await asyncio.to_thread(self._pages.deleted.require_kept, file)
             return LastDownload(sha256=last.sha256, is_deleted=True)
         except DpipError as error:
-            # A refusal of credentials is an UpstreamUnavailable too, but no temporary one.
             is_temporary = isinstance(error, UpstreamUnavailable) and error.retry_after is not None
             if is_temporary or isinstance(error, NoResponse):
                 return stale

@@ -10,6 +10,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, origin
 from dpip.ipfs.archive import is_sha256
 from dpip.node.relay.errors import NotForPackages
+from dpip.node.relay.files.decision import is_for_anybody
 from dpip.node.relay.files.model import FileQuery, FileState, LastDownload, Lookup, WayIn
 from dpip.node.relay.host_links import FOLLOWED_FILES
 from dpip.simple.repository import FileNotFound
@@ -191,7 +192,8 @@ class FileLookups:
     ) -> FileState:
         if query.way.has_proxy:
             try:
-                return replace(known, last_download=await self.direct_urls.usable_copy(request))
+                copy = await self.direct_urls.usable_copy(request, is_public=is_for_anybody(query))
+                return replace(known, last_download=copy)
             except NotForPackages as error:
                 return replace(known, host_error=error.message)
             except FileNotFound as error:

@@ -118,7 +118,7 @@ class RelayedFiles:
             case SourceKind.STALE_COPY:
                 return await self._from_stale_copy(job, error)
             case SourceKind.SNAPSHOT:
-                return await self.snapshots.file(job.request)
+                return await self.snapshots.file(job.request, job.own)
             case SourceKind.PAGE:
                 query = replace(job.query, digest_key="")
                 return await self._answer(job.request, job.own, query, job.known)

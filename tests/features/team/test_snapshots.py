@@ -1,0 +1,100 @@
+"""The members of a team in a closed network use the snapshots of its node."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import Any
+
+from tests.features.private.test_public_names import TOOL, upload
+from tests.features.published.test_snapshot import export
+from tests.features.team.office import Office, dpip, in_office
+from tests.features.team.test_public_hosts import ask
+from tests.simple.fixture_index import wheel
+
+from dpip import settings
+from dpip.features.guard.rules import Action
+from dpip.features.published.remotes import TeamGatewayHttp
+from dpip.ipfs.remote import HttpRequest
+
+LAMP = wheel("lamp", "1.0+cpu")
+HOST = "http://127.0.0.1:9"
+CLOSED: dict[str, Any] = {"index_url": "http://127.0.0.1:1/simple/", "public_hosts": (HOST,)}
+
+
+async def change_snapshot(office: Office, action: str) -> None:
+    """Have the team's node `use` or `remove` a snapshot."""
+    path = office.folder / "lamp.car"
+    if not path.exists():
+        await asyncio.to_thread(export, path, [LAMP])
+    code, said = await dpip(office, "server", "snapshot", action, str(path))
+    assert code == 0, said
+    followed = settings.load({"home": office.server.settings.home}).followed_indexes
+    office.server.features.published.follow(
+        office.server.settings._replace(followed_indexes=followed)
+    )
+
+
+@in_office(**CLOSED)
+async def test_a_member_uses_a_snapshot_for_as_long_as_the_server_does(office: Office) -> None:
+    alice = await office.member(**CLOSED)
+    assert await alice.problem() is None
+    await change_snapshot(office, "use")
+    assert await alice.problem() is None
+    assert await alice.versions("lamp") == ["1.0+cpu"]
+    assert await alice.download(LAMP) == (200, LAMP.content)
+    assert not alice.node.index.is_restricted()
+
+    await office.rule(Action.BLOCK, "lamp")
+    assert await alice.problem() is None
+    assert (await alice.download(LAMP))[0] == 403
+
+    await change_snapshot(office, "remove")
+    assert await alice.problem() is None
+    assert not alice.node.index.has_snapshots()
+
+
+@in_office()
+async def test_the_snapshots_of_a_connected_server_stay_there(office: Office) -> None:
+    await change_snapshot(office, "use")
+    alice = await office.member(**CLOSED)
+    assert await alice.problem() is None
+    assert not alice.node.index.has_snapshots()
+
+
+@in_office(**CLOSED, share_upstream=False)
+async def test_what_is_for_readers_on_the_server_is_so_on_a_member(office: Office) -> None:
+    await change_snapshot(office, "use")
+    alice = await office.member(**CLOSED)
+    assert await alice.versions("lamp") == ["1.0+cpu"]
+    assert alice.node.index.is_restricted()
+
+
+@in_office(**CLOSED)
+async def test_an_index_cannot_make_a_member_fetch_a_private_block(office: Office) -> None:
+    office.route("acme-*", "private")
+    await upload(office, TOOL)
+    path = f"/ipfs/{office.server.stored.contents.add(TOOL.sha256).root}?format=raw"
+    alice = await office.member(**CLOSED)
+    assert await alice.problem() is None
+    team = alice.node.features.team.index
+    assert team is not None
+    assert await team.client.files().read(office.url + path, 2**20), "the token alone would get it"
+    gateway = TeamGatewayHttp(team.client)
+    office.callback(gateway.close)
+    assert (await asyncio.to_thread(gateway.send, HttpRequest("GET", path), 2**20)).status == 404
+
+
+@in_office(**CLOSED)
+async def test_anybody_gets_only_its_public_files_in_place_of_a_listed_host(office: Office) -> None:
+    office.route("acme-*", "private")
+    await upload(office, TOOL)
+    await change_snapshot(office, "use")
+    page = await ask(office, f"{HOST}/whl/lamp/")
+    assert isinstance(page, bytes)
+    assert [file["filename"] for file in json.loads(page)["files"]] == [LAMP.filename]
+    assert await ask(office, f"{HOST}/whl/{LAMP.filename}") == LAMP.content
+    for path in ("acme-tool/", TOOL.filename, f"dpip-followed-index/{TOOL.sha256}/{TOOL.filename}"):
+        of_unknown = await ask(office, f"{HOST}/whl/{path.replace('acme', 'none')}")
+        assert isinstance(of_unknown, int)
+        assert await ask(office, f"{HOST}/whl/{path}") == of_unknown

@@ -1,0 +1,37 @@
+"""What a command is told after it has failed without a network."""
+
+from __future__ import annotations
+
+from dpip.node.monitoring.missing import describe_missing
+from dpip.node.monitoring.refusals import PackageRequest, missing_files, missing_projects
+
+RUG = "rug-1.0-cp312-cp312-manylinux_2_17_aarch64.manylinux2014_aarch64.whl"
+
+
+def asked(path: str, error: str = "", *, is_passed_on: bool = False) -> PackageRequest:
+    return PackageRequest(
+        0, "", f"/upstream/host/{path}", (error, "", "") if error else None, is_passed_on
+    )
+
+
+def test_a_file_is_missing_unless_it_was_served_or_is_blocked() -> None:
+    requests = [
+        asked("desk-1.0.tar.gz"),
+        asked("lamp-1.0.tar.gz", "package-blocked"),
+        asked("vase-1.0.tar.gz", is_passed_on=True),
+        asked(f"{RUG}.metadata", "not-stored"),
+    ]
+    assert missing_files(requests) == [RUG, "vase-1.0.tar.gz"]
+
+
+def test_a_project_is_missing_if_no_index_had_it() -> None:
+    requests = [asked(f"extra/{name}/", "upstream-unavailable") for name in ("desk", "rug", "pip")]
+    assert missing_projects([*requests, asked("simple/desk/")]) == ["rug"]
+
+
+def test_the_command_has_the_options_for_the_missing_wheel() -> None:
+    assert describe_missing([RUG], [], has_snapshots=True) == (
+        f"not available offline: {RUG}; run `dpip snapshot create --platform manylinux_2_17_aarch64"
+        " --python 3.12 -o FILE` in this project on a connected machine"
+    )
+    assert "`dpip prefetch`" in describe_missing([RUG], [], has_snapshots=False)
