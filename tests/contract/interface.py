@@ -139,6 +139,9 @@ def main() -> None:
     found = current()
     if RECORD.exists():
         for part, recorded in json.loads(RECORD.read_text("utf-8")).items():
+            if part == "options":
+                for command, names in recorded.items():
+                    recorded[command] = sorted({*names, *found[part].get(command, ())})
             found[part] = {**found[part], **recorded}
     RECORD.write_text(json.dumps(found, indent=1, sort_keys=True) + "\n", "utf-8")
 

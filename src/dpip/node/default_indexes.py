@@ -12,7 +12,7 @@ from dpip.base.http.public_hosts import PublicHosts, is_plain_url
 from dpip.base.http.urls import decoded_location, host_in, index_root, location_of, origin
 from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.page import PageRequest
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
 from dpip.simple.server import METADATA_SUFFIX
 
 if TYPE_CHECKING:
@@ -81,10 +81,12 @@ class DefaultIndexes:
         public = [index_root(self.public.url) or ""] if self.public else []
         return [self._index.upstream.root, *public]
 
-    @property
-    def private_index(self) -> str:
-        """The URL by which projects name the private packages of the team; "" without a team."""
-        return next((s.private_url for s in self._index.named_sources.values() if s.url), "")
+    def team_index_of(self, name: str) -> str:
+        """Return the URL of the team's private index if a name is the team's, and else ""."""
+        routes = self._index.routes()
+        page = uploads_of(name) if routes.extends(name) else name
+        source = self._index.named_sources.get(routes.source_of(page))
+        return source.private_url if source else ""
 
     def is_public_index(self, url: str) -> bool:
         """Return whether a URL is that of the public index."""

@@ -108,3 +108,14 @@ def test_a_snapshot_of_what_needed_credentials_comes_with_a_warning(
         assert main(argv) == 0
     assert "share_upstream off" in capsys.readouterr().err
     assert is_private(car)
+
+
+@in_office()
+async def test_uv_is_sent_to_the_teams_index_only_for_the_teams_names(office: Office) -> None:
+    """For any other name, that index would send uv on to PyPI."""
+    office.route("acme", "private")
+    alice = await office.member()
+    assert await alice.problem() is None
+    office.route("mine", "private", alice.node)
+    assert alice.node.core.defaults.team_index_of("acme") == f"{office.url}/private/"
+    assert alice.node.core.defaults.team_index_of("mine") == ""

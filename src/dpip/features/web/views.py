@@ -29,7 +29,7 @@ from dpip.features.web.search import Query, SearchIndex
 from dpip.features.web.visitors import may_describe
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, ProjectNotFound
-from dpip.simple.routing import TEAM, project_of, uploads_of
+from dpip.simple.routing import project_of, uploads_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -156,7 +156,7 @@ class Views:
             self._readmes.render(release.readme, release.readme_type), self._update_index()
         )
         # A lock file must have the address of the team's node, not that of a member's own.
-        team_index = self._core.defaults.private_index if release.source == TEAM else ""
+        team_index = self._core.defaults.team_index_of(name)
         return "project", {
             "readme": readme,
             "required_by": await self.run(self._search.required_by, visitor, name, MAX_ROWS + 1),

@@ -161,7 +161,7 @@ class HostLinks:
         message = f"{project.name!r} is private: a lock file must not name this index for it"
         if request.context is None and request.agent.startswith("uv/"):
             # No command of dpip explains this afterwards, and uv shows only the message.
-            index = self._defaults.private_index or f"{request.http.base_url}private/"
+            index = self._defaults.team_index_of(project.name) or f"{request.http.base_url}private/"
             raise PrivateIndexNotNamed(
                 f"{message}; name its own with `uv add --index team={index} {project.name}`"
             )
