@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import PageFetcher
     from dpip.cli.additions import DoctorReport
     from dpip.client.tool_additions import ToolRun
+    from dpip.features.prefetch.stored_packages import SnapshotFiles
     from dpip.ipc.admin import Admin
     from dpip.ipc.process import RunningNode
     from dpip.ipfs import CID
@@ -286,6 +287,13 @@ def root_at_address(settings: Settings, archives: Archives, address: str, *, fet
     from dpip.features.published.commands.addresses import root_at
 
     return root_at(settings, archives, address, fetch=fetch)
+
+
+def open_snapshots(settings: Settings) -> AbstractContextManager[SnapshotFiles | None]:
+    """Open the snapshots that a home uses, for `dpip prefetch`, which cannot import them."""
+    from dpip.features.published import stored_snapshots
+
+    return stored_snapshots.open_snapshots(settings)
 
 
 def filtered_upstream(upstream: ConfiguredIndex, home: Path, catalog: Catalog) -> PageFetcher:

@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip.resolver.search.index_rule import IndexRule
+
 if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.resolver.search.request import UserRequirement
@@ -58,6 +60,8 @@ class IndexConfig(msgspec.Struct, frozen=True):
     credentials: tuple[str, ...] = ()
     """URLs with the credentials for their hosts, besides those in `indexes`."""
     commits: tuple[tuple[str, str], ...] = ()
-    """URLs of repositories, each with the commit to read in place of its revision."""
+    """URLs of repositories, each with the commit to read in place of its revision; `@*` is any."""
     whole_up_to: int = 0
     """Wheels up to this many bytes that have no metadata file are read whole, and kept."""
+    rule: IndexRule = IndexRule()
+    """Decides about a project that several of the `indexes` have."""

@@ -19,6 +19,8 @@ from functools import cached_property
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
+
 from dpip.base.errors import DpipError
 from dpip.base.http.transport import Transport
 from dpip.base.timeouts import Timeouts
@@ -116,11 +118,32 @@ class Resolver:
             )
         except DpipError as error:
             raise with_requirement_chain(error, request, facts.records()) from error.__cause__
-        if self.config.find_links and isinstance(outcome, Solution):
+        if isinstance(outcome, Impossible):
+            return Impossible(self._naming_hiding_indexes(outcome.explanation))
+        if self.config.find_links:
             # A folder lists no hashes, but its files are cheap to hash. Other files without one
             # take a download, which is left to callers that need it.
             return with_hashes(outcome, self.downloads, is_on_disk)
         return outcome
+
+    def _naming_hiding_indexes(self, explanation: Explanation) -> Explanation:
+        """Add a hint for each index that keeps others from being asked for a project in conflict.
+
+        The others are not asked now either, because the name may be a private one.
+        """
+        by_index: dict[tuple[str, str], list[str]] = {}
+        for name in dict.fromkeys(bound.name for bound in explanation.bounds):
+            hidden = self.indexes.hiding_index(name)
+            if hidden and self.config.rule.strategy == "first-index":
+                index, skipped = hidden
+                by_index.setdefault((index, ", ".join(skipped)), []).append(name)
+        hints = [
+            f"{index} is the first index that has {', '.join(names)}, so it hides any versions on"
+            f" {others}; if you trust all indexes equally, use --index-strategy unsafe-best-match"
+            for (index, others), names in by_index.items()
+        ]
+        further = tuple(map(self._naming_hiding_indexes, explanation.further))
+        return replace(explanation, hints=(*hints, *explanation.hints), further=further)
 
     def download(
         self,

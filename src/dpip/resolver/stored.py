@@ -41,9 +41,10 @@ __all__ = [
     "StoredProjectPage",
     "archive_at",
     "dependencies_in",
+    "has_match",
     "is_file_of",
     "linked_project",
-    "locked_file",
+    "locked_files",
     "metadata_without_build",
     "solve_stored",
     "static_metadata",
@@ -66,10 +67,10 @@ def _no_fetch(_needed: FactRequest) -> None:
     raise AssertionError("stored packages are always known")
 
 
-def locked_file(
+def locked_files(
     package: LockedPackage, page: ProjectPage, target: Target, formats: FormatControl
-) -> CandidateFile | None:
-    """Return the file that an installer chooses for a locked package, or None if none fits.
+) -> tuple[CandidateFile, ...]:
+    """Return the files of a locked package that fit a target. An installer chooses the first.
 
     Args:
         package: A package from an index, with its locked version and hashes.
@@ -83,9 +84,22 @@ def locked_file(
     listed = Candidates(page.name, request, target, page, (given,))
     # Several versions may match: `==2.0` also admits the local version `2.0+cpu`.
     for number in listed.universe.members(listed.matching(pinned)):
-        for file in listed.installable(number):
-            return file
-    return None
+        if files := listed.installable(number):
+            return files
+    return ()
+
+
+def has_match(wanted: Requirement, page: ProjectPage, target: Target) -> bool:
+    """Return whether a page has a file that meets a requirement.
+
+    Args:
+        wanted: A requirement on the project of the page.
+        page: The versions and files to choose from.
+        target: The Python and the platform to install for.
+    """
+    given = (UserRequirement(wanted),)
+    listed = Candidates(page.name, ResolveRequest(given, target), target, page, given)
+    return any(map(listed.installable, listed.universe.members(listed.matching(wanted))))
 
 
 class StoredProjectPage:
@@ -134,7 +148,8 @@ def linked_project(
         for number, files in zip(page.versions, page.files, strict=True):
             by_version.setdefault(number, {}).update({file.filename: file for file in files})
     versions = tuple(sorted(by_version, key=version, reverse=True))
-    return ProjectPage(name, versions, [tuple(by_version[each].values()) for each in versions])
+    merged = [tuple(by_version[each].values()) for each in versions]
+    return ProjectPage(name, versions, merged, listed.index_ranks if listed else None)
 
 
 def metadata_without_build(path: Path, file: CandidateFile) -> bytes:

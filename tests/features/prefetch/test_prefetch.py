@@ -218,13 +218,13 @@ def test_what_may_take_a_tool_to_other_files_or_indexes_is_unknown(
 ) -> None:
     with_wheels(tmp_path / "code" / "folder", "inhouse\n")
     with_wheels(tmp_path / "code" / "folder-alone", "--no-index\ninhouse\n")
-    best = requirements(tmp_path / "code" / "with-strategy", "demo\n")
-    (best / "uv.toml").write_text('[pip]\nindex-strategy = "unsafe-best-match"\n')
+    linked = requirements(tmp_path / "code" / "with-links", "demo\n")
+    (linked / "uv.toml").write_text('[pip]\nfind-links = ["wheels"]\n')
     with node(tmp_path / "home", "--index-url", index.url):
         found = prefetch(tmp_path / "home", tmp_path / "code", code=1)["projects"]
     doubt = "inhouse is in a folder of --find-links, but the tool asks the indexes for it too"
-    strategy = f"index-strategy in {best / 'uv.toml'} is not taken into account"
-    assert [each["unknown"] for each in found] == [[doubt], [strategy]]
+    links = f"find-links in {linked / 'uv.toml'} is not taken into account"
+    assert [each["unknown"] for each in found] == [[doubt], [links]]
 
 
 def test_one_bad_line_does_not_stop_the_others(index: FixtureIndex, tmp_path: Path) -> None:

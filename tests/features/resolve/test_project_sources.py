@@ -220,12 +220,12 @@ def test_options_come_before_uv_toml_and_that_before_pyproject(checkout: Checkou
 
 
 def test_other_settings_are_named_in_warnings(checkout: Checkout) -> None:
-    tables = '[tool.uv]\nlink-mode = "copy"\nindex-strategy = "unsafe-best-match"\nfuture = 1\n'
+    tables = '[tool.uv]\nlink-mode = "copy"\nfork-strategy = "fewest"\nfuture = 1\n'
     tables += '[tool.pdm.resolution]\nexcludes = ["lamp"]'
     checkout.write({"pyproject.toml": project("app", "lamp", more=tables)})
     checkout.pins("-r pyproject.toml")
     assert checkout.stderr.splitlines() == [
-        "warning: pyproject.toml, line 7: tool.uv.index-strategy is ignored",
+        "warning: pyproject.toml, line 7: tool.uv.fork-strategy is ignored",
         "warning: pyproject.toml, line 8: tool.uv.future is ignored",
         "warning: pyproject.toml, line 10: tool.pdm.resolution.excludes is ignored",
     ]

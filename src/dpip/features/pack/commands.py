@@ -16,6 +16,7 @@ from dpip.features.pack import archive
 from dpip.features.pack.errors import CannotPack
 from dpip.features.pack.plan import COMMON_PLATFORMS, LAST_MINOR, NamedPython, PackPlanner
 from dpip.features.pack.program import PackedProgram
+from dpip.features.pack.project_lock import ProjectLock
 from dpip.features.pack.wheels import WheelReader
 from dpip.features.resolve import commands as resolve
 from dpip.features.resolve.indexes import default_index
@@ -43,6 +44,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("-m", "--entry-point", metavar="MODULE[:FUNCTION]", help="Module or function to run")
     add("--script", metavar="NAME", help="Script to run (default: that of the first REQ)")
     add("--include", action="store_true", help="Include the wheels, so that no download is needed")
+    add("--no-lock", action="store_true", help="Ignore the project's lock file")
 
 
 def run(args: argparse.Namespace) -> int:
@@ -57,6 +59,9 @@ def run(args: argparse.Namespace) -> int:
     options = resolve.options_of(args)
     default = default_index(options)
     given = read_inputs(_for_target(options, f"3.{LAST_MINOR}", None), default)
+    lock = None if args.no_lock else ProjectLock.find(given)
+    if lock is not None:
+        given = replace(given, index_config=lock.index_config())
     try:
         with (
             Progress("resolving", quiet=args.quiet, style=args.progress_bar) as progress,
@@ -66,15 +71,19 @@ def run(args: argparse.Namespace) -> int:
             # The node alone has its private packages.
             on_node = f"{given.node.url}/" if given.node else None
             wheels = WheelReader(engine, include=args.include, local_url=on_node)
-            request = partial(_request, given)
+            request = partial(_request, given, lock)
             planner = PackPlanner(engine, wheels, request, program, pythons)
             plan = planner.plan(platforms, others_if_pure=platforms == [None] and not args.platform)
             body = archive.pack(plan, system_packages=bool(given.inputs.excluded))
+    except CannotPack as error:
+        if lock is not None and not error.hint:
+            error.hint = f"the versions are those in {lock.name}: update it, or use --no-lock"
+        raise
     except OSError as error:
         raise CannotWrite.because(error) from None
     output.write(args.output, body, executable=True)
     if not args.quiet:
-        _report(args, plan, len(body))
+        _report(args, plan, len(body), lock)
     return 0
 
 
@@ -95,16 +104,26 @@ def _for_target(options: ResolveOptions, python: str, platform: str | None) -> R
     return replace(options, python_version=python, python_platform=platform, universal=False)
 
 
-def _request(given: CommandInputs, python: str, platform: str | None) -> ResolveRequest:
+def _request(
+    given: CommandInputs, lock: ProjectLock | None, python: str, platform: str | None
+) -> ResolveRequest:
     for path, bounds in given.inputs.requires_python.items():
         if not admits(python, bounds):
             raise CannotPack(f"{path} needs Python {bounds}")
-    return make_request(replace(given, options=_for_target(given.options, python, platform)))
+    request = make_request(replace(given, options=_for_target(given.options, python, platform)))
+    return lock.apply(request) if lock else request
 
 
-def _report(args: argparse.Namespace, plan: PackPlan, size: int) -> None:
+def _report(args: argparse.Namespace, plan: PackPlan, size: int, lock: ProjectLock | None) -> None:
     lines = [f"warning: {warning}" for warning in plan.warnings]
     lines.append(f"{args.output}: {format_size(size)}")
+    if lock is not None:
+        packed = {wheel.project for each in plan.environments for wheel in each.wheels}
+        # Only uv lists the project itself.
+        packed -= {each.release.partition(" ")[0] for each in plan.environments}
+        lines.append(f"  has the versions in {lock.name}")
+        if unlocked := sorted(packed - {package.name for package in lock.packages}):
+            lines.insert(0, f"warning: {lock.name} does not lock {', '.join(unlocked)}")
     included = {wheel.project for each in plan.environments for wheel in each.wheels if wheel.path}
     if included and not args.include:
         lines.append(f"  includes {', '.join(sorted(included))}")

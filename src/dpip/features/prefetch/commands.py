@@ -69,7 +69,9 @@ def run(args: argparse.Namespace) -> int:
     if args.build and args.platform:
         raise UsageError("--build installs on this machine, so it takes no --platform")
     loaded = settings.load()
-    tasks = projects.read(args.places, args.python, args.platform)
+    # With a tag, --check answers for that very system.
+    all_versions = bool(args.platform) and not args.check
+    tasks = projects.read(args.places, args.python, args.platform, all_versions=all_versions)
     if not tasks:
         raise UsageError(
             "no lock file, requirements file or pyproject.toml found",
@@ -82,7 +84,8 @@ def run(args: argparse.Namespace) -> int:
         )
     fetched = PrefetchResult() if args.check else _fetch(tasks, loaded, args)
     trials = _build(tasks, loaded, args.command_table, quiet=args.quiet) if args.build else []
-    answers = _answers(tasks, fetched, trials, loaded)
+    with args.command_table.open_snapshots(loaded) as snapshots:
+        answers = _with_reasons(readiness.check(tasks, loaded, snapshots), fetched, trials)
     by_file: dict[Path, Answers] = {}
     by_folder: dict[Path, Answers] = {}
     for task, answer in zip(tasks, answers, strict=True):
@@ -108,10 +111,9 @@ def run(args: argparse.Namespace) -> int:
     return int(statuses.count(OfflineStatus.READY) < len(listed))
 
 
-def _answers(
-    tasks: list[InstallTask], fetched: PrefetchResult, trials: list[Trial], loaded: Settings
+def _with_reasons(
+    answers: list[OfflineAnswer], fetched: PrefetchResult, trials: list[Trial]
 ) -> list[OfflineAnswer]:
-    answers = readiness.check(tasks, loaded)
     for answer, plan in zip(answers, fetched.plans, strict=False):
         # The reason why a file could not be fetched says more than its absence.
         answer.missing = answer.missing and (plan.problems or answer.missing)

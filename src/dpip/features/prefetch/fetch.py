@@ -98,7 +98,7 @@ def prefetch(
         arrived = stored.urls.stored_since(files.values(), began)
         result.files = list({file.url: file for file in (*arrived, *result.files)}.values())
         # `uv add` and `poetry add` resolve for all environments.
-        client.store_metadata({file for task in tasks for file in planner.other_wheels(task.needs)})
+        client.store_metadata({file for task in tasks for file in planner.other_wheels(task)})
     result.plans = plans
     for plan in plans:
         lacking = by_filename(plan.files & failed.keys())

@@ -24,6 +24,7 @@ from dpip.features.prefetch.stored_packages import (
     OWN,
 )
 from dpip.resolver import IndexConfig, ResolveCache, Resolver
+from dpip.resolver.inputs import IndexRule
 from dpip.resolver.search.facts import (
     CandidateFile,
     FactRequest,
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
 
 MAX_ERROR = 2**16
 """Maximum size of an error response in bytes."""
+FIRST_INDEX = IndexRule()
 MAX_TRANSFERS = 8
 ATTEMPTS = 3
 """Number of requests for a file whose transfer breaks off. The node resumes its own download."""
@@ -65,7 +67,7 @@ class PrefetchClient:
         self._credentials = credentials
         self._reading = Progress("resolving", quiet=quiet)
         self._loading = Progress("downloading", unit="B", quiet=quiet)
-        self._resolvers: dict[tuple[tuple[str, ...], ...], Resolver] = {}
+        self._resolvers: dict[tuple[object, ...], Resolver] = {}
 
     def close(self) -> None:
         """Close all connections, and remove the progress line."""
@@ -85,14 +87,19 @@ class PrefetchClient:
         return index.replace("://", f"://{user}:{password}@", 1)
 
     def resolver(
-        self, indexes: tuple[str, ...], sources: tuple[str, ...] = (), links: tuple[str, ...] = ()
+        self,
+        indexes: tuple[str, ...],
+        sources: tuple[str, ...] = (),
+        links: tuple[str, ...] = (),
+        rule: IndexRule = FIRST_INDEX,
     ) -> Resolver:
         """Return a resolver that reads indexes through the node, and builds nothing.
 
         It has the credentials of these and of `sources` only: it sends them to the whole
         host. `links` are pages of --find-links.
         """
-        if (indexes, sources, links) not in self._resolvers:
+        key = indexes, sources, links, rule
+        if key not in self._resolvers:
             config = IndexConfig(
                 tuple(map(self._with_credentials, indexes)),
                 find_links=links,
@@ -101,12 +108,13 @@ class PrefetchClient:
                 refresh=True,
                 connection=self.proxy.connection,
                 may_build=False,
+                rule=rule.with_urls({index: self.url_of(index) for index in indexes}),
             )
             # A cache of its own would hide from the node which pages are needed.
             cache, folder = ResolveCache(None), Path(default_directory())
             resolver = Resolver(config, cache, folder, time.time(), self._reading.show)
-            self._resolvers[indexes, sources, links] = resolver
-        return self._resolvers[indexes, sources, links]
+            self._resolvers[key] = resolver
+        return self._resolvers[key]
 
     def store_link_page(self, url: str) -> None:
         """Let the node store a page of --find-links, if it can."""
@@ -115,9 +123,11 @@ class PrefetchClient:
             get(self.resolver((OWN,)).transport, url, {"Accept": "text/html"}, MAX_PAGE_SIZE)
         self.proxy.wait_for_pages()
 
-    def page(self, name: str, indexes: tuple[str, ...]) -> ProjectPage | UnavailableFact:
-        """Return a project from the first index that has it."""
-        facts = self.resolver(indexes).facts
+    def page(
+        self, name: str, indexes: tuple[str, ...], rule: IndexRule = FIRST_INDEX
+    ) -> ProjectPage | UnavailableFact:
+        """Return a project from the indexes that a rule chooses."""
+        facts = self.resolver(indexes, rule=rule).facts
         try:
             while (page := facts.project(name)) is None:
                 facts.fetch(FactRequest(projects=(name,)))

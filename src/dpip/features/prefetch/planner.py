@@ -3,7 +3,8 @@
 With a node, `Planner` reads the pages of the index; without one it sees only what the home has, as
 an offline node does. So `dpip prefetch` and its `--check` choose by the same code.
 
-A locked package needs only its page, from which one file is chosen, or its URL. Requirements
+A locked package needs only its page, from which one file is chosen for each version of the system
+(`platforms.py`), or its URL. `tool_indexes.py` says which indexes are asked. Requirements
 without a lock file are resolved. If a chosen file is a source archive, the install will build it,
 and the requirements of that build are resolved in turn. They are written inside the archive, so a
 plan is complete only once its source archives are stored; `fetch.py` plans again after each
@@ -28,13 +29,15 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, without_credentials
+from dpip.features.prefetch import platforms
 from dpip.features.prefetch.build_needs import BuildNeeds
-from dpip.features.prefetch.node_client import in_one_line
+from dpip.features.prefetch.node_client import FIRST_INDEX, in_one_line
 from dpip.features.prefetch.stored_packages import (
     OWN,
     IndexOrder,
     OfferedPackages,
     StoredPackages,
+    project_for_hash,
 )
 from dpip.resolver import ResolveRequest, Solution
 from dpip.resolver.inputs import FormatControl
@@ -44,8 +47,9 @@ from dpip.resolver.search.facts import (
     ProjectPage,
     UnavailableFact,
 )
-from dpip.resolver.stored import archive_at, linked_project, locked_file, solve_stored
+from dpip.resolver.stored import archive_at, has_match, linked_project, locked_files, solve_stored
 from dpip.resolver.without_builds import LockedPackage, not_fetched
+from dpip.simple.model import File
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -53,7 +57,7 @@ if TYPE_CHECKING:
 
     from dpip.features.prefetch.node_client import PrefetchClient
     from dpip.features.prefetch.projects import InstallTask, Needs
-    from dpip.resolver import Impossible, Pin
+    from dpip.resolver import Impossible, Pin, Resolver
     from dpip.resolver.markers.environment import Target
 
 MAX_LINES = 1000
@@ -81,16 +85,11 @@ class Planner:
     def plan(self, task: InstallTask) -> Plan:
         """Return the files for a project, with those of builds if source archives are stored."""
         needs, plan = task.needs, Plan(problems=[*task.needs.problems], doubts=[*task.needs.doubts])
-        settings, target = needs.uv_settings, task.target
-        formats = FormatControl(frozenset(settings.no_binary), frozenset(settings.only_binary))
         plan.doubts += filter(None, map(self._read_links, needs.link_pages))
         for package in (each for each in needs.locked if each.is_archive):
             plan.files.add(self._archive_of(package))
-        for package, page in self._pages([x for x in needs.locked if not x.is_archive], needs):
-            if not isinstance(page, str) and (file := locked_file(package, page, target, formats)):
-                plan.files.add(file)
-            else:
-                why = page if isinstance(page, str) else self._why_no_file(package, target)
+        for package, page in self._pages([x for x in needs.locked if not x.is_archive], task):
+            if why := self._add_locked(package, page, task, plan):
                 plan.problems.append(f"{package.name} {package.version}".strip() + f": {why}")
         waiting = list(needs.requests)
         built, locked = set[CandidateFile](), set(plan.files)
@@ -101,7 +100,7 @@ class Planner:
         # building the source archives that the round before has chosen.
         while True:
             for alternatives in waiting:
-                pins = self._add_solution(alternatives, indexes, plan)
+                pins = self._add_solution(alternatives, indexes, task, plan)
                 # A package with a source is looked for there alone.
                 names |= {pin.name for pin in pins if not (pin.written or pin.url)}
                 # The last request is that of the project; those before it are for builds.
@@ -119,6 +118,53 @@ class Planner:
                 self._build(file, task, plan, is_locked=file in locked)
                 for file in by_filename(sources)
             ]
+
+    def _add_locked(
+        self, package: LockedPackage, page: ProjectPage | str, task: InstallTask, plan: Plan
+    ) -> str:
+        """Add the files that the tool may ask for; return why some are missing, or ""."""
+        choices = _page_of_lock(package) or page
+        if isinstance(choices, str):
+            return choices
+        wanted = _chosen_files(package, choices, task)
+        lacking = self._add_offered(wanted, package, page, task, plan)
+        if wanted and not lacking:
+            return ""
+        if isinstance(page, str):
+            return page
+        if lacking and self._node is None:
+            return f"{lacking[0].filename} is not stored"
+        why = self._why_no_file(package, task.target)
+        own = locked_files(package, choices, task.target, _formats(task))
+        if own and own[0] not in lacking:
+            # Those machines could not install it with a network either.
+            plan.doubts += (f"other machines ask for {file.filename}: {why}" for file in lacking)
+            return ""
+        return why
+
+    def _add_offered(
+        self,
+        wanted: Iterable[CandidateFile],
+        package: LockedPackage,
+        page: ProjectPage | str,
+        task: InstallTask,
+        plan: Plan,
+    ) -> list[CandidateFile]:
+        """Add files of a locked package as the node offers them; return those that it does not."""
+        newest = platforms.with_version(task.target)
+        listed = (
+            () if isinstance(page, str) else locked_files(package, page, newest, _formats(task))
+        )
+        by_name = {file.filename: file for file in reversed(listed)}
+        lacking = []
+        for file in by_filename(wanted):
+            if file.filename in by_name:
+                plan.files.add(by_name[file.filename])
+            elif self._stored.own.in_snapshots(project_for_hash(file.sha256 or "")):
+                plan.files.add(file)
+            else:
+                lacking.append(file)
+        return lacking
 
     def _why_no_file(self, package: LockedPackage, target: Target) -> str:
         """Return why the page of a locked package has no file that an installer would choose."""
@@ -146,12 +192,12 @@ class Planner:
             self._node.proxy.named_files.add_direct(file.url, file.sha256 or "")
         return file
 
-    def other_wheels(self, needs: Needs) -> Iterator[CandidateFile]:
+    def other_wheels(self, task: InstallTask) -> Iterator[CandidateFile]:
         """Yield a wheel of each release that is locked for other environments only.
 
         It is the first upload, whose metadata poetry gets (`simple/server/legacy_json.py`).
         """
-        for package, page in self._pages(needs.others, needs):
+        for package, page in self._pages(task.needs.others, task):
             if not isinstance(page, str) and package.version in page.versions:
                 files = page.files[page.versions.index(package.version)]
                 if wheels := [file for file in files if file.kind == "wheel"]:
@@ -164,6 +210,12 @@ class Planner:
         `solved` is for requirements that are resolved, which include those of builds.
         """
         stored = self._stored
+        of_tool = needs.tool_indexes
+        links = tuple(needs.link_pages)
+        if of_tool.urls and (solved or of_tool.is_for_locked):
+            answering = {url: stored.index_at(url) for url in of_tool.urls}
+            urls = tuple(dict.fromkeys(answering.values()))
+            return IndexOrder(urls, link_pages=links, rule=of_tool.rule.with_urls(answering))
         if index_root(locked_to):
             return IndexOrder((stored.index_at(locked_to),))
         named = (*needs.indexes, *(needs.build_indexes if solved else ()))
@@ -175,12 +227,12 @@ class Planner:
             last = next((url for url in relayed if url in stored.upstream), OWN)
         first = dict.fromkeys(url for url in relayed if url != last)
         has_other_sources = needs.is_for_pip and last != OWN
-        links = tuple(needs.link_pages)
         return IndexOrder(
             urls=(*first, last),
             has_other_sources=has_other_sources,
             link_pages=links,
             has_only_links=needs.has_only_links,
+            rule=FIRST_INDEX if of_tool.urls else of_tool.rule,
         )
 
     def _unanswered(self, names: Sequence[str], indexes: IndexOrder) -> Iterator[str]:
@@ -198,16 +250,13 @@ class Planner:
         # have answered for them.
         if indexes.has_other_sources:
             names = list(filterfalse(self._stored.own.has_other_source, names))
-        *extra, last = indexes.urls
-        # The tools differ in the order of the extra indexes, so any of them may be the first.
-        for index in extra:
-            yield from self._ask(index, names)
-        # The last one is often public, and need not learn the names that another index has.
-        for index in extra:
-            names = [
-                name for name in names if not self._stored.answering(index, name).has_page(name)
-            ]
-        yield from self._ask(last, names)
+        offered = OfferedPackages(self._stored, indexes)
+        for index in indexes.urls:
+            # Under this strategy, any extra index may be the first: `uv pip` has an order of its
+            # own. The last one is often public, and need not learn the names that another has.
+            may_be_first = indexes.rule.strategy == "first-index" and index != indexes.urls[-1]
+            asked = [name for name in names if may_be_first or index in offered.asked_for(name)]
+            yield from self._ask(index, asked)
 
     def _ask(self, index: str, names: Sequence[str]) -> Iterator[str]:
         """Let the node store the answers of an index; yield a doubt if any is still lacking."""
@@ -225,29 +274,37 @@ class Planner:
             yield f"the answer of {shown} about {lacking} is not stored"
 
     def _pages(
-        self, packages: Sequence[LockedPackage], needs: Needs
+        self, packages: Sequence[LockedPackage], task: InstallTask
     ) -> Iterator[tuple[LockedPackage, ProjectPage | str]]:
         """Yield locked packages with their pages, or why there is none."""
+        needs = task.needs
         linked = {each: self._linked_page(each, needs) for each in packages if not each.url}
         indexes = {each: self._indexes(needs, each.index) for each in linked if not linked[each]}
         if self._node is not None:
             for package, each in indexes.items():
-                self._node.resolver(each.urls).facts.prefetch([package.name])
+                self._node.resolver(each.urls, rule=each.rule).facts.prefetch([package.name])
         for package in packages:
             if package.url:
                 # Of the version control systems, uv, poetry and pdm lock only git.
                 is_git = "${" not in package.url and not package.is_archive
                 yield package, not_fetched(package.url, is_git=is_git)
                 continue
-            page: ProjectPage | UnavailableFact
-            if linked_page := linked[package]:
-                page = linked_page
-            elif self._node is not None:
-                page = self._node.page(package.name, indexes[package].urls)
-            else:
-                index = OfferedPackages(self._stored, indexes[package]).for_project(package.name)
-                page = index.listed(package.name)
+            page = linked[package] or self._page(package, indexes[package], task)
             yield package, page.detail if isinstance(page, UnavailableFact) else page
+
+    def _page(
+        self, package: LockedPackage, indexes: IndexOrder, task: InstallTask
+    ) -> ProjectPage | UnavailableFact:
+        """Return the page on which a tool looks for a locked package."""
+        name = package.name
+        if self._node is not None:
+            page = self._node.page(name, indexes.urls, indexes.rule)
+        else:
+            page = OfferedPackages(self._stored, indexes).on_indexes(name, only_stored=False)
+        has_more = indexes.rule.supplemental and name not in indexes.rule.search_all
+        if has_more and not (isinstance(page, ProjectPage) and _chosen_files(package, page, task)):
+            return self._page(package, indexes.searching_all([name]), task)
+        return page
 
     def _linked_page(self, package: LockedPackage, needs: Needs) -> ProjectPage | None:
         """Return the files of a package, if its lock file has it from a page of --find-links."""
@@ -269,18 +326,46 @@ class Planner:
         return (task.needs.build_request(build_needs.requires, task.target),)
 
     def _add_solution(
-        self, alternatives: Sequence[ResolveRequest], indexes: IndexOrder, plan: Plan
+        self,
+        alternatives: Sequence[ResolveRequest],
+        indexes: IndexOrder,
+        task: InstallTask,
+        plan: Plan,
     ) -> list[Pin]:
         """Add the files for requirements: for all together, else for each part."""
         whole, *parts = alternatives
         # Extras such as `cpu` and `gpu` may exclude each other, but each can be installed.
         requests = parts if parts and isinstance(self._solve(whole, indexes), str) else [whole]
-        solutions = [each for request in requests for each in self._solutions(request, indexes)]
+        solutions: list[Solution | str] = []
+        for request in requests:
+            newer = list(self._on_newer_systems(request, indexes)) if task.all_versions else []
+            solutions += newer
+            # "linux" does not promise a certain glibc. The coverage says which one is needed.
+            if (
+                task.names_version
+                or not newer
+                or isinstance(self._solve(request, indexes), Solution)
+            ):
+                solutions += self._solutions(request, indexes)
         pins = [pin for each in solutions if not isinstance(each, str) for pin in each.pins]
         plan.files |= {pin.file for pin in pins}
+        if task.all_versions:
+            newest = platforms.with_version(task.target)
+            plan.files.update(*(platforms.wheels_for_all_versions(x.files, newest) for x in pins))
         reasons = (each for each in solutions if isinstance(each, str))
         plan.problems[:] = dict.fromkeys([*plan.problems, *reasons])
         return pins
+
+    def _on_newer_systems(self, request: ResolveRequest, indexes: IndexOrder) -> Iterator[Solution]:
+        """Yield the solutions on newer versions of the system, which may have newer releases."""
+        own_version = platforms.system_of(request.target).version
+        target: Target | None = platforms.with_version(request.target)
+        while target is not None and platforms.system_of(target).version > own_version:
+            solution = self._solve(replace(request, target=target), indexes)
+            if isinstance(solution, str):
+                return
+            yield solution
+            target = platforms.just_too_old((pin.file for pin in solution.pins), target)
 
     def _solutions(self, request: ResolveRequest, indexes: IndexOrder) -> list[Solution | str]:
         """Return the solution; else why some lines have none, and the solutions of the others."""
@@ -321,27 +406,74 @@ class Planner:
         for url in (*(each.requirement.url for each in given), *(each.url for each in sources)):
             node.proxy.named_files.add_direct(url)
         urls = () if indexes.has_only_links else indexes.urls
-        resolver = node.resolver(urls, sources=named, links=indexes.link_pages)
-        return resolver.solve(replace(request, sources=sources), with_hints=False)
+        while True:
+            resolver = node.resolver(urls, named, indexes.link_pages, indexes.rule)
+            result = resolver.solve(replace(request, sources=sources), with_hints=False)
+            # A supplemental index is often PyPI. Like the tool, dpip tells it only those names for
+            # which the other indexes cannot meet a requirement.
+            unmet = set(_unmet_names(request, resolver)) if indexes.rule.supplemental else set()
+            if unmet <= indexes.rule.search_all:
+                return result
+            indexes = indexes.searching_all(unmet)
 
     def _solve(self, request: ResolveRequest, indexes: IndexOrder) -> Solution | str:
         """Return the solution, or why there is none. Results are cached."""
-        # Tasks for the same environment share their target.
-        key = repr(replace(request, target=None)), indexes, id(request.target)
+        key = repr(request), indexes
         if key not in self._solved:
             try:
                 if self._node is None:
                     result = solve_stored(request, OfferedPackages(self._stored, indexes))
                 else:
                     result = self._solve_through(self._node, request, indexes)
-                # The last line of an explanation is its conclusion.
-                solved = result if isinstance(result, Solution) else result.explanation.lines[-1]
+                solved = result if isinstance(result, Solution) else _conclusion(result)
             except DpipError as error:
                 solved = in_one_line(error)
             if isinstance(solved, str) and self._node and (why := self._node.why_withheld(solved)):
                 solved = f"{solved.removesuffix('.')}; {why}"
             self._solved[key] = solved
         return self._solved[key]
+
+
+def _conclusion(result: Impossible) -> str:
+    """Return the conclusion of an explanation, and the index that has hidden versions, if any."""
+    # The option is not one of this command, which obeys uv's setting.
+    hints = (x.replace("--index-strategy ", "UV_INDEX_STRATEGY=") for x in result.explanation.hints)
+    return " ".join([result.explanation.lines[-1], *hints])
+
+
+def _unmet_names(request: ResolveRequest, resolver: Resolver) -> Iterator[str]:
+    """Yield the projects on which a resolver has seen a requirement that their page cannot meet."""
+    wanted = [each.requirement for each in (*request.requirements, *request.constraints)]
+    wanted += [each for record in resolver.facts.records() for each in record.requires]
+    for each in wanted:
+        page = resolver.facts.project(each.name)
+        if isinstance(page, ProjectPage) and not has_match(each, page, request.target):
+            yield each.name
+
+
+def _formats(task: InstallTask) -> FormatControl:
+    settings = task.needs.uv_settings
+    return FormatControl(frozenset(settings.no_binary), frozenset(settings.only_binary))
+
+
+def _page_of_lock(package: LockedPackage) -> ProjectPage | None:
+    """Return the files of a lock that has their URLs. Its tool then reads no page."""
+    if package.url or not all(file.url for file in package.files):
+        return None
+    files = (File(each.filename, each.url, {"sha256": each.sha256}) for each in package.files)
+    return linked_project(package.name, files)
+
+
+def _chosen_files(
+    package: LockedPackage, page: ProjectPage, task: InstallTask
+) -> set[CandidateFile]:
+    """Return the files of a locked package that the machines of a task choose on a page."""
+    chosen = set(locked_files(package, page, task.target, _formats(task))[:1])
+    if task.all_versions and (chosen or not task.names_version):
+        newest = platforms.with_version(task.target)
+        files = locked_files(package, page, newest, _formats(task))
+        chosen |= platforms.wheels_for_all_versions(files, newest)
+    return chosen
 
 
 def _differs_elsewhere(request: ResolveRequest, pins: Sequence[Pin], needs: Needs) -> Iterator[str]:

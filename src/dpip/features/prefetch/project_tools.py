@@ -159,15 +159,15 @@ def unread_settings(
 def _of_uv_pip(folder: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
     """Yield the settings with which `uv pip`, installing pip's files, asks more places."""
     documents = uv_documents(folder.absolute(), environ)
-    for key in ("index-strategy", "find-links"):
-        variable = f"UV_{key.upper().replace('-', '_')}"
-        if value := environ.get(variable):
-            yield f"the variable {variable}", value
-        for path, document in documents.items():
-            if value := table(document, "pip").get(key, document.get(key)):
-                yield f"{key} in {path}", value
+    if value := environ.get("UV_FIND_LINKS"):
+        yield "the variable UV_FIND_LINKS", value
+    for path, document in documents.items():
+        if value := table(document, "pip").get("find-links", document.get("find-links")):
+            yield f"find-links in {path}", value
 
 
 def _is_deciding(key: str) -> bool:
     key = key.replace("_", "-")
+    if key == "index-strategy":
+        return False  # `tool_indexes.py` reads it.
     return key in _DECIDING_NAMES or re.search("|".join(_DECIDING), key) is not None

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -22,25 +23,37 @@ from dpip.base.http.pip_config import extra_index_urls
 from dpip.base.http.urls import index_root, split_credentials, without_credentials
 from dpip.client.project_indexes import (
     MAX_INDEXES,
+    PROXIED_INDEX,
     credentials_in_variables,
+    pdm_sources,
     project_indexes,
     user_indexes,
 )
 from dpip.features.prefetch.build_needs import BUILD_FILES, build_needs
 from dpip.features.prefetch.project_pythons import ENVIRONMENT, Pythons, minor
 from dpip.features.prefetch.project_tools import PIPFILE, default_index, tool_of, unread_settings
+from dpip.features.prefetch.tool_indexes import (
+    PIP_RULE,
+    ToolIndexes,
+    of_pdm,
+    of_pipenv,
+    of_poetry,
+    uv_strategy,
+)
 from dpip.resolver import ResolveRequest, UserRequirement
 from dpip.resolver.formats.requirements_txt import Inputs
 from dpip.resolver.inputs import (
     PROJECT_FILE,
     PROJECT_FILES,
     DynamicProject,
+    IndexRule,
     ProjectFolder,
     apply_settings,
     dependencies_of,
     dependency_group,
     group_names,
     is_project,
+    is_script,
     sources_of_project,
     to_request,
 )
@@ -52,12 +65,14 @@ from dpip.resolver.without_builds import LockedPackage, read_everything, read_lo
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence, Set
 
+    from dpip.client.project_indexes import NamedIndex
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.search.facts import Requirement
 
 MAX_FOLDERS = 200_000
 MAX_DIGESTED = 50
 """Number of files of one kind that count for `Needs.digest` without being named anywhere."""
+_WITH_VERSION = re.compile("manylinux|musllinux|macosx")
 IGNORED = frozenset({"node_modules", "site-packages", "__pycache__"})
 
 
@@ -109,6 +124,8 @@ class Needs:
     """Indexes to ask before that one for the requirements of builds."""
     indexes: tuple[str, ...] = ()
     """Indexes to ask before upstream, if the files do not say which one has a package."""
+    tool_indexes: ToolIndexes = field(default_factory=ToolIndexes)
+    """How the tool chooses among all these."""
     source_indexes: set[str] = field(default_factory=set)
     """Indexes that are only for the packages that have them as their source."""
     extra_index_urls: set[str] = field(default_factory=set)
@@ -168,6 +185,10 @@ class InstallTask:
     target: Target
     needs: Needs
     is_this_platform: bool = True
+    all_versions: bool = False
+    """Whether it is for every version of the target's system; see `platforms.py`."""
+    names_version: bool = True
+    """Whether the user has chosen the target's version of its system, which then has to work."""
 
     @property
     def python(self) -> str:
@@ -176,11 +197,17 @@ class InstallTask:
 
 
 def read(
-    places: Sequence[Path], pythons: Sequence[str] = (), platforms: Sequence[str] = ()
+    places: Sequence[Path],
+    pythons: Sequence[str] = (),
+    platforms: Sequence[str] = (),
+    *,
+    all_versions: bool = False,
 ) -> list[InstallTask]:
     """Read all projects below folders, for each Python version and platform.
 
-    The default is each Python that a project may use, on this machine. Raises UsageError.
+    The default is each Python that a project may use, on this machine. A name such as "linux"
+    stands for every version of that system. With `all_versions`, so do this machine and a tag
+    such as "manylinux_2_28_x86_64". Raises UsageError.
     """
     projects = {(each.folder.resolve(), each.path.name): each for each in find(places)}.values()
     target_of = lru_cache(maxsize=None)(_target)
@@ -197,7 +224,16 @@ def read(
                     _add_tool_settings(project, needs)
                     if not pythons:
                         needs.doubts += _python_doubts(project, tool, python, machine)
-                    tasks.append(InstallTask(project, target, needs, platform is None))
+                    names_version = platform is None or bool(_WITH_VERSION.search(platform))
+                    task = InstallTask(
+                        project,
+                        target,
+                        needs,
+                        is_this_platform=platform is None,
+                        all_versions=all_versions or not names_version,
+                        names_version=names_version,
+                    )
+                    tasks.append(task)
     # Variables know an index by its name only. Any project below could claim it for its own host.
     chosen = places[0] if len(places) == 1 else Path()
     credentials = credentials_in_variables(chosen.resolve(), os.environ)
@@ -220,6 +256,7 @@ def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
     tool, folder = tool_of(project.path), project.folder.absolute()
     configured = list(user_indexes(folder, os.environ))
     needs.add_credentials(index.url for index in configured)
+    names_index = bool(needs.default_index)
     needs.default_index = needs.default_index or default_index(tool, folder, os.environ)
     # The other tools do not read pip's configuration.
     own = [
@@ -228,11 +265,22 @@ def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
         if each.for_all_names and (tool in {"pip", "pipenv"} or each.read_by == tool)
     ]
     if tool == "pip":
-        # Not all that its files name: pip never asks an index that another setting overrides.
-        of_others = [
-            each.url for each in configured if each.for_all_names and each.read_by != "pip"
-        ]
-        own, needs.is_for_pip = [*extra_index_urls("", os.environ), *of_others], True
+        own = _add_pip_rule(folder, needs, configured, names_index=names_index)
+    elif tool == "uv":
+        of_script = needs.uv_settings.index_strategy if is_script(project.path) else None
+        strategy = uv_strategy(folder, os.environ, for_uv_pip=False, of_script=of_script)
+        needs.tool_indexes = ToolIndexes(IndexRule(strategy or "first-index"))
+        # uv asks the indexes in its variables before those in files.
+        variables = " ".join(os.environ.get(x, "") for x in ("UV_INDEX", "UV_EXTRA_INDEX_URL"))
+        first = (index_root(url) for url in own if url in variables)
+        needs.indexes = (*filter(None, first), *needs.indexes)
+    elif tool == "poetry":
+        needs.tool_indexes = of_poetry(folder, default_index(tool, folder, os.environ))
+    elif tool == "pdm":
+        needs.add_credentials(str(each.get("url")) for each in pdm_sources(folder, os.environ))
+        needs.tool_indexes = of_pdm(folder, needs.default_index, os.environ)
+    else:
+        needs.tool_indexes = of_pipenv(folder)
     if not is_lock(project.path.name):
         needs.add_indexes(own)
     elif tool != "pip":
@@ -240,7 +288,36 @@ def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
         needs.build_indexes = tuple(filter(None, map(index_root, own)))[:MAX_INDEXES]
     unread = dict(unread_settings(tool, folder, os.environ))
     needs.doubts += (f"{name} is not taken into account" for name in unread)
-    needs.digest = _digest([needs.digest, needs.default_index, *needs.indexes, str(unread)])
+    indexes = [needs.default_index, *needs.indexes, needs.tool_indexes.rule.strategy]
+    needs.digest = _digest([needs.digest, *indexes, str(unread)])
+
+
+def _add_pip_rule(
+    folder: Path, needs: Needs, configured: Sequence[NamedIndex], *, names_index: bool
+) -> list[str]:
+    """Set the rule for a file of pip, and return the extra indexes that settings add to it.
+
+    `uv pip` installs such files too. It is taken to be the tool if uv has a strategy or an extra
+    index, because pip's rule could replace a package of that index by a stranger's.
+    """
+    needs.is_for_pip = True
+    # Not all that its files name: pip never asks an index that another setting overrides.
+    of_pip = [] if names_index else list(extra_index_urls("", os.environ))
+    of_uv = [each for each in configured if each.for_all_names and each.read_by.startswith("uv")]
+    defaults = {needs.default_index, default_index("uv", folder, os.environ)}
+    has_extra_index = any(
+        index_root(each.url) not in defaults and not each.name.startswith(PROXIED_INDEX)
+        for each in of_uv
+    )
+    strategy = uv_strategy(folder, os.environ, for_uv_pip=True)
+    if strategy or has_extra_index:
+        needs.tool_indexes = ToolIndexes(IndexRule(strategy or "first-index"))
+    else:
+        needs.tool_indexes = ToolIndexes(PIP_RULE)
+        # Among equal files, pip takes that of its last index.
+        needs.indexes = needs.indexes[::-1]
+        of_pip.reverse()
+    return [*of_pip, *(each.url for each in of_uv)]
 
 
 def _digest(strings: Iterable[str]) -> str:
@@ -463,6 +540,7 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
         needs.doubts.append(error.message)
         return
     everything, folders = parts[0]
+    needs.uv_settings.index_strategy = everything.index_strategy
     if is_project(path):
         needs.extras = [*filter(None, dependencies_of(ProjectFolder(path.parent, files))[1])]
     if tool_of(path) != "pip":

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.features.prefetch.planner import Planner
+from dpip.features.prefetch.platforms import system_of
 from dpip.features.prefetch.stored_packages import offline_packages
 from dpip.features.prefetch.trial_install import Trial
 from dpip.home import Home
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 
     from dpip.features.prefetch.planner import Plan
     from dpip.features.prefetch.projects import InstallTask
-    from dpip.features.prefetch.stored_packages import StoredPackages
+    from dpip.features.prefetch.stored_packages import SnapshotFiles, StoredPackages
     from dpip.settings import Settings
 
 
@@ -63,14 +64,16 @@ def worst(answers: Iterable[OfflineAnswer]) -> OfflineStatus:
     return max((each.status for each in answers), key=list(OfflineStatus).index)
 
 
-def check(tasks: Sequence[InstallTask], settings: Settings) -> list[OfflineAnswer]:
+def check(
+    tasks: Sequence[InstallTask], settings: Settings, snapshots: SnapshotFiles | None
+) -> list[OfflineAnswer]:
     """Return the answer for each task, without using the network."""
     if not Home(settings.home).has_state():
         return [OfflineAnswer(["nothing is stored yet"]) for _ in tasks]
     with Databases(settings.home) as databases:
         results = dict(databases.state.read("SELECT install, result FROM prefetch_trials"))
     trials = [_trial(task, results.get(_key(task))) for task in tasks]
-    with offline_packages(tasks, settings) as stored:
+    with offline_packages(tasks, settings, snapshots) as stored:
         plans = map(Planner(stored).plan, tasks)
         return [_answer(*each, stored) for each in zip(plans, trials, strict=True)]
 
@@ -134,6 +137,9 @@ def keep(
 def _key(task: InstallTask) -> str:
     # The marker variables of the kernel change with each update.
     platform = [task.target.variables[name] for name in ("sys_platform", "platform_machine")]
+    if not task.is_this_platform:
+        # A later prefetch for this machine alone must not free the wheels of the others.
+        platform.append(system_of(task.target).system)
     text = repr((task.project.path.resolve(), task.python, platform))
     return f"trial-{hashlib.sha256(text.encode()).hexdigest()}"
 

@@ -38,6 +38,7 @@ from dpip.features.prefetch.build_needs import BUILD_FILES, BuildNeeds, build_ne
 from dpip.ipc.process import read_record
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata
+from dpip.resolver.inputs import IndexRule
 from dpip.resolver.search.facts import (
     CandidateFile,
     DirectReference,
@@ -88,6 +89,9 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import PageRecord
 
+    SnapshotFiles = Callable[[str], Sequence[File]]
+    """Returns the files that the snapshots in use have of a project."""
+
 MAX_PAGES = 300
 """Number of parsed pages that are kept in memory."""
 OWN = "http://node.invalid/simple/"
@@ -106,13 +110,19 @@ class IndexOrder(NamedTuple):
     """The pages of --find-links, whose files are added to those of the index."""
     has_only_links: bool = False
     """Whether no index is asked after all, as with --no-index."""
+    rule: IndexRule = IndexRule()
+
+    def searching_all(self, names: Iterable[str]) -> IndexOrder:
+        """Return the same order, in which the supplemental indexes are asked for more names."""
+        return self._replace(rule=replace(self.rule, search_all=self.rule.search_all.union(names)))
 
 
 class StoredIndex:
     """What a home has of one index. With a `guard`, what its rules withhold does not count.
 
     `is_extended` says which projects have uploads beside their files. `kept` are the names of the
-    pinned and prefetched files, which install even if the index has deleted them.
+    pinned and prefetched files, which install even if the index has deleted them. An offline node
+    answers with the files of `snapshots` in the place of any index.
     """
 
     def __init__(
@@ -124,7 +134,9 @@ class StoredIndex:
         is_extended: Callable[[str], bool] = lambda _: False,
         *,
         kept: Collection[str] = (),
+        snapshots: SnapshotFiles | None = None,
     ) -> None:
+        self._snapshots = snapshots
         self._kept = kept
         self._index = index
         self._is_extended = is_extended
@@ -217,8 +229,21 @@ class StoredIndex:
             if was_listed and file.filename in self._kept and file.url.startswith("http")
         ]
 
+    def in_snapshots(self, name: str) -> Sequence[File]:
+        """Return the files that the snapshots in use have of a project."""
+        return self._snapshots(name) if self._snapshots else ()
+
+    def _with_snapshots(self, name: str, project: Project | None) -> Project | None:
+        listed = project.files if project else ()
+        hashes = {file.sha256 for file in listed}
+        added = [file for file in self.in_snapshots(name) if file.sha256 not in hashes]
+        if any(file.url.startswith("http") for file in listed):
+            # Beside the index's own files, they are only for whoever asks for their exact version.
+            added = [replace(file, yanked="it is from a snapshot") for file in added]
+        return with_files(project or Project(name), (*listed, *added)) if added else project
+
     def _read_page(self, name: str) -> StoredProjectPage | None:
-        project = self._catalog.project(name)
+        project = self._with_snapshots(name, self._catalog.project(name))
         if deleted := self._kept_after_deletion(name):
             project = project or Project(name)
             project = with_files(project, (*deleted, *project.files))
@@ -260,7 +285,7 @@ class StoredIndex:
     @contextmanager
     def _opened(self, file: CandidateFile) -> Iterator[Path]:
         record = self.record(file)
-        sha256 = (record and record.sha256) or ""
+        sha256 = (record and record.sha256) or file.sha256 or ""
         with ipfs_errors():
             whole = self._archives.files.find(sha256, file.filename)
             with (whole or self._archives.open(sha256)).as_file() as path:
@@ -270,8 +295,16 @@ class StoredIndex:
 class StoredUrls(StoredIndex):
     """The archives that are known by their URL, and the pages of --find-links that list some."""
 
-    def __init__(self, catalog: Catalog, archives: Archives, guard: Guard | None) -> None:
-        super().__init__(OWNER_URLS, catalog.for_index(OWNER_URLS), archives, guard)
+    def __init__(
+        self,
+        catalog: Catalog,
+        archives: Archives,
+        guard: Guard | None,
+        snapshots: SnapshotFiles | None,
+    ) -> None:
+        super().__init__(
+            OWNER_URLS, catalog.for_index(OWNER_URLS), archives, guard, snapshots=snapshots
+        )
         self._links: dict[str, tuple[File, ...]] = {}
         self._linked_urls: set[str] = set()
 
@@ -284,7 +317,8 @@ class StoredUrls(StoredIndex):
             )
             index = next(filter(None, indexes), None)
             if index is None or (page := index.project(LINKS)) is None:
-                return None
+                # The node answers with the files of its snapshots, which are on their own pages.
+                return () if self._snapshots else None
             self._links[url] = tuple(file for file in page.files if index_root(file.url))
             self._linked_urls.update(file.url for file in self._links[url])
         return self._links[url]
@@ -347,7 +381,13 @@ class StoredUrls(StoredIndex):
 
     def _last_hash(self, url: str) -> str:
         last = last_content(self._catalog, url, verify_tls=self.needs_certificate(url))
-        return last.sha256 if last else self._hash_on_public_page(url)
+        return last.sha256 if last else self._hash_on_public_page(url) or self._in_snapshot(url)
+
+    def _in_snapshot(self, url: str) -> str:
+        """Return the hash of the file that snapshots have for a URL, or ""."""
+        filename = release_name(url)
+        files = self.in_snapshots(project_from_filename(filename) or "")
+        return next((file.sha256 or "" for file in files if file.filename == filename), "")
 
     def _hash_on_public_page(self, url: str) -> str:
         """Return the hash of a file of the public index. The node takes it from its page."""
@@ -384,7 +424,9 @@ class StoredPackages:
         *,
         guards: Guards | None = None,
         kept: Collection[str] = (),
+        snapshots: SnapshotFiles | None = None,
     ) -> None:
+        self._snapshots = snapshots
         self._kept = kept
         self._catalog = catalog
         self._archives = archives
@@ -393,8 +435,10 @@ class StoredPackages:
         self.relayed = relayed
         self.upstream = upstream
         main, of_urls = (guards.main, guards.of(OWNER_URLS)) if guards else (None, None)
-        self.own = StoredIndex(OWN, catalog, archives, main, routes.extends, kept=kept)
-        self.urls = StoredUrls(catalog, archives, of_urls)
+        self.own = StoredIndex(
+            OWN, catalog, archives, main, routes.extends, kept=kept, snapshots=snapshots
+        )
+        self.urls = StoredUrls(catalog, archives, of_urls, snapshots)
         self._open = {OWN: self.own}
 
     def _get(self, key: str) -> StoredIndex:
@@ -402,7 +446,12 @@ class StoredPackages:
         if key not in self._open:
             guard = self._guards.of(key) if self._guards else None
             self._open[key] = StoredIndex(
-                key, self._catalog.for_index(key), self._archives, guard, kept=self._kept
+                key,
+                self._catalog.for_index(key),
+                self._archives,
+                guard,
+                kept=self._kept,
+                snapshots=self._snapshots,
             )
         return self._open[key]
 
@@ -446,7 +495,8 @@ class StoredPackages:
 
     def has_answer(self, index: str, name: str) -> bool:
         """Return whether an index's page of a project is stored, or that it has none."""
-        return self.answering(index, name).page_record(name) is not None
+        place = self.answering(index, name)
+        return place.page_record(name) is not None or bool(place.in_snapshots(name))
 
     def for_file(self, file: CandidateFile) -> StoredIndex:
         """Return the place whose page lists a file."""
@@ -476,26 +526,45 @@ class StoredPackages:
 class OfferedPackages:
     """The packages in a home, as an offline node offers them: `Facts` for the solver.
 
-    A project comes from its source, or else from the first index in `order` that has it.
+    A project comes from its source, or else from the indexes that the rule of `order` chooses.
     """
 
     stored: StoredPackages
     order: IndexOrder
 
-    def for_project(self, name: str) -> StoredIndex:
-        """Return the first index that has a project, else the last one."""
+    def asked_for(self, name: str) -> dict[str, StoredIndex]:
+        """Return the indexes that a tool asks for a project, with the places of their answers."""
         if self.order.has_other_sources and self.stored.own.has_other_source(name):
-            return self.stored.own
-        *first, last = (self.stored.answering(index, name) for index in self.order.urls)
-        return next((index for index in first if index.has_page(name)), last)
+            return {OWN: self.stored.own}
+        rule = self.order.rule
+        places: dict[str, StoredIndex] = {}
+        for index in rule.indexes_for(name, self.order.urls):
+            if rule.also_asks(index, name) or not any(x.has_page(name) for x in places.values()):
+                places[index] = self.stored.answering(index, name)
+        return places
+
+    def on_indexes(self, name: str, *, only_stored: bool) -> ProjectPage | UnavailableFact:
+        """Return a project with the files on its stored pages, or only with the stored files."""
+        facts = {
+            index: place.project(name) if only_stored else place.listed(name)
+            for index, place in self.asked_for(name).items()
+            if place.has_page(name)
+        }
+        if pages := {index: page for index, page in facts.items() if isinstance(page, ProjectPage)}:
+            return self.order.rule.merge(pages)
+        return next(iter(facts.values()), _not_stored(name))
 
     def project(self, key: str) -> ProjectPage | UnavailableFact:
         """Return a project with the files that are stored."""
         name, source = split_page_key(key)
         if source:
             return self.stored.answering(self.stored.index_at(source), name).project(name)
-        urls, has_index = self.stored.urls, not self.order.has_only_links
-        listed = self.for_project(name).project(name) if has_index else _not_stored(name)
+        urls = self.stored.urls
+        has_index = not self.order.has_only_links or urls.in_snapshots(name)
+        # Here it costs nothing to look at the supplemental indexes too. They are tried last.
+        order = self.order.searching_all([name] if self.order.rule.supplemental else [])
+        offered = OfferedPackages(self.stored, order)
+        listed = offered.on_indexes(name, only_stored=True) if has_index else _not_stored(name)
         linked = (file for url in self.order.link_pages for file in urls.links_on(url) or ())
         stored = urls.stored_among(file for file in linked if is_file_of(file.filename, name))
         page = listed if isinstance(listed, ProjectPage) else None
@@ -522,7 +591,9 @@ def stored_packages(
 
 
 @contextmanager
-def offline_packages(tasks: Sequence[InstallTask], settings: Settings) -> Iterator[StoredPackages]:
+def offline_packages(
+    tasks: Sequence[InstallTask], settings: Settings, snapshots: SnapshotFiles | None
+) -> Iterator[StoredPackages]:
     """Open what an offline node would offer to projects: all its indexes, under its rules."""
     home, routes = settings.home, routes_at(settings.home)
     with opened(home) as archives, Databases(home) as databases:
@@ -543,7 +614,16 @@ def offline_packages(tasks: Sequence[InstallTask], settings: Settings) -> Iterat
         )
         guards = Guards(Guard(policy, catalog, routes.source_of, lambda: settings.index_url or ""))
         kept = archives.pinned_names() | prefetched_names(databases.state)
-        yield StoredPackages(catalog, archives, routes, extra, upstream, guards=guards, kept=kept)
+        yield StoredPackages(
+            catalog,
+            archives,
+            routes,
+            extra,
+            upstream,
+            guards=guards,
+            kept=kept,
+            snapshots=snapshots,
+        )
 
 
 def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
@@ -566,6 +646,11 @@ def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
     return {index_root(url) for url in urls if url}
 
 
+def project_for_hash(sha256: str) -> str:
+    """Return the project under which a snapshot lists a file that has the name of another one."""
+    return f"sha256-{sha256[:32]}"
+
+
 def _key(url: str) -> str:
     """Return the key of a file in its URL on a node."""
     return url.rsplit("/", 2)[-2]
@@ -580,5 +665,6 @@ def extra_indexes_of(tasks: Sequence[InstallTask], is_extra: Callable[[str], boo
     urls = {url for task in tasks for url in (*task.needs.indexes, *task.needs.source_indexes)}
     urls |= {url for task in tasks for url in (*task.needs.build_indexes, task.needs.default_index)}
     urls |= {each.index for task in tasks for each in (*task.needs.locked, *task.needs.others)}
+    urls |= {url for task in tasks for url in task.needs.tool_indexes.urls}
     roots = {root for url in urls if (root := index_root(url)) and is_extra(root)}
     return sorted(roots)[:MAX_INDEXES]

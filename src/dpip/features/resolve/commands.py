@@ -40,6 +40,7 @@ from dpip.features.resolve.run_resolver import (
 )
 from dpip.resolver import Impossible, UserRequirement
 from dpip.resolver.inputs import (
+    INDEX_STRATEGIES,
     is_project,
     is_script,
     parse_date,
@@ -121,6 +122,10 @@ def add_resolve_options(parser: argparse.ArgumentParser, *, several_targets: boo
     flag("--require-hashes", "Accept only files whose hash is in a requirements file")
     add("-i --index-url", "URL", "Index to use")
     many("--extra-index-url", "URL", "Additional index")
+    text = (
+        "How to choose among several indexes that have a package, as in uv (default: first-index)"
+    )
+    add("--index-strategy", None, text, choices=INDEX_STRATEGIES)
     many("-f --find-links", "PLACE", "Directory or web page with files")
     flag("--no-index", "Use only --find-links")
     many("--trusted-host", "HOST", "Do not verify the certificate of HOST")

@@ -34,6 +34,7 @@ from dpip.features.guard.in_force import is_guarded
 from dpip.home import Home
 from dpip.ipc.process import read_record
 from dpip.resolver import BuildOptions, IndexConfig, ProxyKind
+from dpip.resolver.inputs import IndexRule
 from dpip.store import routing_table
 
 if TYPE_CHECKING:
@@ -133,6 +134,7 @@ def index_config(options: ResolveOptions, inputs: Inputs, default: DefaultIndex)
         builds=_builds(options, inputs),
         no_sources=tuple(inputs.no_sources),
         credentials=tuple(inputs.credentials),
+        rule=IndexRule(options.index_strategy or inputs.index_strategy or "first-index"),
     )
 
 

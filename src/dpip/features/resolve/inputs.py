@@ -96,7 +96,7 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
         )
     for path, requires_python in inputs.requires_python.items():
         _check_python(options, path, requires_python)
-    for line in dict.fromkeys(inputs.warnings):
+    for line in dict.fromkeys((*inputs.warnings, *inputs.index_warnings)):
         options.warn(line)
     config = index_config(options, inputs, default)
     names_index = options.index_url or options.no_index or inputs.index_url or inputs.no_index

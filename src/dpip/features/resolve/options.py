@@ -9,7 +9,7 @@ import msgspec
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from dpip.resolver.inputs import Resolution
+    from dpip.resolver.inputs import IndexStrategy, Resolution
 
 
 class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -44,6 +44,7 @@ class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     index_url: str | None = None
     extra_index_url: Sequence[str] = ()
+    index_strategy: IndexStrategy | None = None
     find_links: Sequence[str] = ()
     no_index: bool = False
     trusted_host: Sequence[str] = ()

@@ -1,10 +1,9 @@
 """Index client: reads project pages from the cache while they are fresh, else from the index.
 
 Freshness follows the server's Cache-Control (RFC 9111); without it, each run revalidates the page.
-With several indexes, a project belongs to the first index that has it, extra indexes before the
-main one. So nobody can replace a private package by publishing its name elsewhere (dependency
-confusion). Names that a routing table routes elsewhere are not requested at all. Files from
---find-links are added. A `page_key` with an index is looked up there, and nowhere else.
+With several indexes, an `IndexRule` decides; by default, a project belongs to the first index that
+has it. Under every rule, names that a routing table routes elsewhere are not requested at all, and
+a `page_key` with an index is looked up there and nowhere else. Files from --find-links are added.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ from dpip.resolver.search.facts import NOT_ON_INDEX, ProjectPage, UnavailableFac
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator, Mapping
 
     from dpip.base.http.transport import Response, Transport
     from dpip.resolver.fetch.cache import ResolveCache
@@ -64,6 +63,7 @@ class ProjectPages:
         self._headers = {**_HEADERS, "Cache-Control": "max-age=0"} if config.refresh else _HEADERS
         self._kept: dict[str, ProjectPage | UnavailableFact] = {}
         """Each build has a resolve of its own, which must not request these again."""
+        self._hidden: dict[str, tuple[str, list[str]]] = {}
         self._lock = threading.Lock()
         self.fresh_until = inf
         """When the first of the pages that were read expires, in seconds since the epoch."""
@@ -73,37 +73,65 @@ class ProjectPages:
         if key in self._kept or self._config.refresh or self._config.proxy is not ProxyKind.PLAIN:
             return self._kept.get(key)
         name, source = split_page_key(key)
-        for index in self._indexes_for(name, source):
+        records: dict[str, bytes] = {}
+        for index in self._indexes_to_ask(name, source, records):
             cached = self._cache.page(without_credentials(page_url(index, name)))
             if cached is None or not self._is_usable(cached):
                 return None
             self._note_expiry(cached)
             if cached.record != NOT_FOUND:
-                return self._fact(name, source, cached.record)
-        return self._fact(name, source, NOT_FOUND)
+                records[index] = cached.record
+        return self._merged(name, source, records)
 
     def project(self, key: str) -> ProjectPage | UnavailableFact:
-        """Return a project from the first index that has it, by requests if needed.
+        """Return a project from the indexes that the rule chooses, by requests if needed.
 
         Raises Unreachable, HttpFailure or BadAnswer if an index fails. It does not continue with
         the next index then, because an outage must not change the result.
         """
-        return self._kept.setdefault(key, self._first_page(*split_page_key(key)))
+        return self._kept.setdefault(key, self._fetch(*split_page_key(key)))
 
-    def _first_page(self, name: str, source: str) -> ProjectPage | UnavailableFact:
-        for index in self._indexes_for(name, source):
+    def hiding_index(self, name: str) -> tuple[str, list[str]] | None:
+        """Return the index that has provided a project, and those that were not asked therefore."""
+        return self._hidden.get(name)
+
+    def _fetch(self, name: str, source: str) -> ProjectPage | UnavailableFact:
+        records: dict[str, bytes] = {}
+        refusal = None
+        for index in self._indexes_to_ask(name, source, records):
             cached = self._current(index, name)
             if isinstance(cached, UnavailableFact):
-                return cached
-            if cached.record != NOT_FOUND:
-                return self._fact(name, source, cached.record)
-        return self._fact(name, source, NOT_FOUND)
+                # 401 is never passed over: the tool may have credentials that dpip lacks.
+                if not (self._config.rule.skips_forbidden and cached.detail.endswith("status 403")):
+                    return cached
+                refusal = refusal or cached
+            elif cached.record != NOT_FOUND:
+                records[index] = cached.record
+        return refusal if refusal and not records else self._merged(name, source, records)
 
-    def _indexes_for(self, name: str, source: str) -> tuple[str, ...]:
+    def _indexes_to_ask(
+        self, name: str, source: str, records: Mapping[str, bytes]
+    ) -> Iterator[str]:
+        """Yield indexes in order. In between, the caller adds their pages to `records`."""
         if self._is_routed_elsewhere(name):
-            return ()
-        urls = [source.rstrip("/")] if source else self._config.indexes
-        return tuple(url.removesuffix("/") + "/" for url in urls)
+            return
+        rule = self._config.rule
+        urls = [source.rstrip("/")] if source else rule.indexes_for(name, self._config.indexes)
+        skipped = []
+        for index in dict.fromkeys(url.removesuffix("/") + "/" for url in urls):
+            if not records or rule.also_asks(index, name):
+                yield index
+            else:
+                skipped.append(without_credentials(index))
+        if skipped:
+            self._hidden[name] = without_credentials(next(iter(records))), skipped
+
+    def _merged(
+        self, name: str, source: str, records: Mapping[str, bytes]
+    ) -> ProjectPage | UnavailableFact:
+        facts = {index: self._fact(name, source, record) for index, record in records.items()}
+        pages = {index: page for index, page in facts.items() if isinstance(page, ProjectPage)}
+        return self._config.rule.merge(pages) if pages else self._fact(name, source, NOT_FOUND)
 
     def _is_usable(self, cached: CachedPage) -> bool:
         """Return whether a cached page will do without a request."""

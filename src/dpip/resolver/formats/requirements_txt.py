@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
 
     from dpip.resolver.search.facts import PackageSource
+    from dpip.resolver.search.index_rule import IndexStrategy
     from dpip.resolver.search.request import Resolution
 
 _COMMENT = re.compile(r"(^|(?<!\s)\s+)#.*$")
@@ -134,6 +135,10 @@ class Inputs(msgspec.Struct):
     """`KEY=VALUE`, for build backends."""
     requires_python: dict[str, str] = {}
     """By file."""
+    index_strategy: IndexStrategy | None = None
+    """uv's `index-strategy`; None if it is not set."""
+    index_warnings: list[str] = []
+    """Like `warnings`, for the rules by which poetry and pdm choose among indexes."""
     resolution: Resolution = "highest"
     """Whether the highest or the lowest versions are preferred."""
     exclude_newer: float | None = None

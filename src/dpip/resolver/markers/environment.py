@@ -219,6 +219,16 @@ def with_python(base: Target, python: str) -> Target:
     return Target(variables, _tags(_pairs(variables["python_version"]), base.tags.platforms))
 
 
+def with_platform_tag(base: Target, tag: str) -> Target:
+    """Return the same target with the wheels of another machine. Raises UnknownPlatform.
+
+    Args:
+        base: The target whose Python and marker variables are kept.
+        tag: The best platform tag of that machine, such as "manylinux_2_34_x86_64".
+    """
+    return Target(base.variables, _tags(base.tags.pairs, _from_tag(tag)[0]))
+
+
 def _python_variables(python: str) -> dict[str, str]:
     if not re.fullmatch(r"\d+\.\d+(\.\d+)?((a|b|rc)\d+)?\+?", python):
         raise UsageError(f"not a Python version: {python!r}", hint="write it as 3.12 or 3.12.4")

@@ -193,6 +193,8 @@ class DirectUrlReader:
         root, commits = url.partition("#")[0], self._config.commits
         matching = [commit for known, commit in commits if same_place(known, url)]
         matching += [x for known, x in commits if same_place(known.partition("#")[0], root)]
+        any_revision = f"git+{split_revision(url)[0]}@*"
+        matching += [commit for known, commit in commits if same_place(known, any_revision)]
         return next(iter(matching), None)
 
     def wheel(self, url: str, target: Path) -> Path:

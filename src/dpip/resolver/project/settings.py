@@ -21,6 +21,7 @@ from dpip.resolver.locations import expand_variables, relative_path
 from dpip.resolver.names import normalize
 from dpip.resolver.project.indexes import credentials_of, declared_indexes, with_credentials
 from dpip.resolver.project.workspace import UV
+from dpip.resolver.search.index_rule import INDEX_STRATEGIES
 from dpip.resolver.search.request import ALL, RESOLUTIONS
 
 if TYPE_CHECKING:
@@ -93,7 +94,7 @@ WITHOUT_EFFECT = frozenset(
         "verify-hashes",
     ]
 )
-_AS_DPIP_DOES = {"index-strategy": "first-index", "fork-strategy": "requires-python"}
+_AS_DPIP_DOES = {"fork-strategy": "requires-python"}
 INDEX_KEYS = frozenset(
     [
         "name",
@@ -159,7 +160,7 @@ class _Settings(msgspec.Struct):
                 raise
             raise self.document.error(keys, error.message) from None
 
-    def _obey(self, keys: Keys) -> None:  # noqa: PLR0912 - one for each key
+    def _obey(self, keys: Keys) -> None:  # noqa: PLR0912, PLR0915 - one for each key
         inputs, document, value = self.inputs, self.document, self.document.find(*keys)
         match keys[-1]:
             case "constraint-dependencies":
@@ -178,6 +179,8 @@ class _Settings(msgspec.Struct):
                 inputs.index_url = document.get(str, *keys)
             case "extra-index-url":
                 inputs.extra_index_urls += self.strings(keys)
+            case "index-strategy" if value in INDEX_STRATEGIES:
+                inputs.index_strategy = value
             case "find-links":
                 inputs.find_links += map(self.place, self.strings(keys))
             case "no-index":
@@ -214,7 +217,9 @@ class _Settings(msgspec.Struct):
                     self.warn(keys)
 
     def warn(self, keys: Keys, effect: str = "is ignored") -> None:
-        self.inputs.warnings.append(f"{self.document.origin(keys)}: {dotted(keys)} {effect}")
+        is_index_rule = keys[-1] in {"priority", "exclude_packages"}
+        warnings = self.inputs.index_warnings if is_index_rule else self.inputs.warnings
+        warnings.append(f"{self.document.origin(keys)}: {dotted(keys)} {effect}")
 
     def strings(self, keys: Keys) -> list[str]:
         return [text for _, text in self.document.items(str, *keys)]

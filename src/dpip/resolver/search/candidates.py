@@ -122,9 +122,14 @@ class Candidates:
         return self._records[version]
 
     def listed_files(self, number: int) -> tuple[CandidateFile, ...]:
-        """Return all files of a version, as the page lists them."""
+        """Return all files of a version, as the page lists them, from the index that has it."""
         # The page has the newest version first, and that has the highest number.
-        return self._page.files[len(self.universe) - number]
+        files = self._page.files[len(self.universe) - number]
+        if self._page.index_ranks:
+            for first in files:
+                if self._rank(first) < INCOMPATIBLE and not self._reason_against(number, first):
+                    return tuple(file for file in files if file.index == first.index)
+        return files
 
     def installable(self, number: int) -> tuple[CandidateFile, ...]:
         """Return the compatible files of a usable version, best first."""
@@ -209,11 +214,18 @@ class Candidates:
             ordered: Iterable[int] = self.universe.members(part)
             if self._lowest:
                 ordered = reversed(list(ordered))
+            if self._page.index_ranks:
+                ordered = sorted(ordered, key=self._index_rank)
             # Within each part, so that --prefer-binary does not put the wheel of a pre-release
             # before the source archive of a final release.
             if self.request.prefer_binary:
                 ordered = self._wheels_first(ordered)
             yield from ordered
+
+    def _index_rank(self, number: int) -> int:
+        """Return the rank of the index from which a version would be installed."""
+        ranks = self._page.index_ranks or {}
+        return next((ranks.get(file.index, 0) for file in self.installable(number)), 0)
 
     def _wheels_first(self, numbers: Iterable[int]) -> Iterator[int]:
         """Yield versions with a compatible wheel, then the others."""

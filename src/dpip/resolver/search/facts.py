@@ -64,6 +64,9 @@ class ProjectPage(msgspec.Struct, frozen=True):
     """Normalized (PEP 440), newest first, without duplicates."""
     files: Sequence[tuple[CandidateFile, ...]]
     """One tuple for each of the `versions`, in the same order."""
+    index_ranks: dict[str, int] | None = None
+    """For a page that is merged from several indexes: versions on an index with a lower number are
+    tried first, and each version comes from one index. None if indexes do not matter."""
 
 
 class Requirement(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):

@@ -32,8 +32,9 @@ from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client import changes
-from dpip.features.prefetch import projects
+from dpip.features.prefetch import platforms, projects
 from dpip.features.prefetch.fetch import prefetch
+from dpip.features.prefetch.stored_packages import project_for_hash
 from dpip.features.private.changes import add_upload
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content, kubo, reading
@@ -170,7 +171,8 @@ def _create(config: Settings, args: argparse.Namespace) -> None:
             )
         with opened(config.home) as archives:
             known = blocks_of(ArchiveBlockstore(archives), earlier)
-    public, private = _needed_files(config, args)
+    tasks = projects.read(args.places, args.python, args.platform, all_versions=True)
+    public, private = _needed_files(config, tasks, args)
     if is_restricted := UpstreamSharing(config).is_restricted():
         sys.stderr.write(
             "warning: upstream needs credentials, but a home that imports this snapshot shares it\n"
@@ -194,14 +196,24 @@ def _create(config: Settings, args: argparse.Namespace) -> None:
         summary += f"; wrote {format_size(written)} to {args.output}"
     elif not args.serve:
         summary += "; it is in this home only, -o FILE.car writes it to a file"
+    made_for = sorted(
+        {
+            f"Python {task.python} on {platforms.platform_name(platforms.system_of(task.target))}"
+            for task in tasks
+        }
+    )
+    covers = _coverage([*public, *private])
     if not args.quiet:
-        sys.stderr.write(f"{summary}\n")
+        sys.stderr.write(f"{summary}\nIt is made for {', '.join(made_for)}\n")
+        _print_coverage(covers)
     answer = {
         "root": str(snapshot.root),
         "private_root": snapshot.private_root and str(snapshot.private_root),
         "files": [file.filename for file in (*public, *private)],
         "bytes": sum(file.size for file in (*public, *private)),
         "written": written,
+        "made_for": made_for,
+        "covers": covers,
     }
     following.serve(config, args.serve, f"dpip snapshot use {snapshot.root}")
     if args.output is None:
@@ -213,10 +225,9 @@ def _create(config: Settings, args: argparse.Namespace) -> None:
 
 
 def _needed_files(
-    config: Settings, args: argparse.Namespace
+    config: Settings, tasks: list[InstallTask], args: argparse.Namespace
 ) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
     """Store all files that the projects need; return the public and the private ones."""
-    tasks = projects.read(args.places, args.python, args.platform)
     if not tasks:
         raise UsageError(
             f"no requirements found in {', '.join(str(each.absolute()) for each in args.places)}",
@@ -284,8 +295,8 @@ def _stored_files(
 
 def _named_by_hash(file: SnapshotFile) -> SnapshotFile:
     """Return a file under a project of its own. On a page, it would be taken for its namesake."""
-    start = file.sha256[:32]
-    return replace(file, project=f"sha256-{start}", filename=f"sha256_{start}-0.zip")
+    project = project_for_hash(file.sha256)
+    return replace(file, project=project, filename=f"{project.replace('-', '_')}-0.zip")
 
 
 def _upload_time(databases: Databases, record: FileRecord) -> str | None:
@@ -526,16 +537,19 @@ def _show(config: Settings, args: argparse.Namespace) -> None:
     ]
     rows = [(_shown_name(x), format_size(x["size"]), "private" * x["private"]) for x in files]
     table = Table(("file", "size", ""), rows)
+    covers = _coverage([*public, *private])
     answer = {
         "root": root,
         "private_root": private_root and str(private_root),
         "files": files,
         "bytes": sum(file["size"] for file in files),
+        "covers": covers,
         **asdict(_compare(config, public, quiet=args.quiet)),
     }
     print_result(answer, *table.lines(), as_json=args.json, table=table)
     if not args.quiet:
         sys.stderr.write(f"The snapshot {root} has {_summary([*public, *private])}\n")
+        _print_coverage(covers)
         if private_root is not None:
             sys.stderr.write(f"Its private packages have the CID {private_root}\n")
 
@@ -621,6 +635,15 @@ def _named(snapshot: str) -> Subscription:
 def _cids(root: CID | str, private_root: CID | None) -> str:
     """Return what the user of a file compares with its maker. Only both CIDs cover all of it."""
     return f"{root}\n{private_root} (private packages)" if private_root else str(root)
+
+
+def _coverage(files: Iterable[SnapshotFile]) -> list[str]:
+    lines = platforms.coverage(file.filename for file in files)
+    return lines or ["any platform on which the project needs the same packages"]
+
+
+def _print_coverage(lines: list[str]) -> None:
+    sys.stderr.writelines(f"It covers {printable(line)}\n" for line in lines)
 
 
 def _summary(files: Sequence[SnapshotFile]) -> str:

@@ -1,0 +1,97 @@
+"""The lock file of the project that is packed.
+
+A lock file lists all extras and groups, and a packed program needs only some of them. So the
+requirements are resolved as always, and the lock limits each package to its locked version, files,
+index and commit. If the project has changed so that the lock no longer fits, there is no solution,
+and the explanation names the lock file.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dpip.base.http.urls import index_root, local_path
+from dpip.resolver import UserRequirement
+from dpip.resolver.formats.lock_parser import locked_packages
+from dpip.resolver.inputs import ProjectFolder, is_project, is_script, sources_of
+from dpip.resolver.search.facts import PackageSource, Requirement
+from dpip.resolver.without_builds import read_lock
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from dpip.features.resolve.inputs import CommandInputs
+    from dpip.resolver import IndexConfig, ResolveRequest
+
+LOCK_NAMES = ("uv.lock", "poetry.lock", "pdm.lock", "pylock.toml", "Pipfile.lock")
+"""If a project has several, the first counts."""
+
+
+class ProjectLock:
+    """A lock file in any format. Raises UsageError if it cannot be read."""
+
+    def __init__(self, path: Path, given: CommandInputs) -> None:
+        self.name = path.name
+        self._text = given.files.text(path)
+        self._config = given.index_config
+        self.packages = locked_packages(path.name, self._text)
+
+    @classmethod
+    def find(cls, given: CommandInputs) -> ProjectLock | None:
+        """Return the lock of the first project or script in a command that has one."""
+        return next((cls(path, given) for path in _possible_locks(given) if path.is_file()), None)
+
+    def index_config(self) -> IndexConfig:
+        """Return the command's configuration, with which the locked files and commits are found."""
+        commits = tuple(
+            (f"git+{git.url}@*", git.commit)
+            for package in self.packages
+            if (git := package.repository) and re.fullmatch("[0-9a-f]{40,64}", git.commit)
+        )
+        # pdm.lock names no index. With hashes, it does not matter which one provides a file.
+        anywhere = frozenset(each.name for each in self.packages if each.hashes and not each.index)
+        rule = replace(self._config.rule, search_all=anywhere)
+        return replace(self._config, commits=commits, rule=rule)
+
+    def apply(self, request: ResolveRequest) -> ResolveRequest:
+        """Return a request that accepts only what is locked for its target."""
+        packages = read_lock(self.name, self._text, request.target).packages
+        counts = Counter(package.name for package in packages)
+        overridden = {each.requirement.name for each in request.overrides}
+        indexes = {index_root(url): url for url in self._config.indexes}
+        constraints = list(request.constraints)
+        sources = list(request.sources)
+        versions: dict[str, tuple[str, ...]] = {}
+        for package in (each for each in packages if each.version and not each.repository):
+            name = package.name
+            versions[name] = (*versions.get(name, ()), package.version)
+            if name in overridden:
+                continue
+            # Extras that exclude each other may lock two versions. Their hashes allow just those.
+            is_single = counts[name] == 1
+            pinned = Requirement(name, f"=={package.version}" if is_single else "")
+            constraints.append(UserRequirement(pinned, self.name, package.hashes))
+            # If the command does not have the locked index, it may well have a mirror of it.
+            index = indexes.get(index_root(package.index))
+            if index and is_single and not sources_of(name, request.sources):
+                sources.append(PackageSource(name, self.name, index=index))
+        return replace(
+            request, constraints=tuple(constraints), sources=tuple(sources), preferences=versions
+        )
+
+
+def _possible_locks(given: CommandInputs) -> Iterator[Path]:
+    files = [*given.options.requirements, *given.options.requirements_from_script]
+    yield from (Path(f"{path}.lock") for path in files if is_script(path))
+    folders = [Path(path).parent for path in files if is_project(path)]
+    # The first requirement is the program. The lock of a library beside it does not count.
+    urls = (first.requirement.url for first in given.inputs.requirements[:1])
+    folders += [local_path(url) for url in urls if url.startswith("file:")]
+    for folder in filter(Path.is_dir, folders):
+        root = ProjectFolder(folder, given.files).root.folder
+        yield from (root / name for name in LOCK_NAMES)

@@ -1,0 +1,58 @@
+"""What the snapshots of a home offer, read without a node: for `dpip prefetch --check`.
+
+A node puts the pages of a snapshot into its catalog only when a tool asks for them. These are the
+files with which it would answer (`fallback_files.py`).
+"""
+
+from __future__ import annotations
+
+from contextlib import contextmanager, suppress
+from functools import cache
+from typing import TYPE_CHECKING
+
+from dpip.features.private.packages import PrivatePackages
+from dpip.features.published import ipfs_content
+from dpip.features.published.indexes import Subscription
+from dpip.features.published.tree import JSON_PAGE, MAX_PAGE
+from dpip.ipfs import CID, unixfs
+from dpip.ipfs.errors import IpfsError
+from dpip.simple.codecs import decode_json_page
+from dpip.simple.repository import UpstreamInvalid
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from dpip.features.prefetch.stored_packages import SnapshotFiles
+    from dpip.settings import Settings
+    from dpip.simple.model import File
+
+
+@contextmanager
+def open_snapshots(settings: Settings) -> Iterator[SnapshotFiles | None]:
+    """Yield a function that returns the files of a project; None if no snapshot is used."""
+    snapshots = [each for each in map(Subscription.parse, settings.followed_indexes) if each.root]
+    if not snapshots:
+        yield None
+        return
+    with ipfs_content.opened(settings) as blocks, Databases(settings.home) as databases:
+        routes = databases.routes()
+
+        @cache
+        def files_of(name: str) -> list[File]:
+            source = routes.source_of(name)
+            if source == PRIVATE and (uploads := PrivatePackages(databases.state).project(name)):
+                return list(uploads.files)
+            files: list[File] = []
+            for snapshot in snapshots if source == DEFAULT_SOURCE else ():
+                # The snapshot may lack the project, or the home this part of the snapshot.
+                with suppress(IpfsError, UpstreamInvalid):
+                    page = unixfs.resolve(blocks, CID.parse(snapshot.root), [name, JSON_PAGE])
+                    body = b"".join(unixfs.read(blocks, page.cid, 0, MAX_PAGE))
+                    files += decode_json_page(body).files
+                    if snapshot.only:
+                        break
+            return files
+
+        yield files_of

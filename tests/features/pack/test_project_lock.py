@@ -1,0 +1,76 @@
+"""`dpip pack` takes the versions, files and commits in the project's lock file."""
+
+from __future__ import annotations
+
+import hashlib
+import subprocess
+import zipfile
+from pathlib import Path
+
+import pytest
+from tests.features.pack.packing import pack, source_project
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+pytestmark = pytest.mark.process
+
+DESK = wheel("desk", "2.0")
+FILES = (
+    f"[{{file = '{DESK.filename}', hash = 'sha256:{hashlib.sha256(DESK.content).hexdigest()}'}}]"
+)
+PACKAGE = "[[package]]\nname = 'desk'\nversion = '2.0'\n"
+LOCKS = {
+    "uv.lock": "version = 1\n[[package]]\nname = 'lib'\nsource.editable = '.'\n"
+    f"dependencies = [{{name = 'desk'}}]\n{PACKAGE}source.registry = 'MAIN'\nwheels = {FILES}",
+    "poetry.lock": f"{PACKAGE}files = {FILES}",
+    "pdm.lock": f"{PACKAGE}files = {FILES}",
+}
+OPTIONS = ("-m", "lib:__version__", "--python-version", "3.12")
+
+
+def contents(path: Path) -> bytes:
+    with zipfile.ZipFile(path) as archive:
+        return b"".join(map(archive.read, archive.namelist()))
+
+
+@pytest.mark.full_except("uv.lock")
+@pytest.mark.parametrize("name", LOCKS)
+def test_the_locked_versions_are_packed(
+    tmp_path: Path, name: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    project = source_project(tmp_path, "py3-none-any")
+    settings = project / "pyproject.toml"
+    settings.write_text(settings.read_text() + "dependencies = ['desk', 'rug']")
+    with FixtureIndex() as index, FixtureIndex() as extra:
+        index.add("desk", DESK, wheel("desk", "3.0"))
+        index.add("rug", wheel("rug", "1.0"))
+        extra.add("desk", wheel("desk", "1.0"))
+        (project / name).write_text(LOCKS[name].replace("MAIN", index.url))
+        argv = (*OPTIONS, "--extra-index-url", extra.url)
+        assert b"desk-2.0" in contents(pack(tmp_path, index, str(project), *argv))
+        assert f"warning: {name} does not lock rug\n" in capsys.readouterr().err
+        assert b"desk-1.0" in contents(pack(tmp_path, index, str(project), *argv, "--no-lock"))
+        pack(tmp_path, index, str(project), "desk>2", *argv, code=1)
+        assert f"{name}: update it, or use --no-lock" in capsys.readouterr().err
+
+
+@pytest.mark.full
+def test_the_locked_commit_is_packed(tmp_path: Path) -> None:
+    library = source_project(tmp_path, "py3-none-any")
+
+    def git(*argv: str) -> str:
+        author = ("-c", "user.name=a", "-c", "user.email=a@example.org")
+        return subprocess.check_output(["git", *author, *argv], cwd=library, text=True).strip()
+
+    git("init", "-b", "main")
+    git("add", ".")
+    git("commit", "-m", "Good")
+    url = library.as_uri()
+    entry = f"name = 'lib'\ngit = '{url}'\nrevision = '{git('rev-parse', 'HEAD')}'"
+    (tmp_path / "pdm.lock").write_text(f"[[package]]\n{entry}")
+    git("rm", "backend.py")
+    git("commit", "-m", "Broken")
+    project = tmp_path / "pyproject.toml"
+    project.write_text(f"[project]\nname = 'a'\ndependencies = ['lib @ git+{url}@main']")
+    with FixtureIndex() as index:
+        pack(tmp_path, index, "-r", str(project), *OPTIONS)
+        pack(tmp_path, index, "-r", str(project), *OPTIONS, "--no-lock", code=1)
