@@ -144,7 +144,8 @@ def test_prefetch_uses_the_extra_index_of_pip_with_its_credentials(
     (project.folder / "requirements.txt").write_text("demo\n")
     project.run(*DPIP, "prefetch", "requirements.txt", PIP_EXTRA_INDEX_URL=extra.url, **DIRECT)
     assert stored_wheels() == [SPECIAL.filename, "needed-2.0-py3-none-any.whl"]
-    assert project.index.count("/simple/demo") == 0
+    # pip compares the versions on all its indexes.
+    assert project.index.count("/simple/demo") == 1
 
 
 @pytest.mark.process
