@@ -66,6 +66,7 @@ def test_every_test_folder_mirrors_a_package() -> None:
     rooms = {path.name for path in (ROOT / "src" / "dpip").iterdir() if path.is_dir()}
     # Folders for what crosses rooms: attackers, faulty surroundings, what must never change.
     others = {
+        "air_gap",
         "attacks",
         "contract",
         "docs",

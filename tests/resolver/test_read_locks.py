@@ -13,11 +13,11 @@ from dpip.resolver.formats.lock_parser import (
     LockedFile,
     LockedPackage,
     LockedRepository,
-    locked_packages,
 )
 from dpip.resolver.formats.read_locks import Lock
 from dpip.resolver.locking import read_earlier_lock
 from dpip.resolver.markers.environment import target
+from dpip.resolver.project_files import locked_packages
 
 LINUX, WINDOWS = target("3.12.4", "linux"), target("3.12.4", "windows")
 HASH = f"sha256:{'a' * 64}"

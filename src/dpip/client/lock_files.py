@@ -16,12 +16,13 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip import __version__
 from dpip.base.cache_directory import RecordCache
 from dpip.base.errors import UsageError
+from dpip.resolver.project_files import locked_packages
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
     from pathlib import Path
 
-    from dpip.resolver.formats.lock_parser import LockedPackage
+    from dpip.resolver.without_builds import LockedPackage
 
 MAX_CACHED_LOCKS = 64
 _CACHE_FORMAT = 1
@@ -52,9 +53,6 @@ class LockSummary(NamedTuple):
 
 def packages_in(lock: LockText) -> list[LockedPackage]:
     """Parse a lock file, without the cache. An invalid one has no packages."""
-    # A command whose summary is cached does not wait for this import.
-    from dpip.resolver.formats.lock_parser import locked_packages  # noqa: PLC0415
-
     try:
         return locked_packages(lock.filename, lock.text)
     except UsageError:

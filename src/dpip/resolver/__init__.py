@@ -33,7 +33,6 @@ import-contracts.toml keeps all others private.
 
     inputs                      from requirements, projects and scripts to a request
     formats.requirements_txt    pip's requirements files alone
-    formats.lock_parser         all packages of a lock file, in any format
     project_files               a quick look at the files of a project, before a tool starts
     without_builds              what projects and lock files need, without running their code
     markers.environment         the Python and the platform to resolve for

@@ -5,10 +5,17 @@ lock files. Each install waits for that. So nothing here parses a requirement, o
 or `packaging`; `inputs.py` has the readers that do.
 """
 
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
 from dpip.resolver.formats.lock_names import format_of, is_lock
 from dpip.resolver.formats.toml_document import TomlDocument, script_metadata
 from dpip.resolver.project.files import ProjectFiles, decode, repository_of
 from dpip.resolver.project.indexes import TABLES, credentials_of, declared_indexes
+
+if TYPE_CHECKING:
+    from dpip.resolver.formats.lock_parser import LockedPackage
 
 __all__ = [
     "TABLES",
@@ -19,6 +26,23 @@ __all__ = [
     "decode",
     "format_of",
     "is_lock",
+    "locked_packages",
     "repository_of",
     "script_metadata",
 ]
+
+
+def locked_packages(filename: str, text: str) -> list[LockedPackage]:
+    """Return every package of a lock file, for all environments and with local projects.
+
+    Args:
+        filename: The name of the file without its folder, which decides the format.
+        text: Its contents. The caller limits their size, as `ProjectFiles` does.
+
+    Raises:
+        BadLockFile: The text is not valid in that format.
+    """
+    # A command that has cached the result does not wait for this import.
+    from dpip.resolver.formats.lock_parser import parse  # noqa: PLC0415
+
+    return [package.locked() for package in parse(filename, text).packages]

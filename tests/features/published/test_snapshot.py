@@ -395,9 +395,8 @@ def test_only_a_snapshot_is_a_fallback_for_another_index(use: Use, tmp_path: Pat
                 PublishedIndex(str(cid), store, cid.__str__, patient()) for cid in (plain, snapshot)
             ]
             source = Routes.from_patterns(routes).source_of(name)
-            no_uploads: Any = None
             async with aclosing(indexes[0]), aclosing(indexes[1]):
-                return await fallback_files(indexes, source, no_uploads, name)
+                return await fallback_files(indexes, source, {}, name)
 
     assert asyncio.run(fallback_for("oil", {})) == {(OIL.filename, OIL.sha256)}
     assert not asyncio.run(fallback_for("oil", {"oil": "https://company.example/simple/"}))

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 
 from dpip.base.http.urls import index_root, local_path
 from dpip.resolver import UserRequirement
-from dpip.resolver.formats.lock_parser import locked_packages
 from dpip.resolver.inputs import ProjectFolder, is_project, is_script, sources_of
+from dpip.resolver.project_files import locked_packages
 from dpip.resolver.search.facts import PackageSource, Requirement
 from dpip.resolver.without_builds import read_lock
 

@@ -5,7 +5,7 @@ that its own tool accepts is not refused. `packaging.pylock` is too strict for t
 of PEP 751, and uv does not.
 
 Each schema turns its packages into `LockedPackage`, which is the same for all formats.
-`locked_packages` returns all of them, and `read_locks.py` those that one environment needs.
+`project_files.py` returns all of them, and `read_locks.py` those that one environment needs.
 """
 
 from __future__ import annotations
@@ -26,8 +26,6 @@ from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
-
-__all__ = ["BadLockFile", "LockedFile", "LockedPackage", "LockedRepository", "locked_packages"]
 
 MAX_KEY_PARTS = 32
 """The parser's time and memory grow with the square of the parts of a key such as `a.b.c`."""
@@ -485,16 +483,3 @@ def parse(filename: str, text: str) -> UvLock | Pylock | PoetryLock | PdmLock | 
                 return parse_pylock(text)
     except (ValueError, msgspec.MsgspecError, RecursionError) as error:
         raise BadLockFile(f"{filename} is invalid: {str(error) or 'nested too deeply'}") from None
-
-
-def locked_packages(filename: str, text: str) -> list[LockedPackage]:
-    """Return every package of a lock file, for all environments and with local projects.
-
-    Args:
-        filename: The name of the file without its folder, which decides the format.
-        text: Its contents. The caller limits their size, as `ProjectFiles` does.
-
-    Raises:
-        BadLockFile: The text is not valid in that format.
-    """
-    return [package.locked() for package in parse(filename, text).packages]
