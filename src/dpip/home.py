@@ -132,6 +132,8 @@ class Home:
     """Used to find the dependencies of what `dpip install` installs, and a mirror selects."""
     lock_summaries = _Entry("lock-summaries")
     """What commands have read from lock files, see `dpip.client.lock_files`."""
+    repositories = _Entry("repositories")
+    """Git repositories that commands have unpacked, see `dpip.client.git.from_node`."""
     tools = _Entry("tools")
     """The certificates of the proxies of commands."""
     gitignore = _Entry(".gitignore")

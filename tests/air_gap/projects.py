@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from tests.air_gap import pytorch
-from tests.air_gap.world import VASE
+from tests.air_gap.world import STOOL_URL, VASE, stool_commit
 from tests.parity.network import COMPANY
 
 
@@ -20,6 +20,7 @@ SOURCES = {
     "second index": Dependency("lamp", "==1.0+cpu", pytorch.INDEX),
     "private index": Dependency("safe", "==1.0", f"https://{COMPANY}/simple"),
     "URL": Dependency("vase", f" @ {pytorch.url_of(VASE)}"),
+    "git": Dependency("stool", f" @ git+{STOOL_URL}@{stool_commit()}"),
     "source archive": Dependency("chair", "==1.0"),
 }
 LOCK = {"pip": "true", "uv": "uv lock", "poetry": "poetry lock", "pdm": "pdm lock"}

@@ -14,15 +14,18 @@ import platform
 import subprocess
 import sys
 import tarfile
+import tempfile
 import venv
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 
+from tests.air_gap.forge import Forge
 from tests.air_gap.pytorch import PyTorchIndex
 from tests.parity.indexes import Gate, Index, Sdist, Wheel, public_index
 from tests.parity.network import (
     COMPANY,
+    FORGE,
     PUBLIC,
     PUBLIC_FILES,
     TORCH,
@@ -79,6 +82,18 @@ ON_PYPI = [
     SourceArchive("chair", "1.0", "a build"),
 ]
 PASSWORD = "open-sesame"
+STOOL_URL = f"https://{FORGE}/joiner/stool.git"
+
+
+def _add_stool(forge: Forge) -> str:
+    return forge.commit("joiner/stool", sources_of(Wheel("stool", "1.0", "a repository")), "v1.0")
+
+
+@cache
+def stool_commit() -> str:
+    """Return the commit at STOOL_URL, which is the same in every world."""
+    with tempfile.TemporaryDirectory() as folder:
+        return _add_stool(Forge(Path(folder)))
 
 
 @dataclass
@@ -140,7 +155,10 @@ class World(contextlib.ExitStack):
         self.pypi = public_index()
         self.pypi.wheels = list(ON_PYPI)
         self.pytorch = PyTorchIndex([LAMP, VASE, Wheel("bulb", "1.0", "PyPI")])
+        self.forge = Forge(folder / "forge")
+        _add_stool(self.forge)
         self.network.hosts |= {
+            FORGE: self.forge,
             **dict.fromkeys((PUBLIC, PUBLIC_FILES), self.pypi),
             **dict.fromkeys((TORCH, TORCH_FILES), self.pytorch),
             COMPANY: Gate(Index([SAFE]), credentials=f"me:{PASSWORD}"),
@@ -184,6 +202,10 @@ class World(contextlib.ExitStack):
         bundles = ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "PIP_CERT", "GIT_SSL_CAINFO")
         machine.environ |= dict.fromkeys(bundles, str(self.network.certificates.bundle))
         machine.environ["HTTPS_PROXY"] = f"http://{self.network.address}"
+        # poetry's own git client reads neither that variable nor those for certificates.
+        bundle = self.network.certificates.bundle
+        settings = f"proxy = http://{self.network.address}\nsslCAInfo = {bundle}"
+        (machine.home / ".gitconfig").write_text(f"[http]\n{settings}\n")
         netrc = machine.home / ".netrc"
         netrc.write_text(f"machine {COMPANY} login me password {PASSWORD}\n")
         netrc.chmod(0o600)

@@ -42,6 +42,7 @@ class Request:
     """The path and the query, exactly as they were sent."""
     headers: Message
     has_certificate: bool
+    body: bytes = b""
 
     @property
     def path(self) -> str:
@@ -200,15 +201,23 @@ class _Connection(BaseHTTPRequestHandler):
         tls = self.connection if isinstance(self.connection, ssl.SSLSocket) else None
         origin = f"http{'s' if tls else ''}://{self.headers['Host']}".removesuffix(":443")
         target = self.path.removeprefix(origin)
-        request = Request(
-            self.command, origin, target, self.headers, bool(tls and tls.getpeercert())
-        )
+        has_certificate = bool(tls and tls.getpeercert())
+        request = Request(self.command, origin, target, self.headers, has_certificate, self._body())
         host = self.server.hosts.get(urlsplit(origin).hostname or "")
         response = host(request) if host else Response(502)
         self.server.requests.append((request, response.status))
         self._send(response)
 
-    do_HEAD = do_GET  # noqa: N815
+    do_HEAD = do_POST = do_GET  # noqa: N815
+
+    def _body(self) -> bytes:
+        if "Transfer-Encoding" not in self.headers:
+            return self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        body = b""
+        while size := int(self.rfile.readline(), 16):
+            body += self.rfile.read(size + 2)[:-2]
+        self.rfile.readline()
+        return body
 
     def _send(self, response: Response) -> None:
         body, headers = response.body, response.headers
@@ -220,7 +229,7 @@ class _Connection(BaseHTTPRequestHandler):
         for name, value in headers.items():
             self.send_header(name, value)
         self.end_headers()
-        if self.command == "GET":
+        if self.command != "HEAD":
             self.wfile.write(body)
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002

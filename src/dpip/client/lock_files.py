@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip import __version__
 from dpip.base.cache_directory import RecordCache
 from dpip.base.errors import UsageError
+from dpip.base.git_sources import GitSource
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     from dpip.resolver.formats.lock_parser import LockedPackage
 
 MAX_CACHED_LOCKS = 64
-_CACHE_FORMAT = 1
+_CACHE_FORMAT = 2
 """Increase this if the same lock file gets another summary."""
 
 
@@ -48,6 +49,8 @@ class LockSummary(NamedTuple):
     """The URL and the hash of each file that has both."""
     archives: list[tuple[str, list[str]]]
     """The URL and the allowed hashes of each package that is required by its URL."""
+    repositories: list[tuple[str, str]] | None
+    """The URL and the commit of each git dependency; None if a URL has credentials."""
 
 
 def packages_in(lock: LockText) -> list[LockedPackage]:
@@ -76,8 +79,22 @@ def summary_of(lock: LockText, cache_folder: Path | None) -> LockSummary:
     return summary
 
 
-def _summarize(packages: Iterable[LockedPackage]) -> LockSummary:
-    summary = LockSummary(hashes={}, index_hashes={}, indexes=[], files=[], archives=[])
+def repositories_of(packages: Iterable[LockedPackage]) -> list[tuple[str, str]]:
+    """Return the URL, with any credentials, and the commit of each package that comes from git."""
+    return [(each.repository.url, each.repository.commit) for each in packages if each.repository]
+
+
+def _summarize(packages: list[LockedPackage]) -> LockSummary:
+    repositories = repositories_of(packages)
+    has_secrets = any(GitSource(url, commit).plain_url != url for url, commit in repositories)
+    summary = LockSummary(
+        hashes={},
+        index_hashes={},
+        indexes=[],
+        files=[],
+        archives=[],
+        repositories=None if has_secrets else repositories,
+    )
     for package in packages:
         hashes = [file.sha256 for file in package.files if file.sha256]
         summary.hashes.setdefault(package.name, []).extend(hashes)

@@ -148,7 +148,7 @@ def named_files(command: ToolCommand) -> NamedFiles:
     scripts = (
         each for path in files.scripts for each in re.findall(_SCRIPT_METADATA, read_text(path))
     )
-    for text in (*_projects(command), *scripts):
+    for text in (*project_texts(command), *scripts):
         for url in _urls_in(text):
             # The lock file has the hashes that its project leaves out.
             if named.get(url) is None:
@@ -181,7 +181,7 @@ def _may_read_project(command: ToolCommand) -> bool:
     return not command.tool
 
 
-def _projects(command: ToolCommand) -> Iterator[str]:
+def project_texts(command: ToolCommand) -> Iterator[str]:
     """Yield the texts of the projects that a command may install."""
     name = "pyproject.toml" if _may_read_project(command) else ""
     if name := name or _PROJECT_FILES.get(command.tool, ""):

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import json
 import re
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from dpip.base.git_sources import GitSource
 
 MAX_NAMED = 5
 """Hosts or releases in one line."""
@@ -24,7 +28,13 @@ class ProxyReport:
         self.unseen: set[str] = set()
         """Hosts that were reached without the node, and so without its rules."""
         self.repositories: set[str] = set()
-        """Hosts that git has reached. The node keeps no repositories."""
+        """Hosts that git has reached. Only `dpip prefetch` and snapshots store repositories."""
+        self.stored_repositories: set[str] = set()
+        """Repositories that a stored copy has replaced, such as "git.example/lamp"."""
+        self.repository_errors: set[str] = set()
+        """Why stored repositories could not be used."""
+        self.missing_commits: list[GitSource] = []
+        """The git dependencies of the command that the node does not have."""
         self.archives: set[str] = set()
         """Names of the wheels and source archives that the node has sent."""
         self.not_stored: set[str] = set()
@@ -74,8 +84,7 @@ class ProxyReport:
                 lines[-1] += f"; your rules do not apply to {_named(self.unseen)}"
         if self.not_stored:
             lines.append(f"not cached: storing a file failed: {_named({min(self.not_stored)})}")
-        if self.repositories:
-            lines.append(f"not cached: git repositories at {_named(self.repositories)}")
+        lines += self._about_repositories()
         if self.followed and self.has_snapshots:
             lines.append(
                 f"warning: files of {_named(self.followed)} come from a snapshot or a followed"
@@ -123,6 +132,19 @@ class ProxyReport:
                 f"{label}: the node could not ask its index or its team for updates, so it used"
                 f" what it had stored; {effect}. `dpip status` says why"
             )
+        return lines
+
+    def _about_repositories(self) -> list[str]:
+        lines = []
+        if self.repositories:
+            lines.append(f"not cached: git repositories at {_named(self.repositories)}")
+        if self.stored_repositories:
+            lines.append(
+                f"note: {_named(self.stored_repositories)} not reached, so git was given dpip's"
+                " stored copy, which has the pinned commits and no branches"
+            )
+        if self.repository_errors:
+            lines.append(f"warning: cannot use a stored copy of {_named(self.repository_errors)}")
         return lines
 
     def _about_rules(self) -> list[str]:

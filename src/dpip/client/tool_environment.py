@@ -25,6 +25,7 @@ from dpip.base.http.urls import index_root, origin
 from dpip.client import control
 from dpip.client.command_files import ToolCommand
 from dpip.client.environment import as_activated, through_node, with_file_hosts, without_setup
+from dpip.client.git.named import git_sources
 from dpip.client.locked_hashes import LockedHashes, pins_of_command
 from dpip.client.named_files import NamedFiles, named_files
 from dpip.client.node_link import NodeLink
@@ -138,6 +139,11 @@ def environment_through_node(
         tools = Home(loaded.home.absolute()).tools
         environ = stack.enter_context(through_node(proxy, tools, own, others, at_end))
         _add_variables(environ, command, url, plan["urls"][0])
+        if sources := git_sources(command):
+            from dpip.client.git.redirects import Redirects  # noqa: PLC0415 - rarely needed
+
+            redirects = Redirects(loaded.home, link, own, report)
+            environ |= stack.enter_context(redirects.variables(sources))
         yield environ
 
 

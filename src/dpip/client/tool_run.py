@@ -62,6 +62,10 @@ def run_through_node(
     if code != 0 and code not in _STOPPED and environ:
         reason = failure_reason(began)
         report.missing = missing_offline(began)
+        if report.missing_commits:
+            from dpip.client.git.redirects import missing_lines  # noqa: PLC0415 - rarely needed
+
+            sys.stderr.writelines(f"dpip: {line}\n" for line in missing_lines(report))
     if "--locked" in command or "--frozen" in command:
         # The note about followed indexes is a warning about the lock file, and uv has written none.
         # https://docs.astral.sh/uv/concepts/projects/sync/

@@ -18,6 +18,7 @@ from dpip.node.monitoring.monitor import RequestMonitor
 from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import answer_health, answer_ready
 from dpip.node.relay.assembly import build_own_index, build_relay
+from dpip.node.repositories import find_repository, store_repository
 from dpip.node.routing import AND_BELOW, router
 from dpip.node.shared_home import SharedHome
 from dpip.simple.server import JsonResponses, redirect_to_root
@@ -116,6 +117,7 @@ class NodeApplication:
         queries: Operations = {
             "launch": live.launch,
             "settings": live.in_force,
+            "repository": partial(find_repository, core),
             "refusal": refusals.latest,
             "missing": refusals.missing,
             "withheld": refusals.withheld,
@@ -129,6 +131,7 @@ class NodeApplication:
             "stop": stop,
             "reload": self._reload,
             "catch_up": self.shared_home.catch_up,
+            "store_repository": partial(store_repository, core),
             "end_command": core.downloader.end_command,
             **core.changes.operation(set_route),
             **core.changes.operation(remove_route),

@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+from dpip.base.git_sources import GitSource
+
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
@@ -80,8 +82,4 @@ def fragment(url: str) -> dict[str, str]:
 
 def split_revision(url: str) -> tuple[str, str]:
     """Return (repository URL without `git+`, revision or "") of a git requirement."""
-    bare = url.partition("#")[0].removeprefix("git+")
-    # An "@" before the path belongs to the credentials.
-    host = re.match(r"[^/]*://[^/]*|", bare)
-    at = bare.rfind("@", host.end() if host else 0)
-    return (bare, "") if at < 0 else (bare[:at], bare[at + 1 :])
+    return GitSource.of_requirement(url)

@@ -2,8 +2,8 @@
 
 What lies in the project is not asked of an index: a local folder or wheel is replaced by its
 dependencies, and its name is excluded. No URL is opened: an archive on the web stays among the
-requirements if the caller wants it, and a repository never does. Variables may be secrets, so they
-are not expanded.
+requirements if the caller wants it, and git repositories are listed apart. Variables may be
+secrets, so they are not expanded.
 
 This is part of the resolver's interface. Such commands also find here `read_lock`, for the lock
 files of other tools, and `BuildSystem`, for what a pyproject.toml says about its build.
@@ -86,7 +86,8 @@ def read_everything(
         path: A requirements file, a script, or a project file such as pyproject.toml.
         files: Opens the files, within its limits on their size and place.
         target: The Python and the platform to install for; None for all environments.
-        with_archives: Whether requirements on the URLs of archives are kept.
+        with_archives: Whether requirements on the URLs of archives are kept, and those on git
+            repositories are put into `Inputs.repositories`.
     """
     parts: list[tuple[list[str], list[str]]] = [([], [])]
     if is_project(path):
@@ -124,7 +125,7 @@ def not_fetched(url: str, *, is_git: bool = False) -> str:
         is_git: Whether it is a git repository even if the URL does not begin with "git+".
     """
     if is_git or url.startswith("git+"):
-        return f"{without_password(url)} is a git repository, which dpip does not store"
+        return f"{without_password(url)} is a git repository, and not from an index"
     return f"{without_password(url)} is not from an index"
 
 
@@ -246,6 +247,8 @@ class _LocalPackages:
             self.reader.add_dependencies(folder, given.requirement.extras)
         elif url.startswith("file:") and wheel_name(path_of(url).name) and path_of(url).is_file():
             self._add_wheel(path_of(url), given)
+        elif self.with_archives and url.startswith("git+"):
+            self.inputs.repositories.append(replace(given.requirement, url=url))
         else:
             self.inputs.not_on_index.append(not_fetched(written, is_git=url.startswith("git+")))
 

@@ -9,9 +9,8 @@ from itertools import chain
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.simple.names import project_from_filename
 from dpip.store.catalog.digest_paths import DigestPath, blake2b_of
-from dpip.store.catalog.file_records import FOUND_ON_DISK, FileRecord
+from dpip.store.catalog.file_records import record_on_disk
 from dpip.store.catalog.page_values import project_in
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.catalog.schema import IS_NEW
@@ -79,15 +78,7 @@ def record_archives(catalog: Catalog, archives: Archives, now: float) -> int:
         is_from_command = known and known.origin != "disk" and catalog.set_aside is None
         if is_from_command or (known and catalog.projects_of([sha256])):
             continue
-        name = project_from_filename(filename) or ""
-        file = FileRecord(
-            key=sha256,
-            filename=filename,
-            project=name,
-            url="",
-            sha256=sha256,
-            index_url=FOUND_ON_DISK,
-        )
+        file = record_on_disk(sha256, filename)
         record = ArchiveRecord(
             sha256=sha256,
             filename=filename,

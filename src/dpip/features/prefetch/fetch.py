@@ -15,6 +15,7 @@ from dpip.base.http.urls import index_root, split_credentials
 from dpip.client.own_proxy import HomeNode, own_proxy
 from dpip.features.prefetch.node_client import PrefetchClient
 from dpip.features.prefetch.planner import Planner, by_filename
+from dpip.features.prefetch.repositories import Repositories
 from dpip.features.prefetch.stored_packages import (
     extra_indexes_of,
     stored_packages,
@@ -73,11 +74,12 @@ def prefetch(
         own_proxy(node, connection_settings(), relayed) as proxy,
         closing(PrefetchClient(node, proxy, credentials, quiet=quiet)) as client,
         stored_packages(settings.home, relayed, upstream) as stored,
+        Repositories(settings, node.link) as repositories,
     ):
         planner, began = Planner(stored, client), time.time()
         # What a build needs is known only when its source archive is here.
         while True:
-            plans = [planner.plan(task) for task in tasks]
+            plans = [repositories.plan(planner, task) for task in tasks]
             # A file that has failed is not tried again, or this loop would never end.
             files = {file.url: file for plan in plans for file in plan.files if file not in failed}
             # Before the download, so that the size limit does not remove the first files to make

@@ -285,9 +285,7 @@ class Planner:
                 self._node.resolver(each.urls, rule=each.rule).facts.prefetch([package.name])
         for package in packages:
             if package.url:
-                # Of the version control systems, uv, poetry and pdm lock only git.
-                is_git = "${" not in package.url and not package.is_archive
-                yield package, not_fetched(package.url, is_git=is_git)
+                yield package, not_fetched(package.url)
                 continue
             page = linked[package] or self._page(package, indexes[package], task)
             yield package, page.detail if isinstance(page, UnavailableFact) else page

@@ -103,6 +103,10 @@ class Needs:
     requests: list[tuple[ResolveRequest, ...]] = field(default_factory=list)
     """Each has everything in its first element. The others have one part each, such as an extra,
     because parts may exclude each other."""
+    repositories: list[Requirement] = field(default_factory=list)
+    """Requirements on git repositories, which belong to the last of the `requests`."""
+    excluded: frozenset[str] = frozenset()
+    """The names of packages that the user has left out."""
     folders: set[Path] = field(default_factory=set)
     """Local projects whose packages are in the lock file."""
     built: list[Path] = field(default_factory=list)
@@ -564,5 +568,6 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
     sourced = [source.index for inputs, _ in parts for source in inputs.sources]
     needs.add_credentials(sourced)
     needs.source_indexes.update(filter(None, map(index_root, sourced)))
-    if everything.requirements:
+    needs.repositories += everything.repositories
+    if everything.requirements or everything.repositories:
         needs.requests.append(tuple(to_request(inputs, target) for inputs, _ in parts))

@@ -16,6 +16,7 @@ import msgspec
 
 from dpip.features.prefetch.planner import Planner
 from dpip.features.prefetch.platforms import system_of
+from dpip.features.prefetch.repositories import Repositories
 from dpip.features.prefetch.stored_packages import offline_packages
 from dpip.features.prefetch.trial_install import Trial
 from dpip.home import Home
@@ -73,8 +74,12 @@ def check(
     with Databases(settings.home) as databases:
         results = dict(databases.state.read("SELECT install, result FROM prefetch_trials"))
     trials = [_trial(task, results.get(_key(task))) for task in tasks]
-    with offline_packages(tasks, settings, snapshots) as stored:
-        plans = map(Planner(stored).plan, tasks)
+    with (
+        offline_packages(tasks, settings, snapshots) as stored,
+        Repositories(settings) as repositories,
+    ):
+        planner = Planner(stored)
+        plans = [repositories.plan(planner, task) for task in tasks]
         return [_answer(*each, stored) for each in zip(plans, trials, strict=True)]
 
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.git_sources import is_repository_archive
 from dpip.cache.configured import ConfiguredIndex
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.private.public_names import NOT_CHECKED, check_route, is_served, listed_by
@@ -63,6 +64,8 @@ async def compare_with_index(
     routes = databases.routes()
     waiting: dict[str, list[SnapshotFile]] = {}
     for file in files:
+        if is_repository_archive(file.project, file.filename):
+            continue  # No index has it. It is verified by its commit when it is used.
         if routes.source_of(file.project) == DEFAULT_SOURCE:
             waiting.setdefault(file.project, []).append(file)
         else:

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError
+from dpip.base.git_sources import is_repository_archive
 from dpip.features.published.keep import IMPORTED
 from dpip.features.published.snapshot import SnapshotFile, root_files
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
@@ -38,6 +39,7 @@ from dpip.simple.filenames import is_safe_filename
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.repository import UpstreamInvalid
+from dpip.store.catalog.file_records import record_on_disk
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.catalog.tombstones import QUARANTINED
 
@@ -277,7 +279,10 @@ def store_archive(archives: Archives, catalog: Catalog, each: VerifiedFile) -> N
         origin=ORIGIN,
         stored_at=time.time(),
     )
-    catalog.put_archive(record).result()
+    # Commands look for a repository in the store, where no page has to list it.
+    is_repository = is_repository_archive(file.project, file.filename)
+    unlisted = record_on_disk(file.sha256, file.filename) if is_repository else None
+    catalog.put_archive(record, unlisted, is_from_url=False).result()
 
 
 def store_index(

@@ -113,6 +113,8 @@ class Inputs(msgspec.Struct):
     """What could not be read, if the reader was told to keep going."""
     dynamic: list[str] = []
     """Those of the `problems` that a build of the project would solve."""
+    repositories: list[Requirement] = []
+    """The requirements on git repositories that `read_everything` has taken out."""
     not_on_index: list[str] = []
     """A sentence for each requirement that `read_everything` has left out."""
     linked: list[str] = []

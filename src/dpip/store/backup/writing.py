@@ -59,6 +59,7 @@ LEFT_OUT = (
     Home.reserve,
     Home.bytecode,
     Home.lock_summaries,
+    Home.repositories,
     Home.staging,
     Home.manifest,
 )

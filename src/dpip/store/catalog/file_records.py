@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from dpip.simple.codecs import file_key
 from dpip.simple.filenames import are_safe_filenames, is_safe_filename
+from dpip.simple.names import project_from_filename
 from dpip.store.catalog.digest_paths import DIGEST_KEY, DigestPath
 
 if TYPE_CHECKING:
@@ -28,7 +29,8 @@ PUBLIC_URLS = "urls:public"
 OWNER_URLS = "urls:owner"
 """The same for all other files that are known by their URL. They are for the owner alone."""
 FOUND_ON_DISK = "urls:unknown"
-"""The same for the archives that a new catalog has found. Rules find them by their project."""
+"""The same for the archives that a new catalog has found, and for those of git repositories.
+Rules find them by their project."""
 UNVERIFIED = "#unverified"
 """Added to the URL of an index whose certificate is not checked: anybody may have answered."""
 UNREADABLE = ""
@@ -122,6 +124,19 @@ def to_record(project: str, file: File, index_url: str = OWN_INDEX) -> FileRecor
         provenance=file.provenance,
         other_hashes=" ".join(others),
         index_url=index_url,
+    )
+
+
+def record_on_disk(sha256: str, filename: str) -> FileRecord:
+    """Return the record of a stored archive that has no URL."""
+    project = project_from_filename(filename) or ""
+    return FileRecord(
+        key=sha256,
+        filename=filename,
+        project=project,
+        url="",
+        sha256=sha256,
+        index_url=FOUND_ON_DISK,
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import time
 from dataclasses import asdict
 from typing import TYPE_CHECKING
@@ -12,7 +13,7 @@ from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json, seconds
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
-from dpip.home import check_format
+from dpip.home import Home, check_format
 from dpip.ipfs import disk
 from dpip.ipfs.disk import GRACE, PIN, collect, compact
 from dpip.store import disk_reserve
@@ -78,6 +79,7 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
         size_limit, compiled = _size_limit(config), BytecodeStore(config.home)
         if args.cache and not args.dry_run:
             compiled.clear()
+            shutil.rmtree(Home(config.home).repositories, ignore_errors=True)
         bytecode = compiled.trim(size_limit, dry_run=args.dry_run)
         limit = Limit(databases, size_limit and size_limit - bytecode)
         private, catalog = databases.state.listed_upload_hashes(), databases.catalog

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.base import output
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.git_sources import is_repository_archive
 from dpip.base.units import counted, format_size
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
@@ -33,6 +34,7 @@ from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client import changes
 from dpip.features.prefetch import platforms, projects
+from dpip.features.prefetch.excluded import task_without
 from dpip.features.prefetch.fetch import prefetch
 from dpip.features.prefetch.stored_packages import project_for_hash
 from dpip.features.private.changes import add_upload
@@ -106,6 +108,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add("-o", "--output", metavar="FILE.car", type=Path, help="Write the snapshot to a file")
     add_targets(add)
+    add(
+        "--exclude",
+        action="append",
+        default=[],
+        type=normalize,
+        metavar="NAME",
+        help="Leave out a package, such as one that cannot be stored (repeatable)",
+    )
     add("--since", metavar="SNAPSHOT", help="Leave out of the file what an earlier snapshot has")
     add(
         "--include-private",
@@ -173,6 +183,7 @@ def _create(config: Settings, args: argparse.Namespace) -> None:
             known = blocks_of(ArchiveBlockstore(archives), earlier)
     tasks = projects.read(args.places, args.python, args.platform, all_versions=True)
     public, private = _needed_files(config, tasks, args)
+    _mention_repositories([*public, *private])
     if is_restricted := UpstreamSharing(config).is_restricted():
         sys.stderr.write(
             "warning: upstream needs credentials, but a home that imports this snapshot shares it\n"
@@ -233,6 +244,9 @@ def _needed_files(
             f"no requirements found in {', '.join(str(each.absolute()) for each in args.places)}",
             hint="name a lock file, a requirements file, or the folder of a project",
         )
+    if args.exclude:
+        tasks = [task_without(task, args.exclude) for task in tasks]
+        sys.stderr.write(f"warning: left out of the snapshot: {', '.join(args.exclude)}\n")
     records = _fetch(config, tasks, quiet=args.quiet)
     with opened(config.home) as archives, Databases(config.home) as databases:
         has_cutoff = any(task.needs.has_cutoff for task in tasks)
@@ -253,7 +267,10 @@ def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[F
     """Let the node download what is missing; return all files. Raises IncompleteSnapshot."""
     fetched = prefetch(tasks, config, quiet=quiet)
     if problems := _listed(tasks, [plan.problems for plan in fetched.plans]):
-        raise IncompleteSnapshot(f"the snapshot would be incomplete:{problems}")
+        raise IncompleteSnapshot(
+            f"the snapshot would be incomplete:{problems}",
+            hint="--exclude NAME makes the snapshot without that package",
+        )
     if doubts := _listed(tasks, [plan.doubts for plan in fetched.plans]):
         sys.stderr.write(f"warning: an install may need more than the snapshot has:{doubts}\n")
     return fetched.needed
@@ -535,6 +552,7 @@ def _show(config: Settings, args: argparse.Namespace) -> None:
         for group, is_private in ((public, False), (private, True))
         for file in sorted(group)
     ]
+    _mention_repositories([*public, *private])
     rows = [(_shown_name(x), format_size(x["size"]), "private" * x["private"]) for x in files]
     table = Table(("file", "size", ""), rows)
     covers = _coverage([*public, *private])
@@ -552,6 +570,16 @@ def _show(config: Settings, args: argparse.Namespace) -> None:
         _print_coverage(covers)
         if private_root is not None:
             sys.stderr.write(f"Its private packages have the CID {private_root}\n")
+
+
+def _mention_repositories(files: Iterable[SnapshotFile]) -> None:
+    """Say who can install the git dependencies in a snapshot, before it is carried anywhere."""
+    stored = {x.project for x in files if is_repository_archive(x.project, x.filename)}
+    if names := sorted({each.removeprefix("git-").rpartition("-")[0] for each in stored}):
+        sys.stderr.write(
+            "note: git dependencies install only with `dpip install` or `dpip run`, and git 2.31"
+            f" or later; a client without dpip cannot get them: {', '.join(_shortened(names))}\n"
+        )
 
 
 def _shown_name(file: dict[str, Any]) -> str:

@@ -1,0 +1,91 @@
+"""The repository and revision of a git dependency, and the name under which it is stored. Pure.
+
+Both come from a lock file, which may be a stranger's, and end up on git's command line. So only
+URLs of a known form are accepted: git would run a program for `ext::sh -c …`, take
+`--upload-pack=…` for an option, and copy any repository of this machine for `file://…`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from typing import NamedTuple
+
+PUBLIC_FORGES = ("github.com", "gitlab.com", "codeberg.org", "bitbucket.org", "git.sr.ht")
+OBJECT_ID = "[0-9a-fA-F]{40}"
+_USER = r"(?:(?P<user>[\w$:][\w.~%:+=!*${}-]*)@)?"
+_PATH = r"(?P<path>/?[\w~.][\w.~%+/-]*)"
+_URL = rf"(?:https?|ssh|git)://{_USER}(?P<host>(?:\w[\w.-]*|\[[0-9a-f:]+\])(?::\d+)?)/{_PATH}"
+_SHORT_SSH_URL = rf"(?P<user>\w[\w.-]*)@(?P<host>\w[\w.-]*):{_PATH}"
+_REQUIREMENT = r"""git\+[a-z]+://[^\s"'#;,]+"""
+_TOML_SOURCE = r"""\bgit *= *["']([^\s"']+)["'](?:[^{}\[]{0,200}?\brev *= *["'](\w+))?"""
+
+
+class GitSource(NamedTuple):
+    """A repository and a revision as they are written. The URL may have credentials."""
+
+    url: str
+    revision: str
+
+    @classmethod
+    def of_requirement(cls, url: str) -> GitSource:
+        """Split a URL such as `git+https://git.example/lamp@COMMIT#subdirectory=lib`."""
+        bare = url.partition("#")[0].removeprefix("git+")
+        # An "@" before the path belongs to the credentials.
+        host = re.match(r"[^/]*://[^/]*|", bare)
+        at = bare.rfind("@", host.end() if host else 0)
+        return cls(bare, "") if at < 0 else cls(bare[:at], bare[at + 1 :])
+
+    @property
+    def commit(self) -> str:
+        """The full id of the commit; empty for a branch, a tag or an abbreviation."""
+        return self.revision.lower() if re.fullmatch(OBJECT_ID, self.revision) else ""
+
+    @property
+    def location(self) -> str:
+        """Host and path, such as "git.example/lamp"; empty if git must not be given this URL."""
+        for pattern in (_URL, _SHORT_SSH_URL):
+            if parts := re.fullmatch(pattern, self.url, re.ASCII):
+                return f"{parts['host'].lower()}/{parts['path'].strip('/').removesuffix('.git')}"
+        return ""
+
+    @property
+    def plain_url(self) -> str:
+        """The URL without secrets. The user name of SSH is none, but that of HTTPS may be one."""
+        if self.url.startswith("ssh://"):
+            return re.sub(r"^(ssh://[^/:@]*):[^/]*@", r"\1@", self.url)
+        return re.sub(r"://[^/]*@", "://", self.url).partition("?")[0]
+
+    @property
+    def name(self) -> str:
+        """The last part of the path, in the form of a normalized project name."""
+        last = self.plain_url.rstrip("/").removesuffix(".git").rpartition("/")[2]
+        return "-".join(re.findall("[a-z0-9]+", last.lower()[:60])) or "repository"
+
+    @property
+    def project(self) -> str:
+        """The project under which stores and snapshots list the archive of this commit."""
+        digest = hashlib.sha256(f"{self.location} {self.commit}".encode()).hexdigest()
+        return f"git-{self.name}-{digest[:32]}"
+
+    def filename(self, sha256: str) -> str:
+        """Return the name for an archive of this commit.
+
+        The version is made from its hash. A new tag changes the archive, and a home would refuse
+        a private file that has the name of an earlier one but other content.
+        """
+        return f"{self.project.replace('-', '_')}-{int(sha256[:8], 16)}.zip"
+
+
+def is_repository_archive(project: str, filename: str) -> bool:
+    """Return whether a project and its file are named like a stored repository."""
+    parts = re.fullmatch(r"(git_[a-z0-9_]+_[0-9a-f]{32})-[0-9]+\.zip", filename)
+    return parts is not None and parts[1].replace("_", "-") == project
+
+
+def sources_in(text: str) -> list[GitSource]:
+    """Return the git dependencies in any text, such as an argument or a pyproject.toml."""
+    if not any(mark in text for mark in ("git+", "git =", "git=")):
+        return []
+    sources = [GitSource.of_requirement(url) for url in re.findall(_REQUIREMENT, text)]
+    return sources + [GitSource(*pair) for pair in re.findall(_TOML_SOURCE, text)]

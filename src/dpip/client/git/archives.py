@@ -1,0 +1,194 @@
+"""The archive of a commit: how it is made, and how it becomes a repository again.
+
+It is a zip file with three members:
+
+    repository/source          host, path and commit, for a person who reviews a snapshot
+    repository/objects.pack    the commit with its whole history, as a pack of git
+    repository/tags            "ID refs/tags/NAME" for each tag in that history
+
+Builds compute versions from the tags and the history, and pip cannot clone a shallow repository.
+Branches and later commits are left out, and the objects are compressed anew, so the bytes do not
+depend on what else the host has, or on how it has packed it.
+
+An archive may be a stranger's. No member becomes a file of the repository: git computes the id of
+each object in the pack, so the commit's id proves all files and the history. It does not prove the
+names of tags. All functions raise RepositoryUnusable, and OSError for the local disk.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import tempfile
+import zipfile
+from contextlib import suppress
+from typing import IO, TYPE_CHECKING
+
+from dpip.base.git_sources import OBJECT_ID
+from dpip.client.git.program import (
+    MAX_OUTPUT,
+    RepositoryUnusable,
+    as_user,
+    git,
+    isolated,
+    with_settings,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
+    from dpip.base.git_sources import GitSource
+
+MAX_CHECKOUT = 2**32
+"""Bytes in the files of one commit."""
+_PACK = "repository/objects.pack"
+_TAGS = "repository/tags"
+_NETWORK_VARIABLES = re.compile(r"(?i)(https?|all|no)_proxy|GIT_SSL_CA\w+|SSL_CERT_(FILE|DIR)")
+_NETWORK_SETTINGS = frozenset({"http.proxy", "http.sslcainfo", "http.sslcapath", "http.sslbackend"})
+_EMPTY_COMMIT = (
+    "commit refs/heads/dpip-empty\ncommitter dpip <> 0 +0000\n"
+    "data <<END\ndpip has stored only pinned commits of this repository\nEND\n"
+)
+
+
+def make_archive(source: GitSource, archive: Path, *, may_be_public: bool) -> bool:
+    """Fetch a commit into a new archive; return whether it is public.
+
+    It is if it `may_be_public`, and has come without any credentials. The folder of the archive
+    is used for temporary files. The caller has checked `source.location` and `source.commit`.
+    """
+    repository = archive.with_name("fetched.git")
+    create_repository(repository)
+    is_public = False
+    if may_be_public:
+        with suppress(RepositoryUnusable):
+            _fetch(repository, source, _anonymous(repository, source.url))
+            is_public = True
+    if not is_public:
+        _fetch(repository, source, as_user(os.environ))
+    _check_complete(repository, source.commit)
+    tags = _tags(repository, source.commit)
+    wanted = "".join(f"{line[:40]}\n" for line in (source.commit, *tags))
+    options = ("--quiet", "--revs", "--threads=1", "--no-reuse-object", "--delta-base-offset")
+    name = git(repository, "pack-objects", *options, str(repository / "new"), stdin=wanted).strip()
+    with zipfile.ZipFile(archive, "w") as file:
+        file.writestr(_member("repository/source"), f"{source.location} {source.commit}\n")
+        file.writestr(_member(_TAGS), "\n".join(tags).encode(errors="surrogateescape"))
+        with (
+            (repository / f"new-{name}.pack").open("rb") as pack,
+            file.open(_member(_PACK), "w", force_zip64=True) as target,
+        ):
+            shutil.copyfileobj(pack, target)
+    return is_public
+
+
+def _member(name: str) -> zipfile.ZipInfo:
+    member = zipfile.ZipInfo(name)
+    member.create_system = 3  # Unix, so that Windows writes the same bytes
+    return member
+
+
+def _anonymous(repository: Path, url: str) -> dict[str, str]:
+    """Return variables with the user's proxy and certificate authorities, but no credentials."""
+    lines = git(repository, "config", "--get-urlmatch", "http", url, environ=as_user(os.environ))
+    pairs = (line.partition(" ") for line in lines.splitlines())
+    settings = {key: value for key, _, value in pairs if key in _NETWORK_SETTINGS}
+    network = {name: os.environ[name] for name in filter(_NETWORK_VARIABLES.fullmatch, os.environ)}
+    return with_settings(isolated() | network, settings)
+
+
+def _fetch(repository: Path, source: GitSource, environ: Mapping[str, str]) -> None:
+    environ = {"GIT_HTTP_LOW_SPEED_LIMIT": "1", "GIT_HTTP_LOW_SPEED_TIME": "120", **environ}
+    # A stranger's project must not get the values of variables, so credential helpers are used.
+    url = source.plain_url if "$" in source.url else source.url
+    fetch = ("fetch", "--quiet", "--tags", "--no-recurse-submodules", "--", url)
+    try:
+        git(repository, *fetch, source.commit, environ=environ)
+    except RepositoryUnusable as error:
+        if source.commit not in error.message:
+            raise
+        # Not every server gives out a commit by its id.
+        git(repository, *fetch, "+refs/heads/*:refs/remotes/origin/*", environ=environ)
+
+
+def _check_complete(repository: Path, commit: str) -> None:
+    """Raise unless a checkout of the commit needs nothing from another place."""
+    _check_history(repository, commit)
+    entries = _entries(repository, commit)
+    has_links = any(entry[1] == "commit" for entry in entries)
+    if has_links and any(entry[4:] == [".gitmodules"] for entry in entries):
+        raise RepositoryUnusable("it has submodules, which dpip does not store")
+    if git(repository, "grep", "-l", "^[^#]*filter=lfs", commit, "--", "*.gitattributes"):
+        raise RepositoryUnusable("it has files in Git LFS, which dpip does not store")
+
+
+def _check_history(repository: Path, commit: str) -> None:
+    try:
+        git(repository, "rev-list", "--quiet", "--objects", f"{commit}^{{commit}}", "--")
+    except RepositoryUnusable:
+        raise RepositoryUnusable(f"it lacks the commit {commit}, or part of its history") from None
+
+
+def _entries(repository: Path, commit: str) -> list[list[str]]:
+    """Return mode, type, id, size and path of all that is in a commit, unless that is too much."""
+    lines = git(repository, "ls-tree", "-rtlz", commit).split("\0")[:-1]
+    entries = [line.split(maxsplit=4) for line in lines]
+    if sum(int(entry[3]) for entry in entries if entry[3].isdecimal()) > MAX_CHECKOUT:
+        raise RepositoryUnusable("its files are too large")
+    return entries
+
+
+def _tags(repository: Path, commit: str) -> list[str]:
+    """Return "ID refs/tags/NAME" for each tag in the history of a commit, sorted by name."""
+    options = (f"--merged={commit}", "--format=%(objectname) %(refname)")
+    lines = git(repository, "for-each-ref", *options, "refs/tags").split("\n")
+    return list(filter(_is_safe_tag, lines))
+
+
+def _is_safe_tag(line: str) -> bool:
+    # pip prefers a tag to a commit of the same name, so such a tag could replace the locked code.
+    return bool(re.fullmatch(rf"{OBJECT_ID} refs/tags/(?!({OBJECT_ID}|HEAD)$)[^\0- ]+", line))
+
+
+def create_repository(repository: Path) -> None:
+    """Make a bare repository without hooks.
+
+    pip needs a default branch. It has no files, so that a dependency on the newest commit fails,
+    and does not silently get an old one.
+    """
+    git(repository, "init", "--quiet", "--bare", "--template=", "--initial-branch=dpip-empty")
+    git(repository, "fast-import", "--quiet", stdin=_EMPTY_COMMIT)
+
+
+def add_archive(repository: Path, archive: IO[bytes], commit: str) -> None:
+    """Verify an archive, and add its commit and tags. After an error, discard the repository."""
+    with tempfile.TemporaryFile(dir=repository) as pack:
+        try:
+            with zipfile.ZipFile(archive) as file:
+                if any(member.compress_type != zipfile.ZIP_STORED for member in file.infolist()):
+                    raise RepositoryUnusable("its archive is invalid: it is compressed")
+                with file.open(_TAGS) as member:
+                    text = member.read(MAX_OUTPUT).decode(errors="surrogateescape")
+                with file.open(_PACK) as member:
+                    shutil.copyfileobj(member, pack)
+        except (zipfile.BadZipFile, KeyError, EOFError, RuntimeError, ValueError):
+            raise RepositoryUnusable("its archive is invalid") from None
+        pack.seek(0)
+        git(repository, "index-pack", "--stdin", stdin=pack)
+    _check_history(repository, commit)
+    tags = list(filter(None, text.split("\n")))
+    updates = [f"update {line[41:]} {line[:40]}\n" for line in tags if _is_safe_tag(line)]
+    updates.append(f"update refs/heads/dpip-{commit} {commit}^{{commit}}\n")
+    git(repository, "update-ref", "--stdin", stdin="".join(updates))
+    if not set(tags) <= set(_tags(repository, commit)):
+        raise RepositoryUnusable("its archive has a tag that does not belong to the commit")
+
+
+def check_out(repository: Path, commit: str, folder: Path) -> None:
+    """Write the files of a commit into a new folder. No hook or filter runs."""
+    _entries(repository, commit)
+    folder.mkdir()
+    environ = isolated() | {"GIT_WORK_TREE": str(folder)}
+    git(repository, "read-tree", "--reset", "-u", commit, environ=environ)

@@ -1,0 +1,35 @@
+"""The git dependencies that a command names. Each command runs this, so it starts no program."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dpip.base.git_sources import GitSource, sources_in
+from dpip.client.command_files import read_text
+from dpip.client.lock_files import LockText, packages_in, repositories_of
+from dpip.client.named_files import lock_texts, project_texts
+
+if TYPE_CHECKING:
+    from dpip.client.command_files import ToolCommand
+
+
+def git_sources(command: ToolCommand) -> list[GitSource]:
+    """Return those in its arguments, requirements, scripts, project and locks, if git may ask."""
+    files = command.files
+    texts = [*command.argv, *project_texts(command), *map(read_text, files.scripts)]
+    texts += [each.requirement.url for each in files.requirements]
+    locks = lock_texts(command, files)
+    # These tools also look in the folders above, and a program such as make may run any tool.
+    for tool in ("poetry", "pdm"):
+        if not command.tool or (command.tool == tool and not files.locks):
+            locks.append(LockText(f"{tool}.lock", command.project_text(f"{tool}.lock")))
+    if not command.tool:
+        texts.append(read_text(command.project / "requirements.txt"))
+    sources = [source for text in texts for source in sources_in(text)]
+    for lock in locks:
+        for summary in command.summaries([lock]):
+            pairs = summary.repositories
+            if pairs is None:
+                pairs = repositories_of(packages_in(lock))
+            sources += map(GitSource._make, pairs)
+    return [source for source in dict.fromkeys(sources) if source.location]

@@ -1,0 +1,35 @@
+"""Git dependencies cross the gap, with real tools."""
+
+from __future__ import annotations
+
+import pytest
+from tests.air_gap.projects import LOCK, SOURCES, THROUGH_DPIP, Dependency, project
+from tests.air_gap.world import STOOL_URL, World, stool_commit
+
+pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
+
+
+@pytest.mark.parametrize("tool", LOCK)
+def test_a_locked_commit_installs_after_its_branch_has_moved(world: World, tool: str) -> None:
+    branch = Dependency("stool", f" @ git+{STOOL_URL}@main")
+    connected = world.connected("connected")
+    connected.write(project(tool, SOURCES["git"] if tool == "pip" else branch))
+    connected.run(LOCK[tool])
+    newer = world.forge.commit("joiner/stool", {"README": "newer"})
+    connected.run("dpip snapshot create -o ../../a.car")
+
+    closed = world.closed("closed")
+    closed.write(connected.files())
+    closed.run("dpip snapshot use ../../a.car")
+    closed.run(THROUGH_DPIP[tool])
+    assert closed.installed() == {"stool 1.0 by a repository"}
+    assert closed.files() == connected.files()
+    record = closed.run("cat .venv/lib/*/site-packages/stool-*/direct_url.json")
+    assert STOOL_URL in record
+    assert stool_commit() in record
+
+    if tool == "uv":
+        closed.run("dpip run -- uv lock --upgrade", fails=True)
+        assert "ready" in connected.run("dpip prefetch --build")
+        connected.run("dpip run -- uv lock --upgrade")
+        assert newer in connected.files()["uv.lock"]
