@@ -10,8 +10,6 @@ import pytest
 from tests.air_gap import pytorch
 from tests.air_gap.projects import INSTALL, LOCK, SOURCES, THROUGH_DPIP, Dependency, project
 from tests.air_gap.world import Machine, World
-from tests.parity.network import TORCH, TORCH_FILES
-from tests.ports import free_port
 
 pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(900)]
 OF_INDEXES = [SOURCES[name] for name in ("PyPI", "second index", "source archive")]
@@ -35,41 +33,18 @@ class Team:
         return self.connected.files(), self.connected.installed()
 
     def member(self, name: str) -> Machine:
-        member = self.world.closed(name)
-        [invitation] = re.findall(
-            r"http://\S+@\S+", self.server.run(f"dpip invite {name} --url {self.url}")
-        )
-        member.run(f"dpip config set port {free_port()}; dpip join {invitation}")
-        return member
+        return self.world.member(name, self.server, self.url)
 
 
 @pytest.fixture(scope="module")
 def team(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Team]:
     with World(tmp_path_factory.mktemp("team")) as world:
-        port = free_port()
-        team = Team(
-            world, world.connected("open"), world.closed("server"), f"http://127.0.0.1:{port}"
-        )
+        team = Team(world, world.connected("open"), *world.closed_server())
         team.locked("uv", *SOURCES.values())
         team.connected.run(f"dpip snapshot create --include-private -o {world.folder}/all.car")
-        team.server.run(f"""
-            dpip config set port {port}
-            dpip config set host 0.0.0.0
-            dpip config set public_hosts pypi,{TORCH}/whl/cpu={TORCH_FILES}/whl
-            dpip snapshot use --include-private {world.folder}/all.car
-            dpip node start
-        """)
+        team.server.run(f"dpip snapshot use --include-private {world.folder}/all.car")
+        team.server.run("dpip node start")
         yield team
-
-
-@pytest.mark.parametrize("tool", INSTALL)
-def test_a_member_installs_from_every_source(team: Team, tool: str) -> None:
-    files, expected = team.locked(tool, *SOURCES.values())
-    member = team.member(f"with-{tool}")
-    member.write(files)
-    member.run(THROUGH_DPIP[tool])
-    assert member.installed() == expected
-    assert member.files() == files
 
 
 def test_a_member_installs_with_plain_tools(team: Team) -> None:
@@ -86,15 +61,9 @@ def test_a_member_installs_with_plain_tools(team: Team) -> None:
 
 def test_an_image_installs_with_the_lines_of_the_guide(team: Team) -> None:
     files, expected = team.locked("uv", *OF_INDEXES)
-    image = team.world.closed("image")
+    image = team.world.image(team.url)
     image.write(files)
-    fetch = "python -c 'import sys, urllib.request as r; r.urlretrieve(*sys.argv[1:])'"
-    image.run(f"""
-        mkdir -p ~/etc/uv
-        {fetch} {team.url}/uv.toml ~/etc/uv/uv.toml
-        {fetch} {team.url}/uv.sh ~/etc/uv/dpip.sh
-        . ~/etc/uv/dpip.sh && uv sync --locked
-    """)
+    image.run("uv sync --locked")
     assert image.installed() == expected
     index = pytorch.INDEX.replace("https://", f"{team.url}/upstream/")
     for tool in ("pip", "uv --no-config pip"):

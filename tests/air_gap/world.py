@@ -11,6 +11,7 @@ import gzip
 import io
 import os
 import platform
+import re
 import subprocess
 import sys
 import tarfile
@@ -34,6 +35,7 @@ from tests.parity.network import (
     Network,
 )
 from tests.parity.tools import program_of
+from tests.ports import free_port
 
 
 def sources_of(wheel: Wheel) -> dict[str, str]:
@@ -139,6 +141,15 @@ class Machine:
         modules = self.project.glob(".venv/lib/*/site-packages/[a-z]*.py")
         return {path.read_text().strip("# \n") for path in modules}
 
+    def pretend_glibc(self, version: str) -> None:
+        """Make every Python report another glibc, which is how all tools learn of it."""
+        [site_packages] = self.project.glob(".venv/lib/*/site-packages")
+        code = f"import os; os.confstr = lambda name: 'glibc {version}'\n"
+        (site_packages / "glibc.pth").write_text(code)
+        # poetry asks its own Python, and uv that of the environment, which ignores PYTHONPATH then.
+        (self.home / "sitecustomize.py").write_text(code)
+        self.environ["PYTHONPATH"] = str(self.home)
+
     def start_afresh(self) -> None:
         """Empty the virtual environment, and the caches of the tools."""
         self.run("rm -rf ~/.cache/{pip,uv,pypoetry,pdm}")
@@ -210,3 +221,33 @@ class World(contextlib.ExitStack):
         netrc.write_text(f"machine {COMPANY} login me password {PASSWORD}\n")
         netrc.chmod(0o600)
         return machine
+
+    def closed_server(self) -> tuple[Machine, str]:
+        """Add a machine that is set up to serve the closed network; return it with its URL."""
+        server = self.closed("server")
+        port = free_port()
+        server.run(f"""
+            dpip config set port {port}
+            dpip config set host 0.0.0.0
+            dpip config set public_hosts pypi,{TORCH}/whl/cpu={TORCH_FILES}/whl
+        """)
+        return server, f"http://127.0.0.1:{port}"
+
+    def member(self, name: str, server: Machine, url: str) -> Machine:
+        """Add a closed machine that has joined the team of a running server."""
+        member = self.closed(name)
+        [invitation] = re.findall(r"http://\S+@\S+", server.run(f"dpip invite {name} --url {url}"))
+        member.run(f"dpip config set port {free_port()}; dpip join {invitation}")
+        return member
+
+    def image(self, url: str) -> Machine:
+        """Add a closed machine that uses a server as the guide's Dockerfile does, without dpip."""
+        image = self.closed("image")
+        image.environ |= dict.fromkeys(("PIP_INDEX_URL", "PDM_PYPI_URL"), f"{url}/simple/")
+        fetch = "python -c 'import sys, urllib.request as r; r.urlretrieve(*sys.argv[1:])'"
+        image.run(f"""
+            mkdir -p ~/etc/uv
+            {fetch} {url}/uv.toml ~/etc/uv/uv.toml
+            {fetch} {url}/uv.sh ~/.bashrc
+        """)
+        return image

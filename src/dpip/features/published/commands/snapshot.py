@@ -36,6 +36,7 @@ from dpip.client import changes
 from dpip.features.prefetch import platforms, projects
 from dpip.features.prefetch.excluded import task_without
 from dpip.features.prefetch.fetch import prefetch
+from dpip.features.prefetch.project_tools import tool_of
 from dpip.features.prefetch.stored_packages import project_for_hash
 from dpip.features.private.changes import add_upload
 from dpip.features.private.packages import PrivatePackages
@@ -62,6 +63,8 @@ from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.names import normalize
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of, uploads_of
 from dpip.simple.upload import FileExists
+from dpip.store.catalog.digest_paths import DigestPath
+from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.content_store import NotInStore, opened, with_file_errors
 from dpip.store.databases import Databases
 
@@ -260,7 +263,29 @@ def _needed_files(
             f" {_names(private)}",
             hint="to write them into a file, add -o FILE.car --include-private",
         )
+    if not args.quiet:
+        _mention_other_hosts(tasks, records)
     return public, private
+
+
+def _mention_other_hosts(tasks: list[InstallTask], records: list[FileRecord]) -> None:
+    """Say what a tool would request from other hosts than the server of the closed network."""
+    # Lock files name PyPI even if upstream is a mirror, and a server answers for both.
+    elsewhere = {
+        record.project or record.filename
+        for record in records
+        if record.index_url != OWN_INDEX
+        and DigestPath.of(record.url) is None
+        and not is_repository_archive(record.project, record.filename)
+    }
+    if elsewhere:
+        sys.stderr.write(
+            "note: use `dpip install` or `dpip run` for packages from URLs and other indexes; a"
+            " client without dpip may not get them:"
+            f" {printable(', '.join(_shortened(sorted(elsewhere))))}\n"
+        )
+    if any(tool_of(task.project.path) == "poetry" for task in tasks):
+        sys.stderr.write("note: poetry needs `dpip run`, or a mirror plugin, to use a snapshot\n")
 
 
 def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[FileRecord]:
