@@ -3,6 +3,10 @@
 Both come from a lock file, which may be a stranger's, and end up on git's command line. So only
 URLs of a known form are accepted: git would run a program for `ext::sh -c …`, take
 `--upload-pack=…` for an option, and copy any repository of this machine for `file://…`.
+
+git also decodes `%XX`, and for SSH it does so before it looks for the host. An encoded `@` would
+let any text become the host, which ssh may put into a shell command (CVE-2023-51385). Over HTTP,
+an encoded line break can make a credential helper answer for another host (CVE-2024-52006).
 """
 
 from __future__ import annotations
@@ -17,6 +21,8 @@ _USER = r"(?:(?P<user>[\w$:][\w.~%:+=!*${}-]*)@)?"
 _PATH = r"(?P<path>/?[\w~.][\w.~%+/-]*)"
 _URL = rf"(?:https?|ssh|git)://{_USER}(?P<host>(?:\w[\w.-]*|\[[0-9a-f:]+\])(?::\d+)?)/{_PATH}"
 _SHORT_SSH_URL = rf"(?P<user>\w[\w.-]*)@(?P<host>\w[\w.-]*):{_PATH}"
+_SAFE_FOR_HTTP = r"https?://(?:[^%]|%[2-9a-fA-F])+"
+_SAFE_FOR_SSH = r"(?:ssh://|git://)?[\w.:@+\[\]~-]+(?:/(?:[^%@]|%20)*)?"
 _REQUIREMENT = r"""git\+[a-z]+://[^\s"'#;,]+"""
 _TOML_SOURCE = r"""\bgit *= *["']([^\s"']+)["'](?:[^{}\[]{0,200}?\brev *= *["'](\w+))?"""
 
@@ -44,6 +50,9 @@ class GitSource(NamedTuple):
     @property
     def location(self) -> str:
         """Host and path, such as "git.example/lamp"; empty if git must not be given this URL."""
+        safe = _SAFE_FOR_HTTP if re.match("https?://", self.url) else _SAFE_FOR_SSH
+        if not re.fullmatch(safe, self.url):
+            return ""
         for pattern in (_URL, _SHORT_SSH_URL):
             if parts := re.fullmatch(pattern, self.url, re.ASCII):
                 return f"{parts['host'].lower()}/{parts['path'].strip('/').removesuffix('.git')}"

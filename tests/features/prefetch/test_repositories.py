@@ -264,10 +264,22 @@ def test_a_forged_archive_brings_no_other_code_and_no_hook(site: Site, tmp_path:
         "git@host:-lamp",
         "https://host/a\n[core]",
         "https://host/${SECRET}",
+        "ssh://${SECRET}@host/lamp",
+        "ssh://a%40%60id%60%2F@host/lamp",
+        "ssh://host/a%40%5B%60id%60%5D/lamp",
+        "git://other%2F@host/lamp",
+        "https://a%0Dhost=other@host/lamp",
     ],
 )
 def test_git_is_given_only_urls_of_known_transports(url: str) -> None:
     assert not GitSource(url, "1" * 40).location
+
+
+@pytest.mark.parametrize(
+    "start", ["https://me%40a:${TOKEN}@host/", "ssh://git@host/", "git@host:", "git://host/"]
+)
+def test_ordinary_escapes_in_a_url_are_accepted(start: str) -> None:
+    assert GitSource(f"{start}~me/my%20lamp.git", "").location == "host/~me/my%20lamp"
 
 
 @pytest.mark.process
