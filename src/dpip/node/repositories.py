@@ -27,14 +27,17 @@ if TYPE_CHECKING:
     from dpip.node.core import NodeCore
 
 
-async def find_repository(core: NodeCore, project: str) -> dict[str, str] | None:
+async def find_repository(core: NodeCore, project: str, skip: str = "0") -> dict[str, str] | None:
     """Return the `filename` and `sha256` by which `/files/` has a commit; None if it has not.
 
-    Raises the error of a block.
+    Any snapshot can have a file of such a name, and only the command can verify it. `skip` is the
+    number of archives that the command has rejected. Raises the error of a block.
     """
     await core.rules.wait_until_loaded()
-    files = await asyncio.to_thread(_stored, core, project) or await _listed(core, project)
-    for filename, sha256 in sorted(files):
+    files = await asyncio.to_thread(_stored, core, project)
+    if len(files) <= int(skip):
+        files += sorted(set(await _listed(core, project)).difference(files))
+    for filename, sha256 in files[int(skip) :]:
         if is_repository_archive(project, filename):
             await core.rules.check_file(sha256, filename)
             return {"filename": filename, "sha256": sha256}
@@ -42,12 +45,19 @@ async def find_repository(core: NodeCore, project: str) -> dict[str, str] | None
 
 
 def _stored(core: NodeCore, project: str) -> list[tuple[str, str]]:
-    """Return names and hashes. `/files/` would not make an unlisted file from its chunks."""
+    """Return names and hashes. The oldest is first, so that a later snapshot changes no tags."""
     contents = core.stored.contents
+    catalog = core.stored.catalog
+    files = sorted(
+        (record.stored_at, file.filename, file.key)
+        for file in catalog.for_index(FOUND_ON_DISK).known_files(project)
+        if (record := catalog.archive(file.key))
+    )
+    # `/files/` would not make an unlisted file from its chunks.
     return [
-        (file.filename, file.key)
-        for file in core.stored.catalog.for_index(FOUND_ON_DISK).known_files(project)
-        if contents.files.find(file.key, file.filename) or rebuild_archive(contents, file.key)
+        (filename, sha256)
+        for _, filename, sha256 in files
+        if contents.files.find(sha256, filename) or rebuild_archive(contents, sha256)
     ]
 
 

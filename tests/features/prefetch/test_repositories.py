@@ -15,9 +15,11 @@ from typing import Any
 import pytest
 from tests.air_gap.forge import Forge
 from tests.air_gap.world import ON_PYPI, sources_of
+from tests.features.published.test_snapshot import export
 from tests.node.nodes import dpip, node
 from tests.parity.indexes import Gate, Index, Wheel
 from tests.parity.network import COMPANY, FORGE, LOOPBACK, Certificates, Network
+from tests.simple.fixture_index import Archive
 
 from dpip.base.git_sources import GitSource
 from dpip.client.command_files import ToolCommand
@@ -249,6 +251,26 @@ def test_a_forged_archive_brings_no_other_code_and_no_hook(site: Site, tmp_path:
     ):
         with pytest.raises(RepositoryUnusable, match="has a tag"):
             unpack(commit, {"tags": line.encode()})
+
+
+@pytest.mark.full
+def test_a_forged_archive_does_not_hide_the_real_one(site: Site, tmp_path: Path) -> None:
+    def use(number: int, content: bytes) -> None:
+        filename = GitSource(URL, site.commit).filename(str(number))
+        export(path := tmp_path / f"{number}.car", [Archive(filename, content)])
+        assert dpip("snapshot", "use", str(path)).returncode == 0
+
+    site.forge.git(LAMP, "tag", "v99")
+    with_false_tag = site.archive(tmp_path / "forged").read_bytes()
+    site.forge.git(LAMP, "tag", "-d", "v99")
+    use(1, b"no repository")
+    assert "git_lamp" in names(site.snapshot())
+    assert "git repository" not in dpip("prefetch", "--check").stdout
+    use(0, with_false_tag)
+    site.network.is_down = True
+    done = dpip("run", "--", "git", "ls-remote", URL)
+    assert "refs/tags/v1.0" in done.stdout, done.stderr
+    assert "v99" not in done.stdout
 
 
 @pytest.mark.parametrize(

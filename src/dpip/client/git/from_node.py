@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 
 KEPT_SECONDS = 7 * 86400
 """How long an unpacked repository is kept after its last use."""
+MAX_ARCHIVES = 8
+"""How many archives of one commit are tried."""
 
 
 class StoredCommit(NamedTuple):
@@ -47,10 +49,25 @@ class NodeRepositories:
         self._link = link
         self._folder = Home(home.absolute()).repositories
 
-    def find(self, source: GitSource) -> StoredCommit | None:
+    def find(self, source: GitSource, skip: int = 0) -> StoredCommit | None:
         """Return the archive of a commit if the node, its snapshots or its team have one."""
-        file = Admin(self._home, self._link.node).get("repository", project=source.project)
+        admin = Admin(self._home, self._link.node)
+        file = admin.get("repository", project=source.project, skip=skip)
         return StoredCommit(source.commit, **file) if file else None
+
+    def find_valid(self, source: GitSource) -> StoredCommit:
+        """Return the first archive that really has a commit. Raises RepositoryUnusable if none."""
+        problem = RepositoryUnusable("it is not stored, and the node is offline")
+        for skip in range(MAX_ARCHIVES):
+            if (stored := self.find(source, skip)) is None:
+                break
+            try:
+                self.unpacked([stored])
+            except RepositoryUnusable as error:
+                problem = RepositoryUnusable(f"{stored.filename}: {error.message}")
+            else:
+                return stored
+        raise problem
 
     def store(self, source: GitSource, archive: Path, *, is_public: bool) -> StoredCommit:
         """Have the node move a new archive into its store."""

@@ -92,7 +92,13 @@ class Redirects:
                     self._report.missing_commits.append(source)
         stored = [source for source in sources if self._sources[source]]
         required = []
-        for source in stored if self._is_offline else unreachable(stored, self._environ):
+        absent = stored if self._is_offline else unreachable(stored, self._environ)
+        for source in absent:
+            # An invalid archive must not spoil the other commits of its repository.
+            self._sources[source] = None
+            with self._reporting_errors(source):
+                self._sources[source] = self._node.find_valid(source)
+        for source in filter(self._sources.get, absent):
             same = (self._sources[x] for x in self._sources if x.location == source.location)
             commits = set(filter(None, same))
             with self._reporting_errors(source):

@@ -22,7 +22,7 @@ from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root
 from dpip.client.command_files import read_text
 from dpip.client.git.archives import add_archive, check_out, create_repository, make_archive
-from dpip.client.git.from_node import NodeRepositories
+from dpip.client.git.from_node import MAX_ARCHIVES, NodeRepositories
 from dpip.client.git.program import RepositoryUnusable
 from dpip.features.prefetch.build_needs import BUILD_FILES, build_needs
 from dpip.features.prefetch.excluded import request_without
@@ -75,35 +75,43 @@ class Repositories(ExitStack):
             raise RepositoryUnusable("it is not pinned to a commit by the full id of 40 digits")
         if source.project not in self._checkouts:
             try:
-                file = self._fetched(source, self._node) if self._node else self._stored(source)
-                self._checkouts[source.project] = file, self._check_out(file, source.commit)
+                files = [self._fetched(source, self._node)] if self._node else self._stored(source)
+                self._checkouts[source.project] = self._first_valid(files, source.commit)
             except DpipError as error:
                 self._checkouts[source.project] = error.message
         if isinstance(result := self._checkouts[source.project], str):
             raise RepositoryUnusable(result)
         return result
 
-    def _stored(self, source: GitSource) -> CandidateFile:
-        query = "SELECT filename, sha256 FROM archives WHERE filename GLOB ? ORDER BY filename"
+    def _first_valid(self, files: list[CandidateFile], commit: str) -> tuple[CandidateFile, Path]:
+        for file in files[:-1]:
+            with suppress(DpipError):
+                return file, self._check_out(file, commit)
+        return files[-1], self._check_out(files[-1], commit)
+
+    def _stored(self, source: GitSource) -> list[CandidateFile]:
+        query = "SELECT filename, sha256 FROM archives WHERE filename GLOB ? ORDER BY stored_at"
         with Databases(self._settings.home) as databases:
             rows = databases.catalog.read(query, f"{source.project.replace('-', '_')}-*.zip")
         if not rows:
             raise RepositoryUnusable(f"its commit {source.commit} is not stored")
-        return _candidate(*rows[0])
+        return [_candidate(*row) for row in rows[:MAX_ARCHIVES]]
 
     def _fetched(self, source: GitSource, node: NodeRepositories) -> CandidateFile:
         with node.temporary_folder() as folder:
             archive = folder / "archive.zip"
-            if stored := node.find(source):
-                # So far, it may be only on the team's server.
-                with archive.open("wb") as file:
-                    node.download(stored, file)
-            elif self._settings.offline:
-                raise RepositoryUnusable("it is not stored, and the node is offline")
-            else:
+            try:
+                stored = node.find_valid(source)
+            except RepositoryUnusable:
+                if self._settings.offline:
+                    raise
                 hosts = PublicHosts((*PUBLIC_FORGES, *self._settings.public_hosts))
                 is_public = make_archive(source, archive, may_be_public=hosts.lists(source.url))
                 stored = node.store(source, archive, is_public=is_public)
+            else:
+                # It may be only on the team's server, even if it has been unpacked before.
+                with archive.open("wb") as file:
+                    node.download(stored, file)
         return _candidate(stored.filename, stored.sha256)
 
     def _check_out(self, file: CandidateFile, commit: str) -> Path:
