@@ -20,6 +20,7 @@ async def relay(
     sha256: str = "",
     index: str = "",
     credentials: str = "",
+    agent: str = "",
 ) -> bytes | None:
     """Return what a tool gets for a URL; None after any failure.
 
@@ -29,6 +30,8 @@ async def relay(
     context = RelayContext("http", indexes=indexes, read_from=indexes, sha256=sha256)
     headers = {RELAY: json.dumps(context), "Accept": "text/html"}
     headers["Authorization"] = f"Bearer {node.core.owner.token()}"
+    if agent:
+        headers["User-Agent"] = agent
     if credentials:
         headers[INDEX_AUTHORIZATION] = credentials
     target = f"{node_url}/upstream/{location_of(url)}{''.join(url.partition('?')[1:])}"

@@ -10,6 +10,7 @@ from tests.features.private.test_public_names import TOOL, upload
 from tests.features.published.test_snapshot import export
 from tests.features.team.office import Office, dpip, in_office
 from tests.features.team.test_public_hosts import ask
+from tests.node.as_proxy import relay
 from tests.simple.fixture_index import wheel
 
 from dpip import settings
@@ -98,3 +99,17 @@ async def test_anybody_gets_only_its_public_files_in_place_of_a_listed_host(offi
         of_unknown = await ask(office, f"{HOST}/whl/{path.replace('acme', 'none')}")
         assert isinstance(of_unknown, int)
         assert await ask(office, f"{HOST}/whl/{path}") == of_unknown
+
+
+@in_office(**CLOSED)
+async def test_a_public_index_does_not_become_the_source_of_a_private_name(office: Office) -> None:
+    async def page(index: str) -> bytes | None:
+        url = f"{index}acme-tool/"
+        agent = 'uv/0.9.0 {"installer":{"name":"uv","subcommand":["lock"]}}'
+        return await relay(office.server, office.url, url, index=index, agent=agent)
+
+    office.route("acme-*", "private")
+    await upload(office, TOOL)
+    await change_snapshot(office, "use")
+    assert await page("http://127.0.0.1:2/company/")
+    assert await page(f"{HOST}/whl/") is None

@@ -197,7 +197,10 @@ class Relay:
             # The name has another source, so the node's own index answers. `host_links.py` refuses
             # tools such as `uv lock`, which would write down the wrong index for it.
             return await self.own.answer(request.http, self.own.location_of_page(address.name))
-        if self.index.is_private(address.name) and (
+        # A lock file would name this index, where a stranger may own the name if it is public.
+        is_public_host = self.defaults.is_public_url(address.url)
+        may_be_source = self.index.is_private(address.name) and not is_public_host
+        if may_be_source and (
             response := await self.snapshots.private_page(request, address.name, self.own)
         ):
             return response
