@@ -115,7 +115,6 @@ def test_poetry() -> None:
 [[package]]
 name = "Web"
 version = "3.0"
-groups = ["main", "dev"]
 files = [{{file = "web-3.0-py3-none-any.whl", hash = "{HASH}"}}]
 [package.dependencies]
 old = {{version = "*", markers = "python_version < '3.8'"}}
@@ -313,3 +312,53 @@ def test_an_earlier_requirements_file_is_read_as_pip_reads_it() -> None:
     assert pin.files == (("", "a" * 64),)
     with pytest.raises(ValueError, match="line 3"):
         read_earlier_lock(f"{text}desk==1.0 --hush={HASH}", "requirements", {})
+
+
+def test_uv_may_lock_one_version_from_two_indexes() -> None:
+    text = """
+version = 1
+[[package]]
+name = "app"
+source.virtual = "."
+dependencies = [
+    {name = "torch", version = "2", source.registry = "https://a"},
+    {name = "torch", version = "2", source.registry = "https://b", marker = "os_name == 'nt'"},
+]
+"""
+    for host in "ab":
+        text += f"[[package]]\nname = 'torch'\nversion = '2'\nsource.registry = 'https://{host}'\n"
+    for system, expected in ((LINUX, {"https://a"}), (WINDOWS, {"https://a", "https://b"})):
+        assert {
+            each.index for each in read_locks.read("uv.lock", text, system).packages
+        } == expected
+
+
+CLICK = """
+[[package]]
+name = "click"
+dependencies.colorama = {markers = "os_name == 'nt'"}
+[[package]]
+name = "colorama"
+"""
+
+
+@pytest.mark.parametrize("markers", ["", """markers = {main = "os_name == 'nt'"}"""])
+def test_a_group_of_poetry_without_a_marker_needs_the_package_everywhere(markers: str) -> None:
+    lock = read_locks.read("poetry.lock", f"{CLICK}groups = ['main', 'dev']\n{markers}", LINUX)
+    assert [each.name for each in lock.packages] == ["click", "colorama"]
+
+
+@pytest.mark.parametrize(
+    ("entry", "is_needed"),
+    [
+        ("*", True),
+        ({"python": ">=3.8,<4", "platform": "linux"}, True),
+        ({"python": "<3.8 || >=3.12"}, True),
+        ({"python": "<3.8"}, False),
+        ({"platform": "win32"}, False),
+    ],
+)
+def test_an_old_lock_of_poetry_is_read_with_its_project(entry: object, is_needed: bool) -> None:
+    project = {"tool": {"poetry": {"group": {"dev": {"dependencies": {"Colorama": entry}}}}}}
+    lock = read_locks.read("poetry.lock", CLICK, LINUX, project)
+    assert ("colorama" in [each.name for each in lock.packages]) == is_needed

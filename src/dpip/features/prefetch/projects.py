@@ -27,6 +27,7 @@ from dpip.client.project_indexes import (
     credentials_in_variables,
     pdm_sources,
     project_indexes,
+    read_toml,
     user_indexes,
 )
 from dpip.features.prefetch.build_needs import BUILD_FILES, build_needs
@@ -418,7 +419,7 @@ def _read(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None
 
 
 def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
-    lock = read_lock(path.name, files.text(path), target)
+    lock = read_lock(path.name, files.text(path), target, read_toml(path.with_name(PROJECT_FILE)))
     if path.name == "pdm.lock":
         needs.add_indexes([index.url for index in project_indexes(path.parent)])
     needs.locked += lock.packages

@@ -25,7 +25,7 @@ from dpip.resolver.locations import is_web_url
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Hashable, Iterable, Iterator
 
 MAX_KEY_PARTS = 32
 """The parser's time and memory grow with the square of the parts of a key such as `a.b.c`."""
@@ -119,7 +119,7 @@ def _locked_files(entries: Iterable[FileEntry | None]) -> tuple[LockedFile, ...]
 # uv.lock
 
 
-class _UvSource(msgspec.Struct):
+class _UvSource(msgspec.Struct, frozen=True):
     registry: str = ""
     editable: str | None = None
     virtual: str | None = None
@@ -146,10 +146,11 @@ class _UvSource(msgspec.Struct):
 
 
 class UvDependency(msgspec.Struct):
-    """An edge in the graph of uv.lock. It has a version only if several are locked."""
+    """An edge in the graph of uv.lock. It has a version and a source if the name is ambiguous."""
 
     name: str
     version: str = ""
+    source: _UvSource | None = None
     extra: list[str] = []
     marker: str = ""
 
@@ -185,6 +186,11 @@ class UvPackage(msgspec.Struct, rename="kebab"):
     sdist: FileEntry | None = None
     wheels: list[FileEntry] = []
     metadata: _UvMetadata = msgspec.field(default_factory=_UvMetadata)
+
+    @property
+    def key(self) -> Hashable:
+        """What tells it from the others. Two indexes may have other files of the same version."""
+        return self.name, self.version, self.source
 
     def locked(self) -> LockedPackage:
         """Return the package in the form that all formats share."""
@@ -301,6 +307,8 @@ class PoetryPackage(msgspec.Struct):
     marker: str = ""
     markers: str | dict[str, str] = ""
     """For the package, or for each group. The oldest lock files have `marker` instead."""
+    groups: list[str] = []
+    """The groups that need it. Only poetry 2 and later write these and `markers`."""
     files: list[FileEntry] = []
     source: _PoetrySource = msgspec.field(default_factory=_PoetrySource)
     dependencies: dict[str, Any] = {}

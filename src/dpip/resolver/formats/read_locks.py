@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from itertools import filterfalse
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec.structs import replace
@@ -36,7 +36,7 @@ from dpip.resolver.names import normalize
 from dpip.simple.model import is_valid_name
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Hashable, Iterable, Iterator, Sequence
 
     from dpip.resolver.markers.environment import Target
 
@@ -60,7 +60,9 @@ class Lock(msgspec.Struct, frozen=True):
     """Of uv.lock and pdm.lock: the (package, extra) pairs that were asked for, normalized."""
 
 
-def read(filename: str, text: str, target: Target | None) -> Lock:
+def read(
+    filename: str, text: str, target: Target | None, project: dict[str, Any] | None = None
+) -> Lock:
     """Read a lock file, whose name says its format (`is_lock`). Raises BadLockFile.
 
     Args:
@@ -68,6 +70,8 @@ def read(filename: str, text: str, target: Target | None) -> Lock:
         text: The contents of the file.
         target: The Python and the platform to install for; None for the packages of all
             environments.
+        project: The parsed pyproject.toml beside it. The lock files of poetry 1 do not say what
+            the project itself requires.
     """
     document = parse(filename, text)
     if isinstance(document, UvLock) and document.version != 1:
@@ -76,7 +80,7 @@ def read(filename: str, text: str, target: Target | None) -> Lock:
         if isinstance(document, UvLock):
             lock = _follow_graph(document, target)
         else:
-            lock = _select_by_markers(document, target)
+            lock = _select_by_markers(document, target, project or {})
     except (ValueError, RecursionError) as error:
         # A marker may be nested too deeply, or have a number that is too long.
         raise BadLockFile(f"{filename} is invalid: {error}") from None
@@ -112,12 +116,13 @@ def _follow_graph(lock: UvLock, target: Target | None) -> Lock:
     by_name: dict[str, list[UvPackage]] = {}
     for package in lock.packages:
         by_name.setdefault(package.name, []).append(package)
-    needed: dict[tuple[str, str], UvPackage] = {}
-    seen: set[tuple[str, str, str]] = set()
+    needed: dict[Hashable, UvPackage] = {}
+    seen: set[tuple[Hashable, str]] = set()
     # The projects themselves; a locked script has requirements instead.
     local = [package for package in lock.packages if package.source.folder is not None]
     waiting = [
-        UvDependency(each.name, each.version, [*each.optional_dependencies]) for each in local
+        UvDependency(each.name, each.version, each.source, [*each.optional_dependencies])
+        for each in local
     ]
     waiting += lock.manifest.requirements
     for group in (lock.manifest.dependency_groups, *(each.dev_dependencies for each in local)):
@@ -129,9 +134,11 @@ def _follow_graph(lock: UvLock, target: Target | None) -> Lock:
         for package in by_name.get(wanted.name, ()):
             if wanted.version not in {"", package.version}:
                 continue
-            needed[package.name, package.version] = package
+            if wanted.source not in {None, package.source}:
+                continue
+            needed[package.key] = package
             for extra in ("", *wanted.extra):
-                if (key := (package.name, package.version, extra)) not in seen:
+                if (key := (package.key, extra)) not in seen:
                     seen.add(key)
                     more = package.optional_dependencies.get(extra, [])
                     waiting += more if extra else package.dependencies
@@ -139,14 +146,14 @@ def _follow_graph(lock: UvLock, target: Target | None) -> Lock:
     return Lock(
         tuple(each.locked() for each in packages),
         tuple(folder for each in local if (folder := each.source.folder) is not None),
-        tuple(each.locked() for each in lock.packages if (each.name, each.version) not in needed),
+        tuple(each.locked() for each in lock.packages if each.key not in needed),
         tuple(each.source.virtual for each in local if each.source.virtual is not None),
         extras=frozenset(pair for each in local for pair in each.metadata.extras()),
     )
 
 
 def _select_by_markers(
-    lock: Pylock | PoetryLock | PdmLock | PipenvLock, target: Target | None
+    lock: Pylock | PoetryLock | PdmLock | PipenvLock, target: Target | None, project: dict[str, Any]
 ) -> Lock:
     if isinstance(lock, Pylock) and target is not None:
         # It has markers such as `"dev" in dependency_groups`, which search this string.
@@ -154,8 +161,9 @@ def _select_by_markers(
         target = replace(target, variables={**target.variables, **named})
     listed: Sequence[_MarkedPackage] = lock.packages
     needed = [each for each in listed if _is_needed(each, target)]
-    if isinstance(lock, PoetryLock):
-        excluded = _excluded_by_dependents(lock.packages, target)
+    if isinstance(lock, PoetryLock) and not any(each.groups for each in lock.packages):
+        dependents = [*_poetry_groups(project), *lock.packages]
+        excluded = _excluded_by_dependents(dependents, target)
         needed = [each for each in needed if normalize(each.name) not in excluded]
     folders = tuple(folder for each in needed if (folder := each.folder()) is not None)
     packages = _unique(each.locked() for each in needed if each.folder() is None)
@@ -178,7 +186,9 @@ def _is_needed(package: _MarkedPackage, target: Target | None) -> bool:
         return _applies(package.marker or "", target)
     if isinstance(package.markers, str):
         return _applies(package.markers, target)
-    return any(_applies(marker, target) for marker in package.markers.values())
+    # A group that needs the package everywhere has no entry.
+    groups = package.groups or package.markers
+    return any(_applies(package.markers.get(group, ""), target) for group in groups)
 
 
 def _excluded_by_dependents(packages: list[PoetryPackage], target: Target | None) -> set[str]:
@@ -188,14 +198,36 @@ def _excluded_by_dependents(packages: list[PoetryPackage], target: Target | None
     """
     wanted: dict[str, bool] = {}
     for package in packages:
-        if package.markers:
-            continue
         for name, written in package.dependencies.items():
             for each in written if isinstance(written, list) else [written]:
-                marker = each.get("markers", "") if isinstance(each, dict) else ""
-                applies = not isinstance(marker, str) or _applies(marker, target)
+                applies = not isinstance(each, dict) or _poetry_entry_applies(each, target)
                 wanted[normalize(name)] = wanted.get(normalize(name), False) or applies
     return {name for name, is_wanted in wanted.items() if not is_wanted}
+
+
+def _poetry_groups(project: dict[str, Any]) -> Iterator[PoetryPackage]:
+    """Yield each group of dependencies in a pyproject.toml as a package that requires them."""
+
+    def table(parent: object, key: str) -> dict[str, Any]:
+        value = parent.get(key) if isinstance(parent, dict) else None
+        return value if isinstance(value, dict) else {}
+
+    settings = table(table(project, "tool"), "poetry")
+    yield PoetryPackage("", dependencies=table(settings, "dev-dependencies"))
+    for group in (settings, *table(settings, "group").values()):
+        yield PoetryPackage("", dependencies=table(group, "dependencies"))
+
+
+def _poetry_entry_applies(entry: dict[str, Any], target: Target | None) -> bool:
+    """Return False if an entry such as `{platform = "win32"}` is known to be for other targets."""
+    markers = [str(entry.get("markers", ""))]
+    if str(entry.get("platform", "")).isalnum():
+        markers.append(f"sys_platform == '{entry['platform']}'")
+    # Other forms, such as `^3.8` and `2.7 || 3.4`, are taken for true.
+    if "|" not in (python := str(entry.get("python", ""))):
+        bounds = re.findall(r"(<|>=) ?(\d+(?:\.\d+)*)", python)
+        markers += (f"python_full_version {operator} '{number}'" for operator, number in bounds)
+    return all(_applies(marker, target) for marker in markers)
 
 
 def _unique(packages: Iterable[LockedPackage]) -> tuple[LockedPackage, ...]:
