@@ -41,3 +41,13 @@ def test_a_pruned_nightly_installs_by_its_url_once_it_is_pinned(world: World) ->
     assert hint.startswith("dpip store pin")
     machine.run(f"{hint.partition('`')[0]}; dpip install -r requirements.txt")
     assert machine.installed() == {"vase 1.0+cpu by a nightly build"}
+
+
+def test_a_deleted_release_is_packed_by_its_lock(world: World) -> None:
+    machine = world.connected("laptop")
+    machine.write(project("uv", SOURCES["PyPI"]))
+    machine.run("dpip run -- uv sync")
+    world.pypi.wheels.remove(DESK)
+    pack = "dpip pack -r pyproject.toml -m desk --python-version 3.12 --refresh -o app.pyz"
+    machine.run(f"{pack} --no-lock", fails=True)
+    assert "includes desk" in machine.run(pack)

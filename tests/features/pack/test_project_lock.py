@@ -23,6 +23,8 @@ LOCKS = {
     f"dependencies = [{{name = 'desk'}}]\n{PACKAGE}source.registry = 'MAIN'\nwheels = {FILES}",
     "poetry.lock": f"{PACKAGE}files = {FILES}",
     "pdm.lock": f"{PACKAGE}files = {FILES}",
+    "pylock.toml": f"[[packages]]\nname = 'desk'\nversion = '2.0'\n[[packages.wheels]]\n"
+    f"url = 'https://files.example/{DESK.filename}'\nhashes.sha256 = '{DESK.sha256}'",
 }
 OPTIONS = ("-m", "lib:__version__", "--python-version", "3.12")
 
@@ -66,7 +68,8 @@ def test_the_locked_commit_is_packed(tmp_path: Path) -> None:
     git("commit", "-m", "Good")
     url = library.as_uri()
     entry = f"name = 'lib'\ngit = '{url}'\nrevision = '{git('rev-parse', 'HEAD')}'"
-    (tmp_path / "pdm.lock").write_text(f"[[package]]\n{entry}")
+    other = f"name = 'other'\ngit = '{url}'\nrevision = '{'0' * 40}'\nsubdirectory = 'other'"
+    (tmp_path / "pdm.lock").write_text(f"[[package]]\n{other}\n[[package]]\n{entry}")
     git("rm", "backend.py")
     git("commit", "-m", "Broken")
     project = tmp_path / "pyproject.toml"
@@ -74,3 +77,22 @@ def test_the_locked_commit_is_packed(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         pack(tmp_path, index, "-r", str(project), *OPTIONS)
         pack(tmp_path, index, "-r", str(project), *OPTIONS, "--no-lock", code=1)
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        f"vcs = {{url = 'https://git.example/desk', commit-id = '{'0' * 40}'}}",
+        f"archive = {{url = 'https://git.example/desk.zip', hashes.sha256 = '{'0' * 64}'}}",
+    ],
+    ids=["git", "archive"],
+)
+def test_an_index_does_not_replace_a_locked_fork(tmp_path: Path, source: str) -> None:
+    project = tmp_path / "pyproject.toml"
+    project.write_text("[project]\nname = 'a'\ndependencies = ['desk']")
+    (tmp_path / "pylock.toml").write_text(f"[[packages]]\nname = 'desk'\n{source}")
+    argv = ("-r", str(project), "-m", "desk:__version__", "--python-version", "3.12")
+    with FixtureIndex() as index:
+        index.add("desk", DESK)
+        pack(tmp_path, index, *argv, code=1)
+        pack(tmp_path, index, *argv, "--no-lock")

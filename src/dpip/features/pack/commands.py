@@ -65,7 +65,7 @@ def run(args: argparse.Namespace) -> int:
     try:
         with (
             Progress("resolving", quiet=args.quiet, style=args.progress_bar) as progress,
-            open_resolver(given, progress.show) as engine,
+            open_resolver(given, progress.show, locked=lock.hashes() if lock else ()) as engine,
         ):
             engine.facts.prefetch(given.names())
             # The node alone has its private packages.
@@ -74,6 +74,8 @@ def run(args: argparse.Namespace) -> int:
             request = partial(_request, given, lock)
             planner = PackPlanner(engine, wheels, request, program, pythons)
             plan = planner.plan(platforms, others_if_pure=platforms == [None] and not args.platform)
+            if lock is not None:
+                lock.check_sources(wheels.from_indexes)
             body = archive.pack(plan, system_packages=bool(given.inputs.excluded))
     except CannotPack as error:
         if lock is not None and not error.hint:

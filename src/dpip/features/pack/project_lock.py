@@ -16,14 +16,16 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.http.urls import index_root, local_path
+from dpip.client.project_indexes import read_toml
+from dpip.features.pack.errors import CannotPack
 from dpip.resolver import UserRequirement
-from dpip.resolver.inputs import ProjectFolder, is_project, is_script, sources_of
+from dpip.resolver.inputs import PROJECT_FILE, ProjectFolder, is_project, is_script, sources_of
 from dpip.resolver.project_files import locked_packages
 from dpip.resolver.search.facts import PackageSource, Requirement
 from dpip.resolver.without_builds import read_lock
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Set
 
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.resolver import IndexConfig, ResolveRequest
@@ -38,6 +40,7 @@ class ProjectLock:
     def __init__(self, path: Path, given: CommandInputs) -> None:
         self.name = path.name
         self._text = given.files.text(path)
+        self._project = read_toml(path.with_name(PROJECT_FILE))
         self._config = given.index_config
         self.packages = locked_packages(path.name, self._text)
 
@@ -49,7 +52,7 @@ class ProjectLock:
     def index_config(self) -> IndexConfig:
         """Return the command's configuration, with which the locked files and commits are found."""
         commits = tuple(
-            (f"git+{git.url}@*", git.commit)
+            (f"git+{git.url}@*#subdirectory={git.subdirectory}", git.commit)
             for package in self.packages
             if (git := package.repository) and re.fullmatch("[0-9a-f]{40,64}", git.commit)
         )
@@ -58,23 +61,32 @@ class ProjectLock:
         rule = replace(self._config.rule, search_all=anywhere)
         return replace(self._config, commits=commits, rule=rule)
 
+    def hashes(self) -> Iterator[tuple[str, list[str]]]:
+        """Yield each package's name with the SHA-256 hashes of its files."""
+        for package in self.packages:
+            yield package.name, [file.sha256 for file in package.files if file.sha256]
+
     def apply(self, request: ResolveRequest) -> ResolveRequest:
         """Return a request that accepts only what is locked for its target."""
-        packages = read_lock(self.name, self._text, request.target).packages
+        packages = read_lock(self.name, self._text, request.target, self._project).packages
         counts = Counter(package.name for package in packages)
         overridden = {each.requirement.name for each in request.overrides}
         indexes = {index_root(url): url for url in self._config.indexes}
         constraints = list(request.constraints)
         sources = list(request.sources)
         versions: dict[str, tuple[str, ...]] = {}
-        for package in (each for each in packages if each.version and not each.repository):
+        for package in (each for each in packages if not each.repository):
             name = package.name
-            versions[name] = (*versions.get(name, ()), package.version)
+            # pylock.toml and Pipfile.lock may have only the hash of an archive.
+            if package.version:
+                versions[name] = (*versions.get(name, ()), package.version)
             if name in overridden:
                 continue
             # Extras that exclude each other may lock two versions. Their hashes allow just those.
             is_single = counts[name] == 1
-            pinned = Requirement(name, f"=={package.version}" if is_single else "")
+            pinned = Requirement(
+                name, f"=={package.version}" if is_single and package.version else ""
+            )
             constraints.append(UserRequirement(pinned, self.name, package.hashes))
             # If the command does not have the locked index, it may well have a mirror of it.
             index = indexes.get(index_root(package.index))
@@ -83,6 +95,17 @@ class ProjectLock:
         return replace(
             request, constraints=tuple(constraints), sources=tuple(sources), preferences=versions
         )
+
+    def check_sources(self, from_indexes: Set[str]) -> None:
+        """Raise CannotPack if an index has provided a package that is locked to another place."""
+        # With a hash it is the same file, wherever it came from.
+        allowed = {each.name for each in self.packages if not each.url or each.hashes}
+        if names := sorted({each.name for each in self.packages} & (from_indexes - allowed)):
+            raise CannotPack(
+                f"{self.name} has {', '.join(names)} from a repository or a URL, but the"
+                " requirements would take that name from an index",
+                hint="add the requirement 'NAME @ URL', or use --no-lock",
+            )
 
 
 def _possible_locks(given: CommandInputs) -> Iterator[Path]:

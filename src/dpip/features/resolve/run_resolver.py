@@ -21,7 +21,7 @@ from dpip.client.target_environment import is_free_threaded, target_python, targ
 from dpip.resolver import ResolveCache, Resolver
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.features.resolve.options import ResolveOptions
@@ -65,12 +65,14 @@ def open_resolver(
     given: CommandInputs,
     progress: Callable[[int, int], object] = lambda _requested, _received: None,
     earlier: EarlierLock | None = None,
+    locked: Iterable[tuple[str, list[str]]] = (),
 ) -> Iterator[Resolver]:
     """Yield a resolver for the indexes of `given`, behind the command's proxy if there is a node.
 
     If an index fails, the error gets the reason that the node knows as its hint. Otherwise
     `options.warn` is told if an outage or a rule has changed the pages. `earlier` is the output
-    file whose pins are kept.
+    file whose pins are kept. `locked` are more projects with the SHA-256 hashes of their files,
+    which the node offers even if the index has deleted them.
     """
     options, config = given.options, given.index_config
     directory, began = cache_directory(options), time.time()
@@ -88,7 +90,7 @@ def open_resolver(
             for url in given.urls():
                 proxy.named_files.add_direct(url)
             links = [each for each in config.find_links if each.startswith(("http:", "https:"))]
-            proxy.set_locked(_locked_hashes(given, earlier), links)
+            proxy.set_locked([*_locked_hashes(given, earlier), *locked], links)
             config = replace(config, connection=proxy.connection)
         cache = ResolveCache(
             None if options.no_cache else _database_in(directory), warn=options.warn

@@ -190,11 +190,13 @@ class DirectUrlReader:
 
     def _locked_commit(self, url: str) -> str | None:
         """Return the commit of this package, else of another from the same revision."""
-        root, commits = url.partition("#")[0], self._config.commits
-        matching = [commit for known, commit in commits if same_place(known, url)]
-        matching += [x for known, x in commits if same_place(known.partition("#")[0], root)]
+        commits = self._config.commits
+        address, _, fields = url.partition("#")
         any_revision = f"git+{split_revision(url)[0]}@*"
-        matching += [commit for known, commit in commits if same_place(known, any_revision)]
+        matching = []
+        for root in (address, any_revision):
+            matching += [x for known, x in commits if same_place(known, f"{root}#{fields}")]
+            matching += [x for known, x in commits if same_place(known.partition("#")[0], root)]
         return next(iter(matching), None)
 
     def wheel(self, url: str, target: Path) -> Path:
