@@ -5,6 +5,7 @@ from __future__ import annotations
 from dpip.node.monitoring.missing import describe_missing
 from dpip.node.monitoring.refusals import PackageRequest, missing_files, missing_projects
 
+OWN_TAG = "manylinux_2_26_x86_64"
 RUG = "rug-1.0-cp312-cp312-manylinux_2_17_aarch64.manylinux2014_aarch64.whl"
 
 
@@ -30,8 +31,13 @@ def test_a_project_is_missing_if_no_index_had_it() -> None:
 
 
 def test_the_command_has_the_options_for_the_missing_wheel() -> None:
-    assert describe_missing([RUG], [], has_snapshots=True) == (
-        f"not available offline: {RUG}; run `dpip snapshot create --platform manylinux_2_17_aarch64"
-        " --python 3.12 -o FILE` in this project on a connected machine"
+    assert describe_missing([RUG], [], OWN_TAG, has_snapshots=True) == (
+        f"not available offline: {RUG}; run `dpip snapshot create --platform "
+        "aarch64-unknown-linux-gnu --python 3.12 -o FILE` in this project on a connected machine"
     )
-    assert "`dpip prefetch`" in describe_missing([RUG], [], has_snapshots=False)
+    assert "`dpip prefetch`" in describe_missing([RUG], [], OWN_TAG, has_snapshots=False)
+
+
+def test_the_command_names_this_machine_if_the_file_names_none() -> None:
+    for name in ("rug-1.0.tar.gz", "rug-1.0-py3-none-any.whl"):
+        assert f"--platform {OWN_TAG} " in describe_missing([name], [], OWN_TAG, has_snapshots=True)

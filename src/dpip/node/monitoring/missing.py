@@ -9,11 +9,22 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 MAX_NAMED = 5
+_SYSTEMS = {
+    "manylinux": "unknown-linux-gnu",
+    "musllinux": "unknown-linux-musl",
+    "macosx": "apple-darwin",
+}
+_VERSIONED_TAG = re.compile(r"(manylinux|musllinux|macosx)[\d_]+(x86_64|aarch64|arm64)")
 _CPYTHON = re.compile(r"-cp3(\d+)-cp3\d+-")
 
 
-def describe_missing(files: Sequence[str], projects: Sequence[str], *, has_snapshots: bool) -> str:
-    """Return one line about missing `files`, or else about `projects` without a usable file."""
+def describe_missing(
+    files: Sequence[str], projects: Sequence[str], own_tag: str, *, has_snapshots: bool
+) -> str:
+    """Return one line about missing `files`, or else about `projects` without a usable file.
+
+    `own_tag` is the best platform tag of this machine, such as "manylinux_2_36_x86_64".
+    """
     if files:
         what = f"not available offline: {_named(files)}"
     elif projects:
@@ -22,21 +33,32 @@ def describe_missing(files: Sequence[str], projects: Sequence[str], *, has_snaps
         return ""
     if not has_snapshots:
         return f"{what}; run `dpip prefetch` in this project while you are connected"
-    command = " ".join(["dpip snapshot create", *_options_for(files), "-o FILE"])
+    command = " ".join(["dpip snapshot create", *_options_for(files, own_tag), "-o FILE"])
     return f"{what}; run `{command}` in this project on a connected machine"
 
 
-def _options_for(files: Sequence[str]) -> list[str]:
-    """Return the options with which another machine takes these wheels."""
-    options = set()
-    for filename in (each for each in files if each.endswith(".whl")):
-        # A wheel may have several tags for one platform, which are separated by dots.
-        platform = filename.rpartition("-")[2].partition(".")[0]
-        if platform != "any" and re.fullmatch(r"\w+", platform):
-            options.add(f"--platform {platform}")
-        if python := _CPYTHON.search(filename):
-            options.add(f"--python 3.{python[1]}")
-    return sorted(options)
+def _options_for(files: Sequence[str], own_tag: str) -> list[str]:
+    """Return the options with which another machine takes these files."""
+    wheels = [each for each in files if each.endswith(".whl")]
+    # A source archive or a pure wheel may be missing because only this system needs it.
+    platforms = set(filter(None, map(_platform_of, wheels))) or {own_tag}
+    pythons = {match[1] for each in wheels if (match := _CPYTHON.search(each))}
+    return [
+        *(f"--platform {platform}" for platform in sorted(platforms)),
+        *(f"--python 3.{minor}" for minor in sorted(pythons)),
+    ]
+
+
+def _platform_of(wheel: str) -> str:
+    """Return the platform of a wheel without a version; "" if it is not for one platform.
+
+    With a tag such as manylinux_2_5_x86_64, all other packages would have to run on that glibc too.
+    """
+    # A wheel may have several tags for one platform, which are separated by dots.
+    tag = wheel.rpartition("-")[2].partition(".")[0]
+    if match := _VERSIONED_TAG.fullmatch(tag):
+        return f"{match[2].replace('arm64', 'aarch64')}-{_SYSTEMS[match[1]]}"
+    return tag if re.fullmatch(r"win\w+", tag) else ""
 
 
 def _named(names: Sequence[str]) -> str:

@@ -18,6 +18,8 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from packaging.tags import platform_tags
+
 from dpip.base.handlers.requests import client_address
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.explainer import UNAVAILABLE, UNKNOWN, Explainer, Refusal
@@ -163,6 +165,11 @@ def unserved(requests: Iterable[PackageRequest]) -> Iterator[tuple[str, PackageR
             yield name, request
 
 
+def _own_platform_tag() -> str:
+    """Return the tag that says most about this machine: linux_x86_64 names no C library."""
+    return min(platform_tags(), key=lambda tag: tag.startswith("linux_"))
+
+
 class Refusals:
     """Finds out why a client's last requests failed."""
 
@@ -194,7 +201,8 @@ class Refusals:
         # No download would bring what a rule withholds.
         if not files and await asyncio.to_thread(self._left_out, projects) is not None:
             return ""
-        return describe_missing(files, projects, has_snapshots=self._index.has_snapshots())
+        own_tag = await asyncio.to_thread(_own_platform_tag)
+        return describe_missing(files, projects, own_tag, has_snapshots=self._index.has_snapshots())
 
     def _requests(self, since: str, client: str) -> list[PackageRequest]:
         age = time.time() - float(since)
