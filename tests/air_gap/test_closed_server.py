@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -98,3 +99,13 @@ def test_a_failed_install_names_what_is_missing_and_how_to_get_it(team: Team, to
     team.server.write(files)
     output = team.server.run(THROUGH_DPIP[tool], fails=True)
     assert re.search("dpip: not available offline: .*rug.*; run `dpip snapshot create", output)
+
+
+def test_a_member_prefetches_from_the_snapshot(team: Team) -> None:
+    member = team.member("traveller")
+    member.write(project("pip", *SOURCES.values()))
+    assert "snapshots of the team" in member.run("dpip prefetch --check", fails=True)
+    # The build backend of these packages is one that dpip does not know.
+    [answer] = json.loads(member.run("dpip prefetch --json 2>/dev/null", fails=True))["projects"]
+    assert answer["missing"] == []
+    assert all("build" in reason for reason in answer["unknown"])

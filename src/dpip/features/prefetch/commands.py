@@ -22,6 +22,7 @@ from dpip.features.prefetch import projects, readiness
 from dpip.features.prefetch.fetch import PrefetchResult, prefetch
 from dpip.features.prefetch.project_pythons import Pythons
 from dpip.features.prefetch.readiness import OfflineAnswer, OfflineStatus
+from dpip.features.prefetch.stored_packages import team_snapshots
 from dpip.features.prefetch.trial_install import Trial, try_install
 from dpip.home import Home
 
@@ -106,6 +107,11 @@ def run(args: argparse.Namespace) -> int:
     if (unknown := statuses.count(OfflineStatus.UNKNOWN)) and not args.build:
         lines.append(
             f"{unknown} unknown: `dpip prefetch --build` finds out, and runs the project's code"
+        )
+    if args.check and OfflineStatus.MISSING in statuses and team_snapshots(loaded):
+        lines.append(
+            "Only what is on this machine was counted. The snapshots of the team's node may have"
+            " the rest: `dpip prefetch` fetches it from there, and says what they lack"
         )
     print_result(result, *lines, as_json=args.json, is_prose=True)
     return int(statuses.count(OfflineStatus.READY) < len(listed))

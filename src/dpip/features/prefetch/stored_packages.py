@@ -35,6 +35,7 @@ from dpip.features.guard.catalogs import Guards
 from dpip.features.guard.policy import Guard, GuardPolicy
 from dpip.features.guard.rules import NoticeKind
 from dpip.features.prefetch.build_needs import BUILD_FILES, BuildNeeds, build_needs
+from dpip.home import Home
 from dpip.ipc.process import read_record
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata
@@ -624,6 +625,14 @@ def offline_packages(
             kept=kept,
             snapshots=snapshots,
         )
+
+
+def team_snapshots(settings: Settings) -> list[str]:
+    """Return the CIDs of the snapshots that a home uses as a member of a closed team."""
+    if not (settings.team and Home(settings.home).has_state()):
+        return []
+    with Databases(settings.home) as databases:
+        return databases.state.team_snapshots()[0]
 
 
 def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:

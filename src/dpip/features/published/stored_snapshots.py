@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from functools import cache
 from typing import TYPE_CHECKING
 
+from dpip.features.prefetch.stored_packages import team_snapshots
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content
 from dpip.features.published.indexes import Subscription
@@ -18,7 +19,7 @@ from dpip.ipfs import CID, unixfs
 from dpip.ipfs.errors import IpfsError
 from dpip.simple.codecs import decode_json_page
 from dpip.simple.repository import UpstreamInvalid
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
 def open_snapshots(settings: Settings) -> Iterator[SnapshotFiles | None]:
     """Yield a function that returns the files of a project; None if no snapshot is used."""
     snapshots = [each for each in map(Subscription.parse, settings.followed_indexes) if each.root]
+    snapshots += [Subscription("", root=root) for root in team_snapshots(settings)]
     if not snapshots:
         yield None
         return
@@ -44,6 +46,8 @@ def open_snapshots(settings: Settings) -> Iterator[SnapshotFiles | None]:
             source = routes.source_of(name)
             if source == PRIVATE and (uploads := PrivatePackages(databases.state).project(name)):
                 return list(uploads.files)
+            if source == TEAM and (of_team := databases.catalog.project(name)):
+                return list(of_team.files)
             files: list[File] = []
             for snapshot in snapshots if source == DEFAULT_SOURCE else ():
                 # The snapshot may lack the project, or the home this part of the snapshot.
