@@ -101,7 +101,7 @@ def test_a_snapshot_of_what_needed_credentials_comes_with_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     car = tmp_path / "shop.car"
-    argv = ["snapshot", "create", "uv.lock", "-o", str(car), "--home", str(tmp_path / "home")]
+    argv = ["snapshot", "create", str(tmp_path), "-o", str(car), "--home", str(tmp_path / "home")]
     with patch.object(snapshot, "_needed_files", return_value=([], [])):
         assert (main(argv), "warning" in capsys.readouterr().err) == (0, False)
         UpstreamSharing(Settings(home=tmp_path / "home")).note_credentials()
