@@ -90,11 +90,12 @@ def test_a_project_that_a_peer_has_who_is_not_trusted(
         assert dpip("node", "start", "--peer", peer.url, **environ).returncode == 0
         assert dpip("download", "demo", DPIP_HOME=str(peer.home), **environ).returncode == 0
         index.stop()
-        [line] = reasons(environ, "download", "demo")
+        missing, line = reasons(environ, "download", "demo")
+        assert "not available offline: a suitable file of demo; run `dpip prefetch`" in missing
         assert "The upstream index does not answer." in line
         while "has demo, but is not trusted; if you trust this peer" not in line:
             # The peer's events are still on their way.
-            [line] = reasons(environ, "download", "demo")
+            missing, line = reasons(environ, "download", "demo")
 
 
 @pytest.mark.full

@@ -141,7 +141,7 @@ def test_requirements_with_an_extra_index_install_during_an_outage(
     host.a.add("acme", wheel("acme", "1.0+cpu", requires=["demo"]))
     Path("requirements.txt").write_text(f"--extra-index-url {host.of('a')}\nacme\n")
     assert "1 of 1 projects" in succeed("prefetch")
-    assert host.main.count("/simple/acme") == 0
+    assert host.main.count("/simple/acme") == 1, "pip asks all its indexes"
     host.a.switches.status = host.main.switches.status = 503
     assert "acme==1.0+cpu" in uv_install("-r", "requirements.txt")
     succeed("download", "-r", "requirements.txt")
@@ -154,10 +154,12 @@ def test_prefetch_follows_the_sources_of_pipenv_and_pdm(host: SharedHost) -> Non
     Path("Pipfile.lock").write_text(
         json.dumps({"_meta": {"sources": sources}, "default": packages})
     )
+    assert "Downloaded 2 files" in succeed("prefetch")
+    assert host.main.count("/simple/acme") == 0
     Path("pdm.lock").write_text('[[package]]\nname = "acme"\nversion = "2.0"\n')
     Path("pyproject.toml").write_text(f'[[tool.pdm.source]]\nurl = "{host.of("a")}"\n')
-    assert "Downloaded 3 files" in succeed("prefetch")
-    assert host.main.count("/simple/acme") == 0
+    assert "Downloaded 1 file" in succeed("prefetch")
+    assert host.main.count("/simple/acme") == 1, "unlike pipenv, pdm asks all its sources"
 
 
 def test_no_option_or_project_file_sends_a_private_name_to_another_index(host: SharedHost) -> None:
