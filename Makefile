@@ -192,7 +192,7 @@ INTEL_MAC := sys_platform == 'darwin' and platform_machine == 'x86_64'
 lock: $(STAMP) ## Upgrade the files in locks/
 	mkdir -p $(INTO)/peers
 	$(RESOLVE) --python-version 3.11 --required-environment "$(INTEL_MAC)" \
-		'.[object-store]' --group dev $(OVERRIDES) \
+		'.[postgres]' --group dev $(OVERRIDES) \
 		--no-emit-package dpip --output $(INTO)/dev.txt
 	for input in locks/peers/*.in; do \
 		peer=$$(basename $$input .in); \

@@ -43,6 +43,22 @@ groups:
           summary: "The upstream index does not answer."
           description: "Check the network and the setting index_url. Stored packages are served meanwhile."
 
+      - alert: DpipDatabaseDown
+        expr: dpip_database_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The server cannot use the team's database, and misses new blocks and revocations."
+          description: "`dpip status` says why, and how old its rules are. Uploads are refused meanwhile."
+
+      - alert: DpipBucketDown
+        expr: dpip_bucket_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The bucket does not answer, so private files cannot be downloaded."
+          description: "`dpip status` says why. Public files come from upstream meanwhile."
+
       - alert: DpipBackgroundTaskFailing
         expr: dpip_background_task_up == 0
         for: 5m

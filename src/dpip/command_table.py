@@ -52,6 +52,10 @@ COMMANDS: dict[str, tuple[str, str]] = {
         "Start, stop or back up the node; show its log or its web page",
     ),
     "node open": ("features.web.commands", "Open the node's web page in a browser"),
+    "node migrate": (
+        "cli.commands.node.migrate",
+        "Move the state to PostgreSQL, for a team with several servers",
+    ),
     "node recover": (
         "features.private.commands.recover",
         "Replace a lost or damaged state.db with what is left of it",
@@ -111,7 +115,7 @@ WITHOUT_HOME: frozenset[str] = frozenset({"run", "resolve", "pack", "completion"
 
 NEED_PRIMARY: frozenset[str] = frozenset(
     {"index", "ipfs", "mirror", "snapshot", "invite", "peers remove"}
-    | {"private import", "private extend", "private give-back"}
+    | {"private import", "private extend", "private give-back", "node migrate"}
     | {"store pin", "store unpin", "store pins", "node backup", "node restore", "node recover"}
 )
 """Commands that a secondary of a shared home refuses: it has no lasting place for their data."""

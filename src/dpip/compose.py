@@ -33,6 +33,7 @@ from dpip.node.foundation import Foundation
 from dpip.node.index import Index
 from dpip.node.lifecycle import Node
 from dpip.store.stores import Stores
+from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
     from dpip.node.admin.settings import Launch
@@ -76,7 +77,7 @@ def build(
     # The KOI-net node starts in the background, after the parts that use it have been built.
     # Until then, `koi.node` is None.
     koi = KoiConnection()
-    graph = PeerGraph(lambda: koi.node, settings)
+    graph = PeerGraph(lambda: koi.node, with_team_settings(settings, stored.state))
 
     # 2. Where packages come from
     uploads = PrivateSource(foundation)
@@ -110,7 +111,7 @@ def build(
     peers = PeersService(
         core, peer_sources, koi, signed_rules=guard.events.handler, heads=published.heads
     )
-    team = TeamService(core, team_source, guard, peers.koi_node.key)
+    team = TeamService(core, team_source, guard, uploads.packages, peers.koi_node.key)
     features = Features(
         guard=guard,
         peers=peers,
@@ -136,7 +137,7 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
         routes=[*private.routes, *published.routes, *peers.routes, *team.routes, *web.routes],
         remote_blocks=published.remote_blocks,
         before_packages=team.before_packages,
-        queries={**guard.queries, **peers.queries, **team.queries, **sync.queries},
+        queries={**private.queries, **guard.queries, **team.queries, **sync.queries},
         commands={
             **private.commands,
             **guard.commands,

@@ -77,6 +77,8 @@ class Home:
     state = _Entry("state.db")
     """What cannot be fetched again, see `dpip.store.state`."""
     state_mark = _Entry("state.created")
+    cache_mark = _Entry("state.cached")
+    """Exists if PostgreSQL has the state, so that a lost `state.db` can be filled again."""
     uploads = _Entry("uploads")
     """The files of private packages, see `dpip.store.uploads`. Exists once there was one."""
     whole_uploads = _Entry("uploads/whole")

@@ -22,7 +22,7 @@ DEFAULT_INDEX_FILE = Path(__file__).with_name("default-index.txt")
 """Written by `make release INDEX=…`: the published index that a new installation follows."""
 THIS_MACHINE = ("127.0.0.0/8", "::1/128")
 ENVIRONMENT_PREFIX = "DPIP_"
-SECRETS = frozenset({"cluster_secret", "team"})
+SECRETS = frozenset({"cluster_secret", "database_url", "team"})
 """Settings that hold a password or a token. URLs may contain one too."""
 PUBLIC_HOSTS = (
     "pypi", "download.pytorch.org/whl", "download-r2.pytorch.org/whl",
@@ -38,6 +38,10 @@ SELECT_PACKAGES = (
     "osv_feeds",
 )  # fmt: skip
 """Settings that decide which packages a node offers."""
+OF_THE_TEAM = (
+    "cooldown", "cooldown_exceptions", "osv_feeds", "public_hosts", "trusted_nodes", "name",
+)  # fmt: skip
+"""Settings that become a team's rules. With `database_url`, the database has them."""
 _OF_THE_PRIMARY = ("host", "public_url", "tls_files")
 """Settings in the file of a shared home that describe one machine. Its secondaries ignore them."""
 
@@ -120,6 +124,19 @@ def _parse_kubo(text: str) -> str:
     return text
 
 
+def _parse_database_url(text: str) -> str:
+    # With an unescaped "@" or "/", a part of the password would be the host, which messages show.
+    host = r"([\w.%-]*|\[[\w:.%]+\])(:\d+)?"
+    url = rf"postgres(ql)?://([^/?@\s]*@)?{host}(,{host})*([/?][^@\s]*)?"
+    if text and not re.fullmatch(url, text):
+        raise UsageError(
+            "not the URL of a PostgreSQL database",
+            hint="use one such as postgresql://USER:PASSWORD@HOST/NAME; in the password, write"
+            " @ / ? % as %40 %2F %3F %25",
+        )
+    return text
+
+
 def _parse_cluster_secret(text: str) -> str:
     if 0 < len(text) < MIN_SECRET_LENGTH:
         # Anybody who sees a request can test guesses offline.
@@ -177,6 +194,7 @@ IndexUrl = Annotated[str | None, _Kind("a URL", _parse_index_url)]
 Cluster = Annotated[str, _Kind("a DNS name or a URL", _checked_by(cluster_address))]
 Team = Annotated[str, _Kind("an invitation", _parse_team)]
 ClusterSecret = Annotated[str, _Kind("text", _parse_cluster_secret)]
+DatabaseUrl = Annotated[str, _Kind("a URL", _parse_database_url)]
 KuboUrl = Annotated[str, _Kind("a URL", _parse_kubo)]
 PemFiles = Annotated[tuple[str, ...], _Kind("one file or two", _parse_list, highest=2)]
 _Level = Literal["debug", "info", "warning", "error"]
@@ -266,6 +284,10 @@ class Settings(NamedTuple):
     disk, but at least 10GB; on a server, until four fifths of the disk are full."""
     archive_url: Text = ""
     """Object store for packages, such as s3://bucket/prefix. Default: the home."""
+    database_url: DatabaseUrl = ""
+    """PostgreSQL database for the state of a team with several servers, such as
+    postgresql://USER:PASSWORD@HOST/NAME. It needs `archive_url` and `dpip node migrate`. Default:
+    SQLite, in the home."""
     kubo: KuboUrl = ""
     """URL or multiaddr of the RPC API of an IPFS daemon that is to hold the content too.
     Credentials go into the URL: http://USER:PASSWORD@HOST:5001 or http://TOKEN@HOST:5001."""
@@ -319,6 +341,16 @@ def load(
 def saved(home: Path) -> Settings:
     """Return the settings of a home without those of the environment. Raises UsageError."""
     return load({"home": home}, environ={})
+
+
+def has_database(home: Path) -> bool:
+    """Return whether `database_url` is set. Unlike `load`, this works with invalid settings."""
+    if "database_url" in from_environment(os.environ):
+        return True
+    try:
+        return bool(tomllib.loads(Home(home).config.read_text("utf-8")).get("database_url"))
+    except (OSError, ValueError):
+        return False
 
 
 def comparable(settings: Settings) -> dict[str, str]:

@@ -296,15 +296,21 @@ class BadDays(RuleBasedStateMachine):
     def damage_an_upload(self, number: int, how: str) -> None:
         promises = self.server.promises
         filename = pick(promises.uploads.keys() - promises.destroyed, number)
-        for path in list(self.server.home.rglob(filename)):
-            damage(path, how)
+        self._damage_file_of(promises.uploads[filename], how)
         promises.destroyed.add(filename)
+
+    def _damage_file_of(self, upload: Archive, how: str) -> None:
+        for path in list(self.server.home.rglob(upload.filename)):
+            damage(path, how)
+
+    def _lose_the_state(self, how: str) -> None:
+        damage(self.server.home / "state.db", how)
 
     @rule(number=numbers, how=st.sampled_from(["delete", "cut"]))
     def lose_the_state_and_restore(self, number: int, how: str) -> None:
         source = pick(self.backups, number)
         with self.server.stopped():
-            damage(self.server.home / "state.db", how)
+            self._lose_the_state(how)
             earlier = self.nightly.read_bytes()
             assert self.server.attempt("node", "backup", str(self.nightly)).returncode
             assert self.nightly.read_bytes() == earlier
@@ -389,10 +395,10 @@ class BadDays(RuleBasedStateMachine):
             assert status == 401, "a revoked token works"
 
 
-def go_through_days(examples: int, steps: int) -> None:
+def go_through_days(examples: int, steps: int, days: type[BadDays] = BadDays) -> None:
     # A failure is printed step by step. Shrinking it would take many minutes.
     chosen = settings(max_examples=examples, stateful_step_count=steps, phases=[Phase.generate])
-    run_state_machine_as_test(BadDays, settings=chosen)
+    run_state_machine_as_test(days, settings=chosen)
 
 
 @pytest.mark.process

@@ -61,7 +61,7 @@ def missing(wanted: list[str], lock: Path) -> list[str]:
 def test_the_lock_holds_what_the_project_asks_for() -> None:
     extras = PROJECT["project"]["optional-dependencies"]
     wanted = [*PROJECT["build-system"]["requires"], *dependencies()]
-    wanted += [*extras["object-store"], *in_groups()]
+    wanted += [*extras["postgres"], *in_groups()]
     assert not missing(wanted, LOCKS / "dev.txt"), "run `make lock`"
 
 

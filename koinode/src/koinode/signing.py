@@ -55,17 +55,24 @@ class PrivateKey:
     def load(cls, path: Path, password: str | None = None) -> PrivateKey:
         """Read a PKCS#8 PEM file; raise UnreadableKey. An unencrypted key needs no password."""
         try:
-            pem = path.read_bytes()
+            return cls.from_pem(path.read_bytes(), password, name=str(path))
+        except OSError as error:
+            raise UnreadableKey(f"{path}: {error}") from None
+
+    @classmethod
+    def from_pem(cls, pem: bytes, password: str | None = None, name: str = "the key") -> PrivateKey:
+        """Like `load`, for the content of such a file. Errors call it `name`."""
+        try:
             secret = password.encode() if password and b"ENCRYPTED" in pem else None
             key = serialization.load_pem_private_key(pem, secret)
         except TypeError:  # the key is encrypted, and no password was given
             raise UnreadableKey(
-                f"{path} is encrypted: set PRIV_KEY_PASSWORD to its password"
+                f"{name} is encrypted: set PRIV_KEY_PASSWORD to its password"
             ) from None
-        except (OSError, ValueError) as error:
-            raise UnreadableKey(f"{path}: {error}") from None
+        except ValueError as error:
+            raise UnreadableKey(f"{name}: {error}") from None
         if not isinstance(key, ec.EllipticCurvePrivateKey) or key.curve.name != "secp256r1":
-            raise UnreadableKey(f"{path}: not a key on the curve P-256")
+            raise UnreadableKey(f"{name}: not a key on the curve P-256")
         return cls(key)
 
     def save(self, path: Path, password: str | None = None) -> None:

@@ -84,6 +84,10 @@ class Timeouts(NamedTuple):
     """For this node to join the KOI network. Then requests that need its identity fail."""
 
     # Teams
+    database: float = 5.0
+    """For PostgreSQL to accept a connection, or to run a statement. Then the change is refused."""
+    database_check: float = 1.0
+    """For it to say whether anything has changed. Then requests are answered by the last rules."""
     team_response: float = 10.0
     """For data from the team's node. Then it counts as unreachable."""
     team_rules: float = 8.0

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import hmac
 import os
+import threading
 import time
 from typing import TYPE_CHECKING
 
@@ -55,6 +56,7 @@ class Owner:
         self._clock = clock
         self._started = clock()
         self._used: set[str] = set()
+        self._redeeming = threading.Lock()
 
     def token(self) -> str:
         """Return the owner's token, which is always the same."""
@@ -83,30 +85,41 @@ class Owner:
 
     def redeem(self, ticket: str) -> str | None:
         """Return a new session for a ticket; None if that is invalid, expired or was used."""
-        # Which tickets were used is forgotten at a restart, so older ones are refused.
-        issued = self._expiry("link", ticket) - LINK_TIME
-        if issued < self._started - 1 or ticket in self._used:
-            return None
-        self._used.add(ticket)
-        return self._issue("session", SESSION_TIME)
+        expiry = self._expiry("link", ticket)
+        is_valid = expiry > 0 and self._is_first_use(ticket, issued=expiry - LINK_TIME)
+        return self._issue("session", SESSION_TIME) if is_valid else None
+
+    def cookie_name(self, port: int) -> str:
+        """Return the name of a session's cookie. Browsers share cookies between ports."""
+        return f"dpip-{port}"
 
     def is_session(self, cookie: str) -> bool:
         """Return whether a cookie is a session that has not expired."""
         return self._expiry("session", cookie) > 0
 
+    def _is_first_use(self, ticket: str, issued: float) -> bool:
+        # Which tickets were used is forgotten at a restart, so older ones are refused.
+        with self._redeeming:
+            is_new = issued >= self._started - 1 and ticket not in self._used
+            self._used.add(ticket)
+        return is_new
+
     def _issue(self, purpose: str, seconds: float) -> str:
         """Return `EXPIRY.NONCE.SIGNATURE`."""
         stem = f"{self._clock() + seconds:.0f}.{os.urandom(8).hex()}"
-        return f"{stem}.{self._sign(f'{purpose}.{stem}')}"
+        return f"{stem}.{self._sign_for_browser(f'{purpose}.{stem}')}"
 
     def _expiry(self, purpose: str, text: str) -> float:
         """Return when something issued expires, in seconds since 1970; 0 if it is not valid."""
         stem, _, signature = text.rpartition(".")
-        expected = self._sign(f"{purpose}.{stem}")
+        expected = self._sign_for_browser(f"{purpose}.{stem}")
         if not hmac.compare_digest(signature.encode(), expected.encode()):
             return 0.0
         expiry = float(stem.partition(".")[0])
         return expiry if expiry > self._clock() else 0.0
+
+    def _sign_for_browser(self, text: str) -> str:
+        return self._sign(text)
 
     def _sign(self, text: str) -> str:
         return hmac.digest(self._key, text.encode(), "sha256").hex()

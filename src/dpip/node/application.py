@@ -21,8 +21,10 @@ from dpip.node.relay.assembly import build_own_index, build_relay
 from dpip.node.repositories import find_repository, store_repository
 from dpip.node.routing import AND_BELOW, router
 from dpip.node.shared_home import SharedHome
+from dpip.node.team_database import DatabaseFollower
 from dpip.simple.server import JsonResponses, redirect_to_root
 from dpip.store.route_changes import remove_route, set_route
+from dpip.store.team_config import set_team_setting
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp
@@ -44,6 +46,8 @@ class NodeApplication:
         self._stats = RequestStats(traffic=core.traffic)
         self._settings = LiveSettings(core.settings, launch, extensions.live_settings)
         self.shared_home = SharedHome(core, self._settings, self._reload)
+        database = core.stored.state.database
+        self.follower = DatabaseFollower(core, database, self._reload) if database else None
         self._policy = policy = Policy(
             core.access,
             core.owner,
@@ -101,6 +105,7 @@ class NodeApplication:
 
     async def _reload(self) -> None:
         """Apply what another process has changed in `state.db`."""
+        await asyncio.to_thread(self._core.defaults.reload_public_hosts)
         await self._core.changes.reload_rules()
         for service in self._extensions.services:
             await service.reload()
@@ -135,6 +140,7 @@ class NodeApplication:
             "end_command": core.downloader.end_command,
             **core.changes.operation(set_route),
             **core.changes.operation(remove_route),
+            **core.changes.operation(set_team_setting),
             **extensions.commands,
         }
         return partial(answer_admin, queries, commands)
@@ -146,9 +152,10 @@ class NodeApplication:
         segments = frozenset(route.first_segment for route in self.routes)
 
         def serve(handler: Handler) -> ASGIApp:
-            checked = partial(
-                access_control.answer, policy.with_valid_credentials(handler, self.routes)
-            )
+            handler = policy.with_valid_credentials(handler, self.routes)
+            if self.follower is not None:
+                handler = self.follower.around(handler)
+            checked = partial(access_control.answer, handler)
             return RequestMonitor(checked, self._stats, policy.is_owner, segments)
 
         return router(self.routes, policy.protect, serve)

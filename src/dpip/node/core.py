@@ -10,9 +10,9 @@ from dpip.cache.files.downloads import Downloader
 from dpip.cache.files.files import Files
 from dpip.cache.files.provenance import ProvenanceStore
 from dpip.cache.files.sources import BucketSource, OriginSource
-from dpip.ipc.owner import Owner
 from dpip.ipfs.archive import SharedArchiveStore
 from dpip.node.access.private_packages import PackageAccess
+from dpip.node.access.team_sessions import owner_of
 from dpip.node.admin.operations import StateChanges
 from dpip.node.losses import LossWatch
 from dpip.node.maintenance.schedule import StoreMaintenance
@@ -50,7 +50,7 @@ class NodeCore:
         """Once it is set, the servers end, and so must responses that would go on for ever."""
         self.restarts = False
         """Whether the node is to be built again once it has stopped."""
-        self.owner = Owner(settings.home)
+        self.owner = owner_of(settings.home, stored.state)
 
         # Where packages come from, and who may have them
         self.index = index
@@ -103,5 +103,5 @@ class NodeCore:
 
         # Upkeep
         self.losses = LossWatch(stored, self.stop)
-        self.readiness = Readiness(settings, index, self.supervisor)
+        self.readiness = Readiness(settings, stored, index, self.supervisor)
         self.maintenance = StoreMaintenance(settings, catalog)

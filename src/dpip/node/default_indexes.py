@@ -14,6 +14,7 @@ from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.page import PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
 from dpip.simple.server import METADATA_SUFFIX
+from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
     from dpip.base.http.pip_config import PublicIndex
@@ -41,9 +42,9 @@ class DefaultIndexes:
 
     def __init__(self, foundation: Foundation, index: Index) -> None:
         """Raises UsageError for an invalid entry in the setting `public_hosts`."""
-        settings = foundation.settings
-        of_team = foundation.stored.state.team_hosts() if settings.team else []
-        self.public_hosts = PublicHosts([*settings.public_hosts, *of_team])
+        self._settings = settings = foundation.settings
+        self._state = foundation.stored.state
+        self.public_hosts = self._read_public_hosts()
         self._is_chosen = bool(settings.index_url)
         """Whether the user has named upstream in dpip's settings, and not only in pip's."""
         self._index = index
@@ -51,6 +52,15 @@ class DefaultIndexes:
         self._public_index = foundation.public_index
         self._own: set[str] = set()
         """The origins of the pages and files of upstream."""
+
+    def reload_public_hosts(self) -> None:
+        """Apply the entries that the team has now. Blocks."""
+        self.public_hosts = self._read_public_hosts()
+
+    def _read_public_hosts(self) -> PublicHosts:
+        settings = with_team_settings(self._settings, self._state)
+        of_team = self._state.team_hosts() if settings.team else []
+        return PublicHosts([*settings.public_hosts, *of_team])
 
     async def describe(self, pages: PageCache) -> dict[str, Any]:
         """Return the hosts' origins, the index URLs, and whether names have routes.

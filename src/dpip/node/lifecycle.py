@@ -16,7 +16,8 @@ from dpip.node.http import server
 from dpip.node.losses import HOME_CHECK_INTERVAL
 from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL
 from dpip.node.monitoring.logs import write_repeats
-from dpip.node.readiness import CHECK_INTERVAL
+from dpip.node.readiness import BUCKET_INTERVAL, CHECK_INTERVAL
+from dpip.node.team_database import FOLLOW_INTERVAL
 from dpip.store.content_store import ipfs_errors
 from dpip.store.kept_pages import KeptPages
 from dpip.store.rebuild import compute_missing_cids
@@ -77,12 +78,18 @@ class Node:
         start("traffic statistics", self._save_traffic, every=SAVE_INTERVAL)
         start("kept pages", self._keep_pages, every=SAVE_INTERVAL)
         start("self-check", self._check_self, every=CHECK_INTERVAL)
+        if self._http.follower is not None:
+            start("changes of other servers", self._http.follower.follow, every=FOLLOW_INTERVAL)
+        if self.settings.archive_url:
+            start("check of the bucket", self.core.readiness.check_bucket, every=BUCKET_INTERVAL)
         if not self.settings.offline:
             start("upstream", self.index.upstream.watch)
 
     async def aclose(self) -> None:
         """Stop all tasks and transfers, then close connections and stores."""
         await self.supervisor.stop()
+        if self._http.follower is not None:
+            await self._http.follower.aclose()
         await self.pages.aclose()
         await self.core.downloader.close()
         await self._keep_pages()

@@ -14,6 +14,7 @@ from cachetools import LRUCache
 
 from dpip.simple.repository import UploadLost
 from dpip.store.home_check import REPAIR_HINT, Losses, check_uploads, current_losses
+from dpip.store.uploads import ObjectStoreUnavailable
 
 if TYPE_CHECKING:
     from dpip.store.state import LostUpload
@@ -65,7 +66,7 @@ class LossWatch:
         if stored is not None and self._verified.get(sha256) == (stored.size, stored.modified):
             return
         # A bucket verifies what is read from it, so its files need not be downloaded twice.
-        is_in_bucket = stored is not None and stored.path is None
+        is_in_bucket = self._state.is_shared if stored is None else stored.path is None
         if lost := await asyncio.to_thread(self._lost, sha256, quick=is_in_bucket):
             self._note(lost)
             raise UploadLost(f"the server has lost {lost[0]}", hint=REPAIR_HINT)
@@ -74,7 +75,10 @@ class LossWatch:
 
     def _lost(self, sha256: str, *, quick: bool) -> list[LostUpload]:
         uploads = self._state.listed_uploads(sha256)
-        return check_uploads(self._state, self._uploads, uploads, quick=quick).lost
+        checked = check_uploads(self._state, self._uploads, uploads, quick=quick)
+        if checked.unchecked:
+            raise ObjectStoreUnavailable(checked.unchecked[0].problem, retry_after=1)
+        return checked.lost
 
     def _note(self, lost: list[LostUpload]) -> None:
         for loss in lost:

@@ -1,4 +1,8 @@
-"""Whether a node is ready, and why not."""
+"""Whether a node is ready, and why not.
+
+Without its database or its bucket, a running node is "degraded" but ready. All servers of a team
+lose those at the same moment, and a load balancer would then be left with none.
+"""
 
 from __future__ import annotations
 
@@ -15,17 +19,25 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import without_urls
+from dpip.base.units import format_duration
+from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
+from dpip.store.uploads import ObjectStoreUnavailable
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from pathlib import Path
 
     from dpip.node.index import Index
     from dpip.node.supervisor import Supervisor
     from dpip.settings import Settings
+    from dpip.store.stores import Stores
 
 log = logging.getLogger(__name__)
+PARTS = ("background", "bucket", "database", "disk", "routes", "upstream")
 CHECK_INTERVAL = 5.0
 """Seconds between checks for the log."""
+BUCKET_INTERVAL = 3.0
+"""The same for the bucket."""
 DISK_INTERVAL = 60.0
 """The same for the disk, which has to be written to."""
 DISK_AGE = 5.0
@@ -36,7 +48,7 @@ NEARLY_FULL = 256 * 2**20
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """A reason why a node is not ready. `part` is upstream, disk, background or routes.
+    """Why a node is not ready, or with `is_degraded` limited. `part` is one of `PARTS`.
 
     Everybody may see `message` and `hint`, only the owner `detail`. `tasks` are failing background
     tasks.
@@ -47,6 +59,7 @@ class Problem:
     hint: str
     detail: str = ""
     tasks: tuple[str, ...] = ()
+    is_degraded: bool = False
 
     def as_dict(self, *, detailed: bool) -> dict[str, Any]:
         """Return the JSON form."""
@@ -60,34 +73,53 @@ class Problem:
         return fields
 
 
-class Readiness:
-    """Checks whether a node is ready, on request: no background task is needed."""
+def status_of(problems: Sequence[Problem]) -> str:
+    """Return "ok", "degraded" or "not-ready"."""
+    if not problems:
+        return "ok"
+    return "degraded" if all(problem.is_degraded for problem in problems) else "not-ready"
 
-    def __init__(self, settings: Settings, index: Index, supervisor: Supervisor) -> None:
+
+class Readiness:
+    """Checks whether a node is ready. Only the bucket needs a background task for that."""
+
+    def __init__(
+        self, settings: Settings, stored: Stores, index: Index, supervisor: Supervisor
+    ) -> None:
         self._settings = settings
+        self._team_database = stored.state.database
+        self._archives = stored.contents.files
+        self._bucket: Problem | None = None
         self._index = index
         self._supervisor = supervisor
         self._logged: tuple[Problem, ...] = ()
         self._disk: Problem | None = None
         self._disk_at = -inf
 
-    async def describe(self, *, detailed: bool) -> dict[str, Any]:
-        """Return the JSON of `/readyz`; `detailed` is for the owner."""
-        problems = await asyncio.to_thread(self.problems)
-        description: dict[str, Any] = {"status": "not-ready" if problems else "ok"}
+    async def describe(self, *, detailed: bool, part: str = "") -> dict[str, Any]:
+        """Return the JSON of `/readyz`, for all parts or one; `detailed` is for the owner."""
+        problems = [one for one in await asyncio.to_thread(self.problems) if part in {"", one.part}]
+        description: dict[str, Any] = {"status": status_of(problems)}
         if problems:
             description["problems"] = [problem.as_dict(detailed=detailed) for problem in problems]
         return description
 
     def problems(self, disk_age: float = DISK_AGE) -> tuple[Problem, ...]:
-        """Return the current problems; none if the node is ready.
+        """Return the current problems.
 
         The disk is checked if the last check is older than `disk_age` seconds. That may block, so
         call this in a thread.
         """
         if time.monotonic() - self._disk_at > disk_age:
             self._disk, self._disk_at = disk_problem(self._settings.home), time.monotonic()
-        problems = (self._upstream(), self._disk, self._routes(), self._background())
+        problems = (
+            self._database(),
+            self._bucket,
+            self._upstream(),
+            self._disk,
+            self._routes(),
+            self._background(),
+        )
         return tuple(problem for problem in problems if problem is not None)
 
     async def log_changes(self) -> None:
@@ -97,9 +129,33 @@ class Readiness:
         parts = {problem.part for problem in before}
         for problem in now:
             if problem.part not in parts:
-                log.warning("not ready: %s %s", problem.message, problem.detail)
+                status = "degraded" if problem.is_degraded else "not ready"
+                log.warning("%s: %s %s", status, problem.message, problem.detail)
         if before and not now:
             log.info("ready again")
+
+    async def check_bucket(self) -> None:
+        """Find out whether the bucket answers."""
+        try:
+            if isinstance(self._archives, SharedArchiveStore):
+                await asyncio.to_thread(self._archives.check)
+        except RemoteStoreError as error:
+            message = "The bucket does not answer, so private files cannot be downloaded."
+            hint = ObjectStoreUnavailable.default_hint
+            self._bucket = Problem("bucket", message, hint, str(error.strerror), is_degraded=True)
+        else:
+            self._bucket = None
+
+    def _database(self) -> Problem | None:
+        database = self._team_database
+        if database is None or (failure := database.failure) is None:
+            return None
+        if database.confirmed_at is None:
+            message = "This server has not reached the team's database yet, and serves nothing."
+            return Problem("database", message, failure.hint, failure.message)
+        age = format_duration(max(0.0, time.time() - database.confirmed_at))
+        message = f"Without the database, changes are refused. The rules in force are {age} old."
+        return Problem("database", message, failure.hint, failure.message, is_degraded=True)
 
     def _upstream(self) -> Problem | None:
         health = self._index.upstream.health
@@ -133,6 +189,8 @@ class Readiness:
             "; ".join(sorted(hints)) or "See node.log in the home. They are restarted.",
             "; ".join(reasons).replace(home, ""),
             tuple(sorted(failing)),
+            # They most likely fail because of that outage.
+            is_degraded=bool(self._bucket or self._database()),
         )
 
 

@@ -76,7 +76,9 @@ UPLOAD_TIMEOUT = 60.0
 """The same while a part of an archive is sent."""
 
 
-class _ListEntry(NamedTuple):
+class ListEntry(NamedTuple):
+    """What a home knows of an object."""
+
     filename: str
     size: int
     modified: float
@@ -170,7 +172,7 @@ class BucketArchives:
         must_be_shared: bool = True,
     ) -> tuple[StoredArchive, CID] | None:
         """Add an archive that another home has shared; None if the bucket has no good copy."""
-        if self._is_backing_off():
+        if must_be_shared and self._is_backing_off():
             return None
         hasher, digest = FileHasher(), hashlib.blake2b(digest_size=32)
 
@@ -193,8 +195,17 @@ class BucketArchives:
         except (FileNotFoundError, InvalidArgument):
             pass  # the usual case: no home has shared it, and the caller asks its next source
         except OSError as error:
+            if isinstance(error, RemoteStoreError) and not must_be_shared:
+                raise  # It has no other source, and must not pass for lost.
             log.warning("cannot look for %s: %s", filename, error.strerror)
         return None
+
+    def check(self) -> None:
+        """Raise RemoteStoreError unless the bucket answers. If it does, the back-off ends."""
+        # Unlike a request for an object, a listing tells a missing bucket from an empty one.
+        with self._errors(may_be_missing=False):
+            self._bucket.list("check").collect()
+        self._backoff_until = 0.0
 
     def catch_up(self, stop: Callable[[], bool]) -> None:
         """Upload the archives on the local disk, then do what is pending. Raises OSError."""
@@ -217,13 +228,16 @@ class BucketArchives:
                 self._mark_public(path.stem)
 
     def _upload(self, source: Path, sha256: str, filename: str) -> StoredArchive:
-        size = source.stat().st_size
         # The claim comes first, or another home that is just leaving would delete the new object.
         self._claim(sha256)
+        return self._send(source, sha256, filename)
+
+    def _send(self, source: Path, sha256: str, filename: str) -> StoredArchive:
+        size = source.stat().st_size
         with self._errors(may_be_missing=False):
             etag = self._uploads.put(f"{sha256}/archive", source, max_concurrency=4)["e_tag"]
         stored = self._add_entry(
-            sha256, _ListEntry(filename=filename, size=size, modified=time.time(), etag=etag)
+            sha256, ListEntry(filename=filename, size=size, modified=time.time(), etag=etag)
         )
         # Only now, so that `find` has the archive in one place or the other at every moment.
         self._local.delete(sha256)
@@ -249,12 +263,15 @@ class BucketArchives:
         pending = self._pending / f"{sha256}.delete"
         with FileLock(self._list / "delete.lock"), self._errors(may_be_missing=False):
             if pending.exists() and self._entry(sha256) is None:
-                self._delete_object(f"{sha256}/homes/{self._home_id}")
-                # The last home to leave deletes the archive.
-                if not self._bucket.list(f"{sha256}/homes").collect():
-                    self._delete_object(f"{sha256}/archive")
-                    self._delete_object(f"{sha256}/public")
+                self._give_up(sha256, self._home_id)
             pending.unlink(missing_ok=True)
+
+    def _give_up(self, sha256: str, claimant: str) -> None:
+        self._delete_object(f"{sha256}/homes/{claimant}")
+        # The last home to leave deletes the archive.
+        if not self._bucket.list(f"{sha256}/homes").collect():
+            self._delete_object(f"{sha256}/archive")
+            self._delete_object(f"{sha256}/public")
 
     def _delete_object(self, key: str) -> None:
         # An earlier try may have got this far, or another home is deleting it too.
@@ -267,7 +284,7 @@ class BucketArchives:
         filename: str,
         max_size: int,
         on_data: Callable[[bytes], object] = lambda _: None,
-    ) -> _ListEntry:
+    ) -> ListEntry:
         """Hash an object. Raises FileNotFoundError if it is missing, too large or damaged."""
         digest = hashlib.sha256()
         with self._errors():
@@ -282,7 +299,7 @@ class BucketArchives:
             problem = f"{filename} in {self._url} has a wrong size or hash"
             log.error("%s", problem, extra={"fault": "damaged-file"})
             raise FileNotFoundError(errno.ENOENT, problem)
-        return _ListEntry(filename=filename, size=size, modified=time.time(), etag=etag)
+        return ListEntry(filename=filename, size=size, modified=time.time(), etag=etag)
 
     def _read(self, sha256: str, start: int, stop: int) -> bytes:
         """Return a range of an archive, from an object whose hash is known to be right."""
@@ -311,9 +328,7 @@ class BucketArchives:
             raise RemoteStoreError(errno.EIO, f"{self._url}: the archive is being replaced")
         return data
 
-    def _read_unchanged(
-        self, sha256: str, entry: _ListEntry, start: int, stop: int
-    ) -> bytes | None:
+    def _read_unchanged(self, sha256: str, entry: ListEntry, start: int, stop: int) -> bytes | None:
         """Return a range of an object, or None if it has changed since `entry` was written."""
         with self._errors():
             try:
@@ -329,16 +344,16 @@ class BucketArchives:
     def _entry_path(self, sha256: str) -> Path:
         return self._list / sha256[:2] / sha256
 
-    def _entry(self, sha256: str, filename: str | None = None) -> _ListEntry | None:
+    def _entry(self, sha256: str, filename: str | None = None) -> ListEntry | None:
         """Return what the list says about an archive. An unreadable entry counts as none."""
         try:
             # The hash becomes part of a path. Without a file name, it also stands in for that.
             check_names(sha256, sha256 if filename is None else filename)
-            return _ListEntry(*json.loads(self._entry_path(sha256).read_bytes()))
+            return ListEntry(*json.loads(self._entry_path(sha256).read_bytes()))
         except (InvalidArgument, OSError, TypeError, ValueError):
             return None
 
-    def _add_entry(self, sha256: str, entry: _ListEntry) -> StoredArchive:
+    def _add_entry(self, sha256: str, entry: ListEntry) -> StoredArchive:
         write_atomically(self._entry_path(sha256), json.dumps(entry).encode())
         return self._archive(sha256, entry)
 
@@ -346,7 +361,7 @@ class BucketArchives:
         entry = self._entry(sha256, filename)
         return None if entry is None else self._archive(sha256, entry)
 
-    def _archive(self, sha256: str, entry: _ListEntry) -> StoredArchive:
+    def _archive(self, sha256: str, entry: ListEntry) -> StoredArchive:
         def opened() -> BinaryIO:
             return io.BufferedReader(RangeReader(partial(self._read, sha256), entry.size))
 

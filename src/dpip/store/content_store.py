@@ -51,7 +51,7 @@ from dpip.store.owner_files import OwnerFiles
 from dpip.store.prefetched import prefetched_names, stored_hashes
 from dpip.store.shared_packages import SecondaryArchives
 from dpip.store.sqlite import DatabaseTooNew
-from dpip.store.uploads import UploadStore
+from dpip.store.uploads import ObjectStoreUnavailable, UploadStore
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -61,6 +61,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.archive import ArchiveStore, StoredArchive
     from dpip.ipfs.disk import Archive
     from dpip.store.databases import Databases
+    from dpip.store.team_bucket import TeamBucket
 
 PARTIAL_AGE = 2 * 86400.0
 """Seconds for which an interrupted download is kept."""
@@ -82,13 +83,6 @@ class StoreBusy(DpipError):
 
     slug = "store-busy"
     default_hint = "try again; another dpip may be working on the same home"
-
-
-class ObjectStoreUnavailable(DpipError):
-    """The object store with the archives does not answer, or refuses a request."""
-
-    slug = "object-store-unavailable"
-    default_hint = "check the setting archive_url, the credentials and the network"
 
 
 class NotInStore(DpipError):
@@ -163,19 +157,46 @@ def open_uploads(home: Path) -> UploadStore:
 
     Raises DiskFull, HomeNotWritable and UsageError.
     """
-    paths, loaded = Home(home), settings.load({"home": home})
-    with disk_errors(home):
-        for folder in (paths.whole_archives, paths.partial_downloads):
+    return open_uploads_at(settings.load({"home": home}))
+
+
+def open_uploads_at(loaded: settings.Settings) -> UploadStore:
+    """Like `open_uploads`, with other settings than those of the home."""
+    home = Home(loaded.home)
+    with disk_errors(home.root):
+        for folder in (home.whole_archives, home.partial_downloads):
             folder.mkdir(parents=True, exist_ok=True)
     if not loaded.archive_url:
-        return open_local_uploads(paths)
-    location, question_mark, options = loaded.archive_url.partition("?")
-    uploads_url = f"{location.rstrip('/')}/uploads{question_mark}{options}"
-    try:
+        return open_local_uploads(home)
+    with _bucket_setting_errors():
         from dpip.store.bucket import BucketArchives  # noqa: PLC0415 - obstore is optional
+        from dpip.store.team_bucket import TeamUploadStore  # noqa: PLC0415 - the same
 
-        cache = BucketArchives(paths.archives, loaded.archive_url, loaded.timeouts.object_store)
-        uploads = BucketArchives(paths.uploads, uploads_url, loaded.timeouts.object_store)
+        timeout = loaded.timeouts.object_store
+        cache = BucketArchives(home.archives, loaded.archive_url, timeout)
+        if loaded.database_url:
+            return TeamUploadStore(home, open_team_bucket(loaded), cache)
+        return UploadStore(home, BucketArchives(home.uploads, _uploads_url(loaded), timeout), cache)
+
+
+def open_team_bucket(loaded: settings.Settings) -> TeamBucket:
+    """Open the objects of the uploads of a team with several servers. Raises UsageError."""
+    with _bucket_setting_errors():
+        from dpip.store.team_bucket import TeamBucket  # noqa: PLC0415 - obstore is optional
+
+        timeout = loaded.timeouts.object_store
+        return TeamBucket(Home(loaded.home).uploads, _uploads_url(loaded), timeout)
+
+
+def _uploads_url(loaded: settings.Settings) -> str:
+    location, question_mark, options = loaded.archive_url.partition("?")
+    return f"{location.rstrip('/')}/uploads{question_mark}{options}"
+
+
+@contextmanager
+def _bucket_setting_errors() -> Iterator[None]:
+    try:
+        yield
     except ImportError as error:
         raise UsageError(
             f"the setting archive_url needs a package that is not installed: {error.name}",
@@ -183,7 +204,6 @@ def open_uploads(home: Path) -> UploadStore:
         ) from None
     except InvalidArgument as error:
         raise UsageError(f"setting archive_url: {error}") from None
-    return UploadStore(paths, uploads, cache)
 
 
 def open_local_uploads(home: Home) -> UploadStore:

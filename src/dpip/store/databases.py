@@ -30,10 +30,10 @@ class Databases(ExitStack[None]):
     The catalog is opened at its first use. Raises the errors of `State`.
     """
 
-    def __init__(self, home: Path) -> None:
+    def __init__(self, home: Path, *, for_node: bool = False) -> None:
         super().__init__()
         self.home = Home(home)
-        self.state = self.enter_context(closing(State(home)))
+        self.state = self.enter_context(closing(State(home, for_node=for_node)))
 
     @cached_property
     def catalog(self) -> Catalog:

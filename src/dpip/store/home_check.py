@@ -113,8 +113,9 @@ def check_uploads(
             if outage and (stored is None or stored.path is None):
                 # Otherwise each of thousands of files would wait for its own time-out.
                 raise RemoteStoreError(0, outage)
+            stored = store.locate(state, upload)
             problem = _problem(upload, stored, quick=quick and upload.sha256 not in known)
-            if problem and _put_back(store, upload):
+            if problem and _put_back(state, store, upload):
                 problem = ""
         except RemoteStoreError as error:
             outage = str(error.strerror)
@@ -148,7 +149,7 @@ def _problem(upload: UploadRecord, stored: StoredArchive | None, *, quick: bool 
     return "" if is_intact else DAMAGED
 
 
-def _put_back(store: UploadStore, upload: UploadRecord) -> bool:
+def _put_back(state: State, store: UploadStore, upload: UploadRecord) -> bool:
     """Look for another copy of an upload; return whether the home can serve it now."""
     if store.find(upload.sha256) is None and store.find_in_bucket(upload):
         return True
@@ -156,7 +157,7 @@ def _put_back(store: UploadStore, upload: UploadRecord) -> bool:
     if copy is None or _problem(upload, copy):
         return False
     try:
-        store.put_back(upload, copy)
+        store.put_back(state, upload, copy)
     except (DiskFull, HomeNotWritable) as error:
         log.warning("%s stays in the cache for now: %s", upload.filename, error.message)
         # The cached copy is served, unless a damaged upload is in its way.

@@ -96,7 +96,7 @@ class KeptPages:
     def _write(self, outdated: set[str], changed: dict[str, bytes]) -> None:
         # These excerpts are from this very catalog, so they need not be put back into it.
         self._catalog.set_mark(_RESTORED, str(self._catalog.epoch)).result()
-        with self._state.transaction() as connection:
+        with self._state.local_transaction() as connection:
             connection.executemany("DELETE FROM kept_pages WHERE project=?", zip(outdated))
             statement = "INSERT INTO kept_pages (project, excerpts) VALUES (?,?)"
             connection.executemany(statement, changed.items())

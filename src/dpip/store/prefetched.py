@@ -25,7 +25,7 @@ def keep_prefetched(
     names = set(filenames)
     # As JSON, because a path need not be valid Unicode.
     path = json.dumps(str(project.parent.resolve() / project.name))
-    with state.transaction() as connection:
+    with state.local_transaction() as connection:
         query = "SELECT filenames FROM prefetches WHERE install=?"
         if not replace and (row := connection.execute(query, (install,)).fetchone()):
             names.update(json.loads(row[0]))

@@ -36,7 +36,7 @@ _PASSED_ON = ("rulings", "routes", "owner_log", "quarantines")
 """The tables that a secondary may change. Their rows need nothing else, and have keys."""
 _PREFETCHES = ("prefetches", "prefetch_trials")
 """The tables in which a secondary has the primary's rows beside its own."""
-_OF_EACH_NODE = ("teams", "own_rules", "known_serials", "kept_pages", *_PREFETCHES)
+_OF_EACH_NODE = ("teams", "own_rules", "known_serials", "kept_pages", "notes", *_PREFETCHES)
 """The tables that each node writes for itself."""
 FROM_PRIMARY = "keeper:"  # stored rows keep the earlier word
 """Before the key of a team, in a secondary's table `teams`: the row with the primary's rules."""

@@ -13,24 +13,32 @@ and whether there are rules, which must hold without the features too (decision 
 
 It has no write-ahead log. Writes are rare, and so each commit is in the one file, whose loss is
 noticed.
+
+With the setting `database_url`, changes go to PostgreSQL instead, and this file is only a cache for
+reading (`postgres/`). `State` hides that, as long as each change is written as `sql.py` says.
 """
 
 from __future__ import annotations
 
 import contextlib
 import json
+import logging
 import sqlite3
 import threading
 import time
 from dataclasses import dataclass, replace
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from dpip.base.errors import DpipError
-from dpip.base.system.databases import check_integrity
+from dpip import settings
+from dpip.base.errors import DpipError, UsageError
+from dpip.base.system.databases import check_integrity, is_damage, rename_damaged
 from dpip.home import Home, disk_errors, prepare, protect
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, add_team_routes, project_of, uploads_of
 from dpip.store import disk_reserve, owner_log, shared_state
 from dpip.store.owner_log import Step
+from dpip.store.postgres.model import DatabaseUnavailable, WrongDatabase
+from dpip.store.sql import upsert_into
 from dpip.store.sqlite import DatabaseDamaged, from_sqlite, open_database
 from dpip.store.state_schema import FORMAT
 
@@ -38,7 +46,12 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
+    from dpip.store.postgres.database import TeamDatabase
+    from dpip.store.sql import Connection
+
+log = logging.getLogger(__name__)
 T = TypeVar("T")
+SET_ROUTE = upsert_into("routes", "pattern", "source")
 LISTED_UPLOADS = "SELECT filename, sha256, size, project FROM uploads WHERE deleted=0"
 """The query for each `UploadRecord`."""
 _MARK = "This home has a state.db. dpip refuses to run without it, as it lists the private names.\n"
@@ -89,21 +102,31 @@ class State:
     """The open `state.db` of a home, which is created if necessary. Thread-safe.
 
     Opening and all methods raise StateLost, HomeNotWritable, DiskFull, DatabaseBusy, HomeTooOld and
-    DatabaseTooNew.
+    DatabaseTooNew. With PostgreSQL, opening and changes also raise DatabaseUnavailable.
+
+    `for_node` refuses a wrong database, but not one that is down, which a node waits for.
+    `without_database` ignores the setting `database_url`, for a home that is being put together.
     """
 
-    def __init__(self, home: Path) -> None:
+    def __init__(
+        self, home: Path, *, for_node: bool = False, without_database: bool = False
+    ) -> None:
         paths = Home(home)
+        uses_database = not without_database and settings.has_database(home)
+        self.database = self._team_database(paths) if uses_database else None
         self._home, self._path, self._lock = paths, paths.state, threading.Lock()
         prepare(home)
         paths.claim_databases()
+        is_cache = uses_database and paths.cache_mark.exists()
+        if is_cache and for_node:
+            _discard_if_damaged(paths)
         if paths.is_secondary and not self._path.exists():
             # A secondary has only a copy, which the cleaning of temporary files may take.
             with disk_errors(home):
                 paths.state_mark.unlink(missing_ok=True)
                 paths.state_version.unlink(missing_ok=True)
         # The mark is written after the database and read before it, so a new home is never refused.
-        had_one = paths.needs_state()
+        had_one = paths.needs_state() and not is_cache
         if paths.restore_lock.exists():
             raise StateLost(
                 f"the restore of a backup into {home} has not finished",
@@ -123,13 +146,71 @@ class State:
             if not paths.state_mark.exists():
                 paths.state_mark.write_text(_MARK)
         try:
-            self.catch_up()
+            self.is_shared = uses_database or bool(self.database_id())
+            """Whether PostgreSQL has the state, even if this process lacks its URL."""
+            self._catch_up_at_start(for_node=for_node)
         except BaseException:
             self.close()
             raise
 
+    def _team_database(self, home: Home) -> TeamDatabase:
+        home.require_primary("the setting database_url")
+        loaded = settings.load({"home": home.root})
+        require_postgres(loaded)
+        from dpip.store.postgres.database import TeamDatabase  # noqa: PLC0415 - optional
+
+        return TeamDatabase(loaded, home, self.connection)
+
+    def _catch_up_at_start(self, *, for_node: bool) -> None:
+        # In this order, because another process may be filling the cache.
+        if self.database is not None and self.has_decisions() and not self.database_id():
+            raise WrongDatabase(
+                f"{self._home.root} has tokens, uploads or rules of its own, which the database"
+                " would replace",
+                hint="move them to an empty database with `dpip node migrate`, or use a new home",
+            )
+        try:
+            if for_node and self.is_shared:
+                self.require_database()
+            else:
+                self.catch_up()
+        except DatabaseUnavailable as error:
+            if for_node:
+                if isinstance(error, WrongDatabase):
+                    raise
+            elif self.database_id():
+                log.warning("%s; using this server's last copy of it", error.message)
+            else:
+                raise
+
+    @property
+    def version(self) -> object:
+        """A value that changes when this file gets new rules from PostgreSQL; None without that."""
+        rows = self.read("SELECT database_id, rules_number FROM cached_database")
+        return rows[0] if rows else None
+
+    def database_id(self) -> str:
+        """Return the ID of the database that this file is a cache of; "" if it is none."""
+        return "".join(row[0] for row in self.read("SELECT database_id FROM cached_database"))
+
+    def require_database(self) -> None:
+        """Catch up with PostgreSQL. Raises DatabaseUnavailable, at once if it is known to hang."""
+        self._configured_database().require_response()
+        self.catch_up()
+
+    def _configured_database(self) -> TeamDatabase:
+        if self.database is None:
+            raise WrongDatabase(
+                f"the state of {self._home.root} is in PostgreSQL, but database_url is not set",
+                hint="set it again. To go back to SQLite, restore a backup into a new home",
+            )
+        return self.database
+
     def catch_up(self) -> None:
-        """Apply what other machines that share the home have changed."""
+        """Apply what other machines that share the home or the database have changed."""
+        if self.database is not None:
+            self.even_if_full(self.database.update_cache)
+            return
         update = shared_state.copy_in if self._home.is_secondary else shared_state.take_in
 
         def apply() -> None:
@@ -156,12 +237,14 @@ class State:
 
     def close(self) -> None:
         """Close the database."""
+        if self.database is not None:
+            self.database.close()
         with self._lock:
             self._connection.close()
 
     @contextlib.contextmanager
     def connection(self) -> Iterator[sqlite3.Connection]:
-        """Yield the connection to one thread at a time. Each statement commits by itself."""
+        """Yield the file's connection to one thread at a time. Each statement commits by itself."""
         with self._lock, _damage_as_loss():
             try:
                 yield self._connection
@@ -169,29 +252,57 @@ class State:
                 raise from_sqlite(error, self._path) from None
 
     @contextlib.contextmanager
-    def transaction(self) -> Iterator[sqlite3.Connection]:
-        """Yield the connection in a transaction, which is on disk when the context ends."""
+    def transaction(self) -> Iterator[Connection]:
+        """Yield a transaction, beside which no other one runs. It is durable when the context ends.
+
+        With PostgreSQL, `read` may be used inside, and shows the state from before.
+        """
+        if self.is_shared:
+            with self._configured_database().transaction() as database:
+                yield database
+            self.catch_up()
+        else:
+            with self.local_transaction() as connection:
+                yield connection
+
+    @contextlib.contextmanager
+    def local_transaction(self) -> Iterator[sqlite3.Connection]:
+        """Like `transaction`, for the tables that stay in this file (`OF_EACH_SERVER`)."""
         with self.connection() as connection, connection:
             connection.execute("BEGIN IMMEDIATE")
             yield connection
 
     @contextlib.contextmanager
-    def transaction_for_all_machines(self) -> Iterator[sqlite3.Connection]:
+    def transaction_for_all_machines(self) -> Iterator[Connection]:
         """Like `transaction`, for a change that the node of a secondary passes on to the others."""
-        passing_on = self.passing_on() if self._home.is_secondary else contextlib.nullcontext()
-        with self.connection() as connection, passing_on, connection:
-            connection.execute("BEGIN IMMEDIATE")
-            yield connection
+        if self._home.is_secondary:
+            with self.connection() as connection, self.passing_on(), connection:
+                connection.execute("BEGIN IMMEDIATE")
+                yield connection
+        else:
+            with self.transaction() as database:
+                yield database
+
+    def transaction_for_notes(self) -> contextlib.AbstractContextManager[Connection]:
+        """Return a transaction for the table `notes`: see `notes.py`."""
+        if self.is_shared:
+            return self._configured_database().for_notes()
+        return self.local_transaction()
 
     def read(self, query: str, *values: object) -> list[Any]:
-        """Return the rows of a query."""
+        """Return the rows of a query. It never waits for the network."""
         with self.connection() as connection:
             return connection.execute(query, values).fetchall()
 
     def write(self, statement: str, *values: object) -> int:
         """Execute a statement durably; return the number of changed rows."""
+        with self.transaction() as database:
+            return database.execute(statement, values).rowcount
+
+    def write_locally(self, statement: str, *values: object) -> None:
+        """Like `write`, for the tables that stay in this file."""
         with self.connection() as connection:
-            return connection.execute(statement, values).rowcount
+            connection.execute(statement, values)
 
     def even_if_full(self, change: Callable[[], T]) -> T:
         """Make a change that must not wait for free space. See `disk_reserve.with_room`."""
@@ -212,7 +323,7 @@ class State:
                 if database.execute("DELETE FROM routes WHERE pattern=?", (page,)).rowcount:
                     statement = "UPDATE uploads SET project=? WHERE project=?"
                     database.execute(statement, (pattern, page))
-            database.execute("REPLACE INTO routes VALUES (?,?)", (pattern, source))
+            database.execute(SET_ROUTE, (pattern, source))
             step = Step.UNROUTE if source == DEFAULT_SOURCE else Step.ROUTE
             # The URL of an index may hold a token, and the log outlives the route.
             shown = "another index" if "://" in source else source
@@ -306,7 +417,7 @@ class State:
 
     def record_loss(self, sha256: str, problem: str) -> None:
         """Record that the bytes of an upload are lost."""
-        self.write(
+        self.write_locally(
             "INSERT INTO lost_uploads (sha256, problem) VALUES (?,?)"
             " ON CONFLICT (sha256) DO UPDATE SET problem=excluded.problem",
             sha256,
@@ -315,7 +426,7 @@ class State:
 
     def forget_loss(self, sha256: str) -> None:
         """Record that the bytes of an upload are intact."""
-        self.write("DELETE FROM lost_uploads WHERE sha256=?", sha256)
+        self.write_locally("DELETE FROM lost_uploads WHERE sha256=?", sha256)
 
     def valid_tokens(self) -> list[TokenName]:
         """Return the tokens and invitations that have not expired, sorted by name."""
@@ -327,9 +438,39 @@ class State:
         """Return whether there is a token that can only read, as that of an invitation."""
         return bool(self.read("SELECT 1 FROM tokens WHERE projects='[]' LIMIT 1"))
 
+    def has_decisions(self) -> bool:
+        """Return whether there is anything that people have made: tokens, uploads or rules."""
+        tables = ("tokens", "uploads", "routes", "rulings", "owner_log")
+        return any(self.read(f"SELECT 1 FROM {table} LIMIT 1") for table in tables)
+
     def has_rule_entries(self) -> bool:
         """Return whether anything was ever blocked, allowed or in quarantine."""
         return bool(self.read("SELECT 1 FROM rulings UNION ALL SELECT 1 FROM quarantines LIMIT 1"))
+
+
+def _discard_if_damaged(home: Home) -> None:
+    """Move a damaged `state.db` aside. It is filled again from PostgreSQL."""
+    try:
+        if home.state.exists():
+            check_integrity(home.state)
+    except sqlite3.Error as error:
+        if is_damage(error):
+            with disk_errors(home.root):
+                log.warning("%s was damaged; it is now %s", home.state, rename_damaged(home.state))
+
+
+def require_postgres(loaded: settings.Settings) -> None:
+    """Raise UsageError unless `database_url` comes with a bucket, and psycopg is installed."""
+    if not loaded.archive_url:
+        raise UsageError(
+            "the setting database_url needs a bucket, in which all servers find the uploads",
+            hint="set archive_url too, for example to s3://bucket/prefix",
+        )
+    if find_spec("psycopg") is None:
+        raise UsageError(
+            "the setting database_url needs a package that is not installed: psycopg",
+            hint="install dpip with the extra postgres, or run `pip install 'psycopg[binary]'`",
+        )
 
 
 @contextlib.contextmanager

@@ -5,6 +5,8 @@ home and an upgraded one cannot differ.
 
 To change a table, add a migration under the next number, and never edit one that was released. Then
 keep a home and a backup of the new format for the tests: see `tests/contract/make_home.py`.
+
+PostgreSQL runs the same SQL (`postgres/schema.py`), but not the functions in `then`.
 """
 
 from __future__ import annotations
@@ -70,6 +72,25 @@ CREATE TABLE prefetch_trials (install TEXT PRIMARY KEY, result TEXT NOT NULL);
 CREATE TABLE kept_pages (project TEXT PRIMARY KEY, excerpts BLOB NOT NULL);
 """
 
+_FORMAT_5 = """
+CREATE TABLE notes (
+  kind TEXT NOT NULL, subject TEXT NOT NULL, at DOUBLE PRECISION NOT NULL, body TEXT NOT NULL,
+  PRIMARY KEY (kind, subject)
+);
+CREATE TABLE team_settings (name TEXT PRIMARY KEY, value TEXT NOT NULL);
+CREATE TABLE team_files (path TEXT PRIMARY KEY, sha256 TEXT NOT NULL, content BLOB NOT NULL);
+CREATE TABLE cached_database (
+  database_id TEXT PRIMARY KEY, team_id TEXT NOT NULL, created DOUBLE PRECISION NOT NULL,
+  format INTEGER NOT NULL, bucket TEXT NOT NULL, change_number BIGINT NOT NULL,
+  change_id TEXT NOT NULL, rules_number BIGINT NOT NULL
+);
+"""
+
+OF_EACH_SERVER = (
+    "teams", "lost_uploads", "prefetches", "prefetch_trials", "kept_pages", "cached_database",
+)  # fmt: skip
+"""The tables about one home and its cache. PostgreSQL lacks them: see `local_transaction`."""
+
 
 def _carry_over_from_cache(state: sqlite3.Connection, folder: Path) -> None:
     from dpip.store.from_cache import carry_over  # noqa: PLC0415 - slow, rarely needed
@@ -77,10 +98,11 @@ def _carry_over_from_cache(state: sqlite3.Connection, folder: Path) -> None:
     carry_over(state, folder)
 
 
-MIGRATIONS = {4: Migration(_FORMAT_4, then=(_carry_over_from_cache,))}
+MIGRATIONS = {4: Migration(_FORMAT_4, then=(_carry_over_from_cache,)), 5: Migration(_FORMAT_5)}
 """By the format that each leads to."""
 
-_SCHEMA = _OLDEST_TABLES + "".join(migration.sql for migration in MIGRATIONS.values())
+SQL_BY_FORMAT = {3: _OLDEST_TABLES} | {number: each.sql for number, each in MIGRATIONS.items()}
+_SCHEMA = "".join(SQL_BY_FORMAT.values())
 FORMAT = DatabaseFormat(
     version=max(MIGRATIONS),
     schema=lambda: _SCHEMA,

@@ -38,7 +38,7 @@ class Stores(Databases):
 
     def __init__(self, home: Path) -> None:
         was_full = disk_reserve.release(home)
-        super().__init__(home)
+        super().__init__(home, for_node=True)
         # Opening reads only a few pages. Damage elsewhere could hide a private name or a block.
         self.state.check()
         if self.home.is_secondary:

@@ -18,7 +18,7 @@ import logging
 import os
 import shutil
 import tempfile
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from heapq import merge
 from itertools import groupby
@@ -26,9 +26,11 @@ from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from dpip.base.errors import DpipError
 from dpip.base.system.locks import writing
 from dpip.home import disk_errors
-from dpip.ipfs.archive import SharedArchiveStore
+from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
+from dpip.store.postgres.model import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -39,6 +41,14 @@ if TYPE_CHECKING:
     from dpip.store.state import State, UploadRecord
 
 log = logging.getLogger(__name__)
+
+
+class ObjectStoreUnavailable(DpipError):
+    """The object store with the archives does not answer, or refuses a request."""
+
+    slug = "object-store-unavailable"
+    default_hint = "check the setting archive_url, the credentials and the network"
+    http_status = 503
 
 
 class NewFile(NamedTuple):
@@ -68,6 +78,10 @@ class UploadStore:
         """Return an uploaded file, without reading it. Does not use the network."""
         return self._uploads.find(sha256, filename)
 
+    def locate(self, state: State, upload: UploadRecord) -> StoredArchive | None:  # noqa: ARG002
+        """Like `find`, for a listed upload. It may use the network, and raise RemoteStoreError."""
+        return self.find(upload.sha256, upload.filename)
+
     def __iter__(self) -> Iterator[StoredArchive]:
         """Iterate over the stored files, whether or not `state.db` lists them."""
         return iter(self._uploads)
@@ -91,31 +105,43 @@ class UploadStore:
             new_hashes = {file.sha256 for file in files if self.find(file.sha256) is None}
             try:
                 for file in files:
-                    _put_copy(self._uploads, file)
+                    self._store(state, file)
                 yield
             except Exception:
                 for sha256 in new_hashes:
-                    if not state.listed_uploads(sha256):
-                        self._uploads.delete(sha256)
+                    self._remove(state, sha256)
                 raise
             for file in files:
                 state.forget_loss(file.sha256)
 
-    def put_back(self, upload: UploadRecord, copy: StoredArchive) -> None:
+    def put_back(self, state: State, upload: UploadRecord, copy: StoredArchive) -> None:
         """Store a verified copy of a listed upload. Raises DiskFull and HomeNotWritable."""
         with self._locked(), copy.as_file() as path:
-            _put_copy(self._uploads, NewFile(path, upload.sha256, upload.filename))
+            self._store(state, NewFile(path, upload.sha256, upload.filename))
 
     def find_in_bucket(self, upload: UploadRecord) -> bool:
         """Ask the bucket for an upload that `find` does not know; return whether it is intact.
 
         `find` reads only the home's own list of the bucket. That list may be lost or from an old
-        backup, or an operator may have put a lost object back.
+        backup, or an operator may have put a lost object back. Raises RemoteStoreError.
         """
         bucket = self._uploads
         return isinstance(bucket, SharedArchiveStore) and bool(
             bucket.adopt(upload.sha256, upload.filename, upload.size, must_be_shared=False)
         )
+
+    @contextmanager
+    def deleting(self, state: State) -> Iterator[None]:
+        """Release the files of the uploads that a block deletes in `state`."""
+        before = state.listed_uploads()
+        yield
+        remaining = state.listed_upload_hashes()
+        # During an outage of the bucket, the server that has received a file releases it later.
+        with suppress(RemoteStoreError):
+            for upload in before:
+                if upload.sha256 not in remaining:
+                    self.locate(state, upload)
+        self.release_deleted(state)
 
     def release_deleted(self, state: State) -> None:
         """Move the files of deleted uploads to the cache, where they can be evicted.
@@ -133,9 +159,16 @@ class UploadStore:
                     if self.cache.find(sha256) is None and stored.hash_if_present() == sha256:
                         with stored.as_file() as path:
                             _put_copy(self.cache, NewFile(path, sha256, stored.filename))
-                    self._uploads.delete(sha256)
-                except OSError as error:
+                    self._remove(state, sha256)
+                except (OSError, DatabaseUnavailable) as error:
                     log.warning("the deleted %s still takes space: %s", stored.filename, error)
+
+    def _store(self, state: State, file: NewFile) -> None:  # noqa: ARG002
+        _put_copy(self._uploads, file)
+
+    def _remove(self, state: State, sha256: str) -> None:
+        if not state.listed_uploads(sha256):
+            self._uploads.delete(sha256)
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
@@ -203,6 +236,10 @@ class _CacheAndUploadsInBucket(CacheAndUploads):
 
     def adopt(self, *args: Any, **options: Any) -> tuple[StoredArchive, CID] | None:
         return self._cache.adopt(*args, **options)
+
+    def check(self) -> None:
+        self._cache.check()
+        self._uploads.check()
 
     def catch_up(self, stop: Callable[[], bool]) -> None:
         self._uploads.catch_up(stop)

@@ -81,7 +81,7 @@ def test_file_name_cannot_be_reused(private: PrivatePackages) -> None:
     private.add_file(upload(), NOW)
     with pytest.raises(FileExists):
         private.add_file(upload(content=b"2"), NOW)
-    assert private.delete("tool-1-py3-none-any.whl", "me") == "tool"
+    private.delete(["tool-1-py3-none-any.whl"], "me")
     with pytest.raises(FileExists):
         private.add_file(upload(content=b"2"), NOW)
     assert private.has_project("tool"), "a name stays private after its last file was deleted"
@@ -113,7 +113,7 @@ def test_other_spelling_is_the_same_file(
 ) -> None:
     assert private.add_file(upload(first), NOW)
     if deleted:
-        private.delete(first, "me")
+        private.delete([first], "me")
     with pytest.raises(FileExists, match=f"{first} already exists"):
         private.add_file(upload(again, b"2"), NOW)
     assert private.add_file(upload(again), NOW) is deleted, "the same content is accepted"

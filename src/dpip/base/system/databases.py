@@ -228,7 +228,7 @@ def _migrate(
     if not all(later in format_.migrations for later in later_versions):
         raise FormatTooOld(f"{path} has format {version}, which this release does not read")
     if format_.keeps_copy:
-        _keep_copy(path, path.with_suffix(f".format-{version}{path.suffix}"))
+        keep_copy(path, path.with_suffix(f".format-{version}{path.suffix}"))
     for later in later_versions:
         migration = format_.migrations[later]
         _execute(database, migration.sql)
@@ -236,7 +236,7 @@ def _migrate(
             step(database, folder)
 
 
-def _keep_copy(path: Path, target: Path) -> None:
+def keep_copy(path: Path, target: Path) -> None:
     """Copy a database durably. The caller holds its write lock, so the copy is the last state."""
     with _scratch_beside(path) as scratch:
         snapshot(path, scratch)

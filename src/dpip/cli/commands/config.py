@@ -19,9 +19,12 @@ from dpip.base.output import OutputFile
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
-from dpip.client import control
+from dpip.client import changes, control
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipc.admin import Admin
+from dpip.store import team_config
+from dpip.store.postgres.model import WrongDatabase
+from dpip.store.state import State
 
 if TYPE_CHECKING:
     import argparse
@@ -52,20 +55,60 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
     if args.action == "list":
-        return _list(settings.load(), as_json=args.json)
+        loaded = settings.load()
+        try:
+            loaded = in_force(loaded)
+        except DpipError as error:
+            # This list is where one looks for a wrong setting.
+            sys.stderr.write(f"warning: the team's settings are not shown: {error.message}\n")
+        return _list(loaded, as_json=args.json)
     name = args.name.replace("-", "_")
     if args.action == "get":
         settings.check_name(name)
-        value = _plain(getattr(settings.load(), name))
+        loaded = settings.load()
+        value = _plain(getattr(in_force(loaded) if name in settings.OF_THE_TEAM else loaded, name))
         sys.stdout.write((json.dumps(value) if args.json else settings.as_text(name, value)) + "\n")
         return 0
     # The settings are not loaded, so that an invalid one can be corrected.
     home = settings.find_home()
     text = _joined(name, args.value) if args.action == "set" else None
     command_table: CommandTable = args.command_table
-    apply(home, name, change(home, name, text, command_table.setting_checks(name)))
+    update(home, name, text, command_table.setting_checks(name))
     print_summary(f"Set {name}" if args.action == "set" else f"Reset {name} to its default")
     return 0
+
+
+def in_force(loaded: settings.Settings) -> settings.Settings:
+    """Return the settings with those that the team's database has, if the home uses one."""
+    if not _is_server_of_team(loaded.home):
+        return loaded
+    with contextlib.closing(State(loaded.home)) as state:
+        return team_config.with_team_settings(loaded, state)
+
+
+def update(
+    home: Path,
+    name: str,
+    value: str | None,
+    checks: Iterable[Callable[[settings.Settings], None]] = (),
+) -> None:
+    """Change a setting where it is kept, and apply it. The arguments are those of `change`."""
+    if name not in settings.OF_THE_TEAM or not _is_server_of_team(home):
+        apply(home, name, change(home, name, value, checks))
+        return
+    parsed = None if value is None else _plain(_checked(home, name, value, checks))
+    changes.change(home, team_config.set_team_setting, name=name, value=parsed)
+    if name == "trusted_nodes":
+        sys.stderr.write("warning: restart each server, so that it applies this to its peers\n")
+
+
+def _is_server_of_team(home: Path) -> bool:
+    """Return whether a home's state is in PostgreSQL. Before `dpip node migrate`, it is not."""
+    if settings.has_database(home) and not Home(home).cache_mark.exists():
+        # A new home gets the mark if the database has a team.
+        with contextlib.suppress(WrongDatabase, UsageError):
+            State(home).close()
+    return Home(home).cache_mark.exists()
 
 
 def _joined(name: str, arguments: list[str]) -> str:
@@ -81,6 +124,8 @@ def _joined(name: str, arguments: list[str]) -> str:
 def _list(config: settings.Settings, *, as_json: bool) -> int:
     values = {name: _masked(name, _plain(getattr(config, name))) for name in settings.names()}
     origins = settings.origins(config.home)
+    if Home(config.home).cache_mark.exists():
+        origins |= dict.fromkeys(settings.OF_THE_TEAM, "database")
     width = max(map(len, values))
     strings = {name: settings.as_text(name, value) for name, value in values.items()}
     lines = [f"{name:<{width}}  {text}  ({origins[name]})" for name, text in strings.items()]

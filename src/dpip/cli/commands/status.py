@@ -101,7 +101,9 @@ def _described(
         lines.append("network: upstream is not reached; snapshots and stored packages are served")
     for describe_transfers in command_table.status_of_transfers():
         lines += describe_transfers(facts, loaded)
-    lines += [f"{key}: {facts[key]}" for key in ("url", "upstream", "home") if facts.get(key)]
+    lines += [
+        f"{key}: {facts[key]}" for key in ("url", "upstream", "state", "home") if facts.get(key)
+    ]
     if secondary := facts.get("guest"):
         lines.append(
             "shared: {keeper} is the primary; downloads here go to {folder}".format(**secondary)

@@ -2,6 +2,8 @@
 
 A copy has only the records about malware in Python packages, without their long texts. That is
 little enough to be kept in memory, as the members of a team do with the records that they get.
+
+Several servers of a team each load the feeds, but all use the one copy in their database.
 """
 
 from __future__ import annotations
@@ -15,10 +17,13 @@ from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
 from dpip.features.guard.osv import Advisory  # noqa: TC001 - msgspec reads the type
 from dpip.home import Home
+from dpip.store import team_config
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
     from pathlib import Path
+
+    from dpip.store.state import State
 
 
 class NoOsvData(DpipError):
@@ -45,10 +50,22 @@ def copy_of(home: Path, feed: str) -> Path:
     return Home(home).advisories(blake2b(feed.encode(), digest_size=8).hexdigest())
 
 
-def read_copy(path: Path) -> FeedCopy:
-    """Return the copy of a feed; an empty one if it was never loaded. Raises NoOsvData."""
+def in_database(path: Path) -> Path:
+    """Return the name under which a team's database has the copy at a path."""
+    return Home.guard / path.name
+
+
+def read_copy(path: Path, shared: State | None = None) -> FeedCopy:
+    """Return the copy of a feed; an empty one if it was never loaded. Raises NoOsvData.
+
+    With `shared`, that is the copy in the team's database.
+    """
     try:
-        return msgspec.json.decode(path.read_bytes(), type=FeedCopy)
+        if shared is None:
+            content = path.read_bytes()
+        else:
+            content = team_config.read_file(shared, in_database(path)) or b"{}"
+        return msgspec.json.decode(content, type=FeedCopy)
     except FileNotFoundError:
         return FeedCopy()
     except (OSError, ValueError, msgspec.DecodeError) as error:
@@ -59,7 +76,8 @@ def read_copy(path: Path) -> FeedCopy:
 class Advisories:
     """The records of all feeds. Other threads may read while one reloads."""
 
-    def __init__(self, home: Path, feeds: Sequence[str]) -> None:
+    def __init__(self, home: Path, feeds: Sequence[str], stored: State | None = None) -> None:
+        self._shared = stored if stored is not None and stored.is_shared else None
         self._paths = [copy_of(home, feed) for feed in feeds]
         self._advisories: dict[str, list[Advisory]] | NoOsvData = {}
         self.version: tuple[str, ...] = ()
@@ -73,15 +91,20 @@ class Advisories:
 
     def reload(self) -> None:
         """Read the copies again if one was replaced."""
-        version = tuple(state(str(path)) for path in self._paths)
+        version = tuple(map(self._version_of, self._paths))
         if version == self.version:
             return
         try:
-            self._advisories = _by_project(map(read_copy, self._paths))
+            self._advisories = _by_project(read_copy(path, self._shared) for path in self._paths)
         except NoOsvData as error:
             # The node must start all the same, for it replaces the copy.
             self._advisories = error
         self.version = version
+
+    def _version_of(self, path: Path) -> str:
+        if self._shared is None:
+            return state(str(path))
+        return team_config.file_digest(self._shared, in_database(path))
 
     def malicious(self) -> dict[str, list[Advisory]]:
         """Return the records by project. Raises NoOsvData: a damaged copy lifts no block."""

@@ -21,14 +21,16 @@ from dpip.base.errors import DpipError
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import local_path, without_credentials
 from dpip.base.system.files import write_atomically
-from dpip.features.guard.advisories import FeedCopy, NoOsvData, copy_of, read_copy
+from dpip.features.guard.advisories import FeedCopy, NoOsvData, copy_of, in_database, read_copy
 from dpip.features.guard.osv import decode_advisory
 from dpip.home import Home, prepare
+from dpip.store import team_config
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from dpip.base.http.transport import Transport
+    from dpip.store.state import State
 
 MAX_FEED = 256 * 2**20
 """Bytes of a feed, which is read whole."""
@@ -51,9 +53,17 @@ def local_place(home: Path, feed: str) -> Path | None:
     return Home(home).shared.root / Path(feed).expanduser()
 
 
-def update(home: Path, feed: str, transport: Transport, *, force: bool = False) -> FeedCopy:
-    """Load a feed if it has changed. Raises NoOsvData."""
+def update(
+    home: Path, feed: str, transport: Transport, *, force: bool = False, shared: State | None = None
+) -> FeedCopy:
+    """Load a feed if it has changed; with `shared`, for all servers of a team. Raises NoOsvData."""
     target = copy_of(home, feed)
+    place = local_place(home, feed)
+    if shared is not None:
+        if not team_config.file_digest(shared, in_database(target)):
+            target.unlink(missing_ok=True)  # The database was restored, and needs it again.
+        elif place is not None and not place.exists():
+            return read_copy(target, shared)  # Another server has the file, which is enough.
     prepare(home)
     prepare(target.parent)
     try:
@@ -62,7 +72,7 @@ def update(home: Path, feed: str, transport: Transport, *, force: bool = False) 
                 old = FeedCopy() if force else read_copy(target)
             except NoOsvData:
                 old = FeedCopy()  # a damaged copy is replaced
-            if (place := local_place(home, feed)) is not None:
+            if place is not None:
                 validator, content = state(str(place)), _read_file(place)
             else:
                 validator, content = _download(transport, feed, old.validator)
@@ -70,10 +80,28 @@ def update(home: Path, feed: str, transport: Transport, *, force: bool = False) 
                 return old
             new = _load(_records_in(content), validator)
             _keep_blocks(old, new)
+            if shared is not None:
+                _share(shared, target, new, may_lift_blocks=force or bool(old.validator))
             write_atomically(target, msgspec.json.encode(new))
             return new
     except (OSError, DpipError, *_BAD_ZIP, *_INVALID) as error:
         raise NoOsvData(f"cannot load {without_credentials(feed)}: {error}") from None
+
+
+def _share(shared: State, path: Path, new: FeedCopy, *, may_lift_blocks: bool) -> None:
+    """Update the copy in the team's database.
+
+    A server that loads a feed for the first time has not seen it change. Its file may be an old
+    one from an image, so it only adds records.
+    """
+    with shared.transaction() as database:
+        earlier = [] if may_lift_blocks else read_copy(path, shared).malicious
+        records = sorted([*earlier, *new.malicious], key=lambda each: (each.id, each.modified))
+        latest = list({record.id: record for record in records}.values())
+        # Without the validator, which for a file differs from server to server.
+        content = msgspec.json.encode(FeedCopy("", new.records, new.invalid, latest))
+        if content != team_config.read_file(shared, in_database(path)):
+            team_config.write_file(database, in_database(path), content)
 
 
 def _read_file(path: Path) -> bytes:

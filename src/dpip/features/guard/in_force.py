@@ -19,6 +19,8 @@ def is_guarded(settings: Settings) -> bool:
     """Return whether a home has a cooldown, OSV feeds, blocks or a team; they need a node."""
     if parse_duration(settings.cooldown) or settings.osv_feeds or settings.team:
         return True
+    if settings.database_url or Home(settings.home).cache_mark.exists():
+        return True  # Another server may make a rule at any moment.
     if not Home(settings.home).has_state():
         return False
     from dpip.store.state import State  # noqa: PLC0415 - slow, rarely needed

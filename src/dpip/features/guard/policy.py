@@ -49,6 +49,7 @@ from dpip.store.catalog.file_records import BY_URL
 from dpip.store.catalog.tombstones import NEVER_LISTED, Reason, has_vanished
 from dpip.store.quarantine import with_report_of_team
 from dpip.store.quarantine_table import Quarantines
+from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -76,14 +77,11 @@ class GuardPolicy:
     ) -> None:
         self.quarantines = quarantines or Quarantines(state)
         self.first_seen = Home(settings.home).first_seen
-        self._settings = settings
-        self.feed_count = len(settings.osv_feeds)
-        self._issuers = {"", *map(key_hash, settings.trusted_nodes)}
+        self._stored = state
+        self._use_settings(with_team_settings(settings, state))
         self._reloading = threading.Lock()
         self.log = RuleLog(state)
-        self.advisories = Advisories(settings.home, settings.osv_feeds)
-        self.cooldown = Cooldown(parse_duration(settings.cooldown), settings.cooldown_exceptions)
-        self._stored, self.team_serial = state, 0
+        self.team_serial = 0
         self.team = TeamRules()
         self.rule_entries: list[RuleEntry] = []
         self.blocks: list[RuleEntry] = []
@@ -99,6 +97,14 @@ class GuardPolicy:
         self._state: object = None
         self.reload()
 
+    def _use_settings(self, settings: Settings) -> None:
+        self.settings = settings
+        """Those in force. With several servers, the team's can change while a node runs."""
+        self.feed_count = len(settings.osv_feeds)
+        self._issuers = {"", *map(key_hash, settings.trusted_nodes)}
+        self.advisories = Advisories(settings.home, settings.osv_feeds, self._stored)
+        self.cooldown = Cooldown(parse_duration(settings.cooldown), settings.cooldown_exceptions)
+
     @property
     def version(self) -> int:
         """A number that grows whenever a rule or a quarantine changes."""
@@ -112,7 +118,7 @@ class GuardPolicy:
     @property
     def has_blocks(self) -> bool:
         """Whether rule entries, quarantines, feeds or a team may block a release."""
-        has_sources = self._settings.osv_feeds or self._settings.team or self.team_serial
+        has_sources = self.settings.osv_feeds or self.settings.team or self.team_serial
         return bool(has_sources or self.blocks or self.quarantines.in_force)
 
     @property
@@ -150,11 +156,15 @@ class GuardPolicy:
     def reload(self) -> None:
         """Apply new rule entries, feeds and `locked` hashes. Thread-safe."""
         with self._reloading:
+            if (settings := with_team_settings(self.settings, self._stored)) != self.settings:
+                self._use_settings(settings)
             self.advisories.reload()
             self.quarantines.reload()
             position = self.log.position()
             serial = team_serial(self._stored)
-            state = (position, self.advisories.version, self.locked, serial)
+            # In a restored database, the same position may stand for other entries.
+            log_state = (self._stored.database_id(), position)
+            state = (log_state, self.advisories.version, self.locked, serial, settings)
             if state == self._state:
                 return
             if serial != self.team_serial:
@@ -188,13 +198,13 @@ class GuardPolicy:
 
     def period(self) -> tuple[int, float]:
         """Return a value that stays the same for as long as a decision may be reused."""
-        return self.version, time.monotonic() // self._settings.timeouts.file_decision
+        return self.version, time.monotonic() // self.settings.timeouts.file_decision
 
     async def wait_for_feeds(self) -> None:
         """Wait until a new node has tried to load its feeds."""
         if not self.feeds_tried.is_set():
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self.feeds_tried.wait(), self._settings.timeouts.first_feeds)
+                await asyncio.wait_for(self.feeds_tried.wait(), self.settings.timeouts.first_feeds)
 
     def _use(self, rule_entries: list[RuleEntry]) -> None:
         by_name: dict[str, list[RuleEntry]] = {}

@@ -24,6 +24,7 @@ from dpip.features.guard.judge import RulesJudge
 from dpip.features.guard.policy import ClientActivity
 from dpip.features.guard.rules import WITHHELD, Subject, version_of
 from dpip.features.guard.store import add_ruling
+from dpip.features.guard.team_downloads import TeamDownloads
 from dpip.features.guard.uv_sweeper import UvSweeper
 from dpip.features.guard.watch import Holding, Watch
 from dpip.node.explainer import Explainer, Refusal
@@ -66,7 +67,8 @@ class GuardService(Service, Explainer):
         self.guard = rules.guards.main
         self.policy = self.guard.policy
         self.events = SignedRuleEvents(self.policy, self.is_private)
-        self.watch = Watch(self.guards, core.settings)
+        of_team = TeamDownloads(core.stored) if core.stored.state.is_shared else None
+        self.watch = Watch(self.guards, core.settings, of_team)
         core.changes.after_reloading(self._spread_rules)
         self._sweeper = UvSweeper(self.guards, core)
         self.queries: Operations = {
@@ -118,7 +120,8 @@ class GuardService(Service, Explainer):
         supervisor.start("guard: alarms", self._watch, every=INTERVAL)
         # For signed rules of peers, new caches, and rules that were made without a node.
         supervisor.start("guard: caches of uv", self._sweeper.sweep_if_due, every=INTERVAL)
-        if self._core.settings.osv_feeds:
+        # Another server of the team may add a feed later.
+        if self.policy.settings.osv_feeds or self._core.stored.state.is_shared:
             supervisor.start("guard: OSV feeds", self._follow_feeds, longest_backoff=60.0)
 
     async def aclose(self) -> None:
@@ -129,7 +132,7 @@ class GuardService(Service, Explainer):
         activity = self.guard.activity
         if activity.requests or activity.downloads:
             with contextlib.suppress(DpipError):
-                self.watch.history.add(activity.requests, activity.downloads)
+                self.watch.save(activity.requests, activity.downloads)
         self.watch.history.close()
 
     async def _set_locked_hashes(self, pid: int, hashes: list[str]) -> None:
@@ -293,12 +296,12 @@ class GuardService(Service, Explainer):
 
     async def _follow_feeds(self) -> None:
         """Load the feeds as often as pages expire, and when a local one changes."""
-        settings = self._core.settings
-        places = [local_place(settings.home, feed) for feed in settings.osv_feeds]
         loaded, due = None, 0.0
         while True:
-            states = [state(str(place)) for place in places if place]
-            if states != loaded or time.monotonic() > due:
+            settings = self.policy.settings
+            places = {feed: local_place(settings.home, feed) for feed in settings.osv_feeds}
+            states = {feed: place and state(str(place)) for feed, place in places.items()}
+            if states and (states != loaded or time.monotonic() > due):
                 try:
                     await self._load_feeds()
                 finally:

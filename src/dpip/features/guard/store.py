@@ -57,12 +57,14 @@ class RuleLog:
         # "False" is a part of the topics that homes have stored.
         topic = f"{entry.issuer.rpartition('+')[2]} {kind} False {entry.subject.key}"
         with self._state.transaction() as connection:
-            query = "SELECT ifnull(max(at), 0) FROM rulings WHERE topic=?"
+            query = "SELECT COALESCE(max(at), 0) FROM rulings WHERE topic=?"
             (last,) = connection.execute(query, (topic,)).fetchone()
             if not entry.issuer and entry.at <= last:
                 entry = msgspec.structs.replace(entry, at=last + 0.001)
             row = (topic, entry.at, msgspec.json.encode(entry))
-            connection.execute("INSERT OR IGNORE INTO rulings VALUES (?,?,?)", row)
+            connection.execute(
+                "INSERT INTO rulings (topic, at, body) VALUES (?,?,?) ON CONFLICT DO NOTHING", row
+            )
 
     def position(self) -> int:
         """Return a number that grows with each entry."""

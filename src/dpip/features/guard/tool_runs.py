@@ -109,7 +109,7 @@ def _with_locked_files(run: ToolRun) -> Iterator[None]:
     def allow(locked: Iterable[str]) -> None:
         control.admin(home).post("set_locked_hashes", pid=pid, hashes=list(locked))
 
-    may_have_cooldown = run.settings.cooldown or run.settings.team
+    may_have_cooldown = run.settings.cooldown or run.settings.team or run.settings.database_url
     if hashes := may_have_cooldown and hashes_in_files(run.command):
         run.link.on_restart = partial(allow, hashes)
         allow(hashes)

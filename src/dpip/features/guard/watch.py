@@ -23,11 +23,12 @@ from dpip.features.guard.store import GuardHistory
 from dpip.simple.routing import project_of, uploads_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Collection, Iterator, Mapping, Sequence
 
     from dpip.features.guard.catalogs import Guards
     from dpip.features.guard.policy import ClientActivity, Guard
     from dpip.features.guard.rules import Notice
+    from dpip.features.guard.team_downloads import TeamDownloads
     from dpip.settings import Settings
     from dpip.store.quarantine import Quarantine
 
@@ -59,7 +60,10 @@ class Holding(msgspec.Struct, frozen=True):
 class Watch:
     """Observes the projects that the clients of a node use."""
 
-    def __init__(self, guards: Guards, settings: Settings) -> None:
+    def __init__(
+        self, guards: Guards, settings: Settings, of_team: TeamDownloads | None = None
+    ) -> None:
+        self._of_team = of_team
         self._guards = guards
         self._guard = guard = guards.main
         self._settings = settings
@@ -84,8 +88,7 @@ class Watch:
             else:
                 self._arriving[key] = since
         requests = {*used, *self._arrived(), *activity.requests}
-        if requests or activity.downloads:
-            self.history.add(requests, activity.downloads)
+        self.save(requests, activity.downloads)
         due = requests - self._reviewed
         while changed := catalog.changed_since(self._change):
             due |= self.history.requested_among(name for _, name in changed)
@@ -105,6 +108,13 @@ class Watch:
             self._reviewed.clear()
         self._reviewed |= due
         return used
+
+    def save(self, requests: Collection[str], downloads: Mapping[tuple[str, str], float]) -> None:
+        """Store the requested projects, and the times of downloads by (file key, client)."""
+        if self._of_team is not None:
+            self._of_team.add(downloads)
+        if requests or downloads:
+            self.history.add(requests, downloads)
 
     def _arrived(self) -> set[str]:
         """Return the projects of the downloads from other indexes and URLs that have ended."""
@@ -151,6 +161,14 @@ class Watch:
     def who_has(self, subject: Subject) -> list[Holding]:
         """Return the copies in this home, in its environments, and at its clients."""
         copies = [copy for guard in self._guards.all() for copy in self._copies(guard, subject)]
+        if self._of_team is not None:
+            known = {(copy.release, copy.where) for copy in copies}
+            here = (self._settings.name, socket.gethostname())
+            copies += [
+                Holding(*here, str(release), "downloaded", client, at)
+                for release, client, at in self._of_team.of(subject)
+                if (str(release), client) not in known
+            ]
         return list(dict.fromkeys(copies))
 
     def _copies(self, guard: Guard, subject: Subject) -> list[Holding]:

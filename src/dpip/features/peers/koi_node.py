@@ -30,6 +30,7 @@ from dpip.features.peers.events.trust import (
 )
 from dpip.features.peers.operations import contact_url
 from dpip.features.peers.recovery import recover_events, recover_identity, recover_state
+from dpip.store.team_config import with_team_settings
 from koinode import Cache, KoiError, KoiNetEdge, KoiNetNode, NodeInterface
 from koinode.network.contact import Contact, introduce
 from koinode.network.response_handler import ResponseHandler
@@ -111,9 +112,8 @@ class KoiNode:
         self._heads = heads
         self._signed_rules = signed_rules
         self.blocked = BlockedNodes(core.stored.state)
-        self.trust = Trust(
-            key_hashes(settings.trusted_nodes), core.index, heads.is_followed, self.blocked
-        )
+        trusted_nodes = with_team_settings(settings, core.stored.state).trusted_nodes
+        self.trust = Trust(key_hashes(trusted_nodes), core.index, heads.is_followed, self.blocked)
         self._terms = TrustTerms(self.trust.nodes, withheld_routes(core.index))
         home = core.stored.home
         self._folder = home.koi

@@ -24,7 +24,6 @@ from dpip.node.explainer import Explainer, Refusal
 from dpip.node.routing import AND_BELOW
 from dpip.node.service import Service
 from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, forget_senders
-from koinode.signing import key_id
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -102,7 +101,6 @@ class PeersService(Service, Explainer):
             Route(f"/peer{AND_BELOW}", None, Access.OWN_CREDENTIALS, lambda _: server.answer),
         ]
         self.live_settings: LiveSettings = {LIVE_SETTINGS: self.port.apply}
-        self.queries: Operations = {"key": self.key}
         self.commands: Operations = {"add_peer": self.add_peer, "remove_peer": self.remove_peer}
 
     def start(self, url: str) -> None:
@@ -136,9 +134,9 @@ class PeersService(Service, Explainer):
 
     # The operations of `dpip peers`. Those that change something return the RID that it was about.
 
-    async def key(self) -> str:
-        """Return the hash of this node's key."""
-        return key_id((await self.koi_node.key()).public_text)
+    async def reload(self) -> None:
+        """Ignore the peers that were removed on another server."""
+        await asyncio.to_thread(self.koi_node.blocked.reload)
 
     async def add_peer(self, argument: str) -> str:
         """Connect to a peer."""

@@ -111,7 +111,7 @@ def remember(task: InstallTask, trial: Trial, home: Path) -> None:
     """Keep the result of a trial for `check`."""
     value = msgspec.json.encode((task.needs.digest, trial)).decode()
     with Databases(home) as databases:
-        databases.state.write(
+        databases.state.write_locally(
             "INSERT INTO prefetch_trials (install, result) VALUES (?,?)"
             " ON CONFLICT (install) DO UPDATE SET result=excluded.result",
             _key(task),

@@ -40,9 +40,29 @@ def remove_token(databases: Databases, name_or_id: str, user: str = "") -> None:
     if not ids:
         raise NoSuchToken(f"no token has the name or ID {name_or_id!r}")
     if len(ids) > 1:
-        hint = f"give the ID of one: {', '.join(ids)}; see `dpip private token list`"
+        hint = (
+            f"give the ID of one: {', '.join(ids)}; or revoke all with"
+            f" `dpip team remove {name_or_id}`"
+        )
         raise UsageError(f"{len(ids)} tokens have the name {name_or_id!r}", hint=hint)
     PrivatePackages(databases.state).drop_token(ids[0], user)
+
+
+def remove_person(databases: Databases, name: str, user: str) -> dict[str, Any]:
+    """Revoke the invitations and tokens that are called `NAME` or `NAME/anything`, in any case.
+
+    Returns the fields of the `revoked` tokens, and of the `similar` ones, such as `NAME-upload`,
+    which may be somebody else's. Raises NoSuchToken.
+    """
+    private, person = PrivatePackages(databases.state), name.casefold()
+    similar = [token for token in private.tokens() if person in token.name.casefold()]
+    revoked = [token for token in similar if f"{token.name.casefold()}/".startswith(f"{person}/")]
+    if not revoked:
+        raise NoSuchToken(f"no invitation or token has the name {name!r}")
+    for token in revoked:
+        private.drop_token(token.id, user)
+        similar.remove(token)
+    return {"revoked": list(map(asdict, revoked)), "similar": list(map(asdict, similar))}
 
 
 def add_upload(databases: Databases, path: str, project: str, filename: str, sha256: str) -> str:
@@ -66,11 +86,10 @@ def yank_upload(databases: Databases, filename: str, reason: str | None, user: s
     return PrivatePackages(databases.state).yank(filename, reason, user)
 
 
-def delete_upload(databases: Databases, filename: str, user: str) -> str:
-    """Delete an uploaded file; return its project. Raises NoSuchFile."""
-    project = PrivatePackages(databases.state).delete(filename, user)
-    open_uploads(databases.home.root).release_deleted(databases.state)
-    return project
+def delete_uploads(databases: Databases, filenames: list[str], user: str) -> None:
+    """Delete uploaded files, all or none. Raises NoSuchFile."""
+    with open_uploads(databases.home.root).deleting(databases.state):
+        PrivatePackages(databases.state).delete(filenames, user)
 
 
 def extend_project(databases: Databases, project: str, user: str) -> str:
@@ -116,8 +135,8 @@ def give_back_project(databases: Databases, project: str, user: str, delete: boo
     name = own_name(routes, project)
     if routes.source_of(name) == DEFAULT_SOURCE and not routes.extends(name):
         raise UsageError(f"{name} already comes from upstream alone", hint="check the name")
-    PrivatePackages(databases.state).give_back(name, user, delete=delete)
-    open_uploads(databases.home.root).release_deleted(databases.state)
+    with open_uploads(databases.home.root).deleting(databases.state):
+        PrivatePackages(databases.state).give_back(name, user, delete=delete)
     return uploads_of(name)
 
 

@@ -21,6 +21,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.features.private.selection import UploadedFile
+from dpip.features.private.token_uses import TokenUses
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.client import Fetched
 from dpip.simple.filenames import release_key
@@ -32,9 +34,10 @@ from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, Routes, project_of, upl
 from dpip.simple.upload import FileExists, TokenPermissions, Upload
 from dpip.store import owner_log
 from dpip.store.owner_log import Step
+from dpip.store.sql import Connection, insert_into, upsert_into
+from dpip.store.state import SET_ROUTE
 
 if TYPE_CHECKING:
-    import sqlite3
     from collections.abc import AsyncIterator, Iterable, Sequence
 
     from dpip.store.state import State
@@ -42,6 +45,12 @@ if TYPE_CHECKING:
 TOKEN_PREFIX = "dpip-"
 """Lets secret scanners recognize tokens."""
 _WAS_PUBLIC = "was public"
+_ADD_TOKEN = insert_into("tokens", ["id", "name", "digest", "projects", "created", "expires"])
+_ADD_LOG_ENTRY = insert_into("upload_log", ["filename", "at", "action", "user", "reason"])
+_ADD_UPLOAD = upsert_into(
+    "uploads", "filename", "project", "version", "sha256", "size", "requires_python", "metadata",
+    "is_wheel", "uploaded", "owner", "yanked", "attestations", "deleted",
+)  # fmt: skip
 
 
 class NoSuchToken(DpipError):
@@ -102,8 +111,16 @@ def format_time(moment: datetime) -> str:
     return moment.replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
 
 
-def _log(database: sqlite3.Connection, entry: LogEntry) -> None:
-    database.execute("INSERT INTO upload_log VALUES (?,?,?,?,?)", astuple(entry))
+def _parse_time(text: str) -> datetime:
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        return datetime.now(UTC)  # An imported time may be anything, and then never counts as old.
+    return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
+
+
+def _log(database: Connection, entry: LogEntry) -> None:
+    database.execute(_ADD_LOG_ENTRY, astuple(entry))
 
 
 _RELEASED = "SELECT sha256, filename, deleted FROM uploads WHERE project IN (?,?)"
@@ -122,7 +139,7 @@ def _pages(project: str) -> tuple[str, str]:
     return project, uploads_of(project)
 
 
-def _page_of(database: sqlite3.Connection, project: str) -> str:
+def _page_of(database: Connection, project: str) -> str:
     """Return the name of the page on which new uploads of a project are listed."""
     query = "SELECT 1 FROM routes WHERE pattern=?"
     is_extended = database.execute(query, (uploads_of(project),)).fetchone()
@@ -130,15 +147,15 @@ def _page_of(database: sqlite3.Connection, project: str) -> str:
 
 
 def _insert(
-    database: sqlite3.Connection, upload: Upload, filename: str, at: str, yanked: str | None = None
+    database: Connection, upload: Upload, filename: str, at: str, yanked: str | None = None
 ) -> None:
     made = upload.distribution
     row = (
         filename, _page_of(database, made.name), made.version, upload.sha256, upload.size,
-        made.requires_python, made.metadata, made.is_wheel, at, upload.owner, yanked,
-        upload.attestations,
+        made.requires_python, made.metadata, int(made.is_wheel), at, upload.owner, yanked,
+        upload.attestations, 0,
     )  # fmt: skip
-    database.execute("REPLACE INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,?,?,0)", row)
+    database.execute(_ADD_UPLOAD, row)
 
 
 def _earlier_upload(
@@ -164,6 +181,7 @@ class PrivatePackages:
 
     def __init__(self, state: State) -> None:
         self._state = state
+        self.token_uses = TokenUses(state)
 
     # Tokens
 
@@ -176,7 +194,7 @@ class PrivatePackages:
         token = Token(secrets.token_hex(4), name, covered, now, expires)
         listed = None if covered is None else json.dumps(covered)
         row = (token.id, name, _digest(secret), listed, now, expires)
-        self._state.write("INSERT INTO tokens VALUES (?,?,?,?,?,?)", *row)
+        self._state.write(_ADD_TOKEN, *row)
         return token, secret
 
     def tokens(self) -> list[Token]:
@@ -204,13 +222,14 @@ class PrivatePackages:
         The lookup is by hash, so its time reveals nothing about similar secrets.
         """
         rows = self._state.read(
-            "SELECT name, projects FROM tokens WHERE digest=?"
+            "SELECT id, name, projects FROM tokens WHERE digest=?"
             " AND (expires IS NULL OR expires > strftime('%Y-%m-%dT%H:%M:%SZ', 'now'))",
             _digest(secret),
         )
         if not rows:
             return None
-        name, projects = rows[0]
+        token_id, name, projects = rows[0]
+        self.token_uses.record(token_id)
         return TokenPermissions(name, None if projects is None else frozenset(json.loads(projects)))
 
     # Files
@@ -271,7 +290,8 @@ class PrivatePackages:
                 # It was extended. Otherwise its uploads would take the name of a public project.
                 routes = [(page, PRIVATE), (project, DEFAULT_SOURCE)]
                 database.executemany(
-                    "INSERT INTO routes VALUES (?,?) ON CONFLICT DO NOTHING", routes
+                    "INSERT INTO routes (pattern, source) VALUES (?,?) ON CONFLICT DO NOTHING",
+                    routes,
                 )
             _insert(database, upload, file.filename, file.upload_time or now, file.yanked)
             _log(database, LogEntry(file.filename, now, "recover", user, ""))
@@ -300,7 +320,7 @@ class PrivatePackages:
             _hand_over(database, project)
             detail = _WAS_PUBLIC if is_public else "was private"
             owner_log.add(database, Step.EXTEND, project, user, detail)
-            database.execute("REPLACE INTO routes VALUES (?,?)", (uploads_of(project), PRIVATE))
+            database.execute(SET_ROUTE, (uploads_of(project), PRIVATE))
 
     def was_public(self, project: str) -> bool:
         """Return whether the log says that a project was public when it was last extended."""
@@ -309,7 +329,7 @@ class PrivatePackages:
 
     def give_back(self, project: str, user: str, *, delete: bool) -> None:
         """Let a project come from upstream alone. Raises UsageError if it has files to `delete`."""
-        now, listed = format_time(datetime.now(UTC)), f"{_RELEASED} AND NOT deleted"
+        now, listed = format_time(datetime.now(UTC)), f"{_RELEASED} AND deleted=0"
         with self._state.transaction() as database:
             files = [row[1] for row in database.execute(listed, _pages(project)).fetchall()]
             if files and not delete:
@@ -360,13 +380,29 @@ class PrivatePackages:
             n for (n,) in self._state.read("SELECT DISTINCT project FROM uploads ORDER BY project")
         ]
 
+    def files(self) -> list[UploadedFile]:
+        """Return all files that are not deleted."""
+        query = "SELECT filename, project, version, uploaded, size FROM uploads WHERE deleted=0"
+        return [
+            UploadedFile(filename, project_of(page), version, _parse_time(uploaded), size)
+            for filename, page, version, uploaded, size in self._state.read(query)
+        ]
+
+    def page_versions(self) -> dict[str, tuple[int, int]]:
+        """Return for each page with uploads a value that changes with its files."""
+        rows = self._state.read(
+            "SELECT project, count(*), max(upload_log.rowid) FROM uploads"
+            " LEFT JOIN upload_log USING (filename) GROUP BY project"
+        )
+        return {page: (count, last_entry) for page, count, last_entry in rows}
+
     def project(self, name: str) -> Project | None:
         """Return a private project's page, or None if nothing was ever uploaded."""
         if not self.has_project(name):
             return None
         rows = self._state.read(
             "SELECT filename, version, sha256, size, requires_python, metadata, is_wheel, uploaded,"
-            " yanked, attestations FROM uploads WHERE project=? AND NOT deleted"
+            " yanked, attestations FROM uploads WHERE project=? AND deleted=0"
             " ORDER BY uploaded, filename",
             name,
         )
@@ -384,28 +420,34 @@ class PrivatePackages:
 
     def is_yanked_for(self, filename: str, reason: str | None) -> bool:
         """Return whether a file is listed, and yanked for a reason; not yanked for None."""
-        query = "SELECT 1 FROM uploads WHERE filename=? AND NOT deleted AND yanked IS ?"
+        query = "SELECT 1 FROM uploads WHERE filename=? AND deleted=0 AND yanked IS ?"
         return bool(self._state.read(query, filename, reason))
 
     def yank(self, filename: str, reason: str | None, user: str) -> str:
         """Yank a file, or undo that if `reason` is None (PEP 592); return its project."""
-        statement = "UPDATE uploads SET yanked=? WHERE filename=? AND NOT deleted"
+        statement = "UPDATE uploads SET yanked=? WHERE filename=? AND deleted=0"
         action = "unyank" if reason is None else "yank"
         entry = LogEntry(filename, format_time(datetime.now(UTC)), action, user, reason or "")
-        return self._change(statement, entry, reason)
-
-    def delete(self, filename: str, user: str) -> str:
-        """Remove a file from the index permanently; return its project."""
-        entry = LogEntry(filename, format_time(datetime.now(UTC)), "delete", user, "")
-        return self._change("UPDATE uploads SET deleted=1 WHERE filename=? AND NOT deleted", entry)
-
-    def _change(self, statement: str, entry: LogEntry, *values: str | None) -> str:
         with self._state.transaction() as database:
-            if not database.execute(statement, (*values, entry.filename)).rowcount:
-                raise NoSuchFile(f"private file {entry.filename!r} not found")
-            _log(database, entry)
+            _change_file(database, statement, entry, reason)
             query = "SELECT project FROM uploads WHERE filename=?"
-            return str(database.execute(query, (entry.filename,)).fetchone()[0])
+            return str(database.execute(query, (filename,)).fetchone()[0])
+
+    def delete(self, filenames: list[str], user: str) -> None:
+        """Remove files from the index permanently, all or none. Raises NoSuchFile."""
+        statement = "UPDATE uploads SET deleted=1 WHERE filename=? AND deleted=0"
+        now = format_time(datetime.now(UTC))
+        with self._state.transaction() as database:
+            for filename in filenames:
+                _change_file(database, statement, LogEntry(filename, now, "delete", user, ""))
+
+
+def _change_file(
+    database: Connection, statement: str, entry: LogEntry, *values: str | None
+) -> None:
+    if not database.execute(statement, (*values, entry.filename)).rowcount:
+        raise NoSuchFile(f"private file {entry.filename!r} not found")
+    _log(database, entry)
 
 
 def _concerns(entry: owner_log.LoggedStep, project: str) -> bool:
@@ -415,10 +457,10 @@ def _concerns(entry: owner_log.LoggedStep, project: str) -> bool:
     return Routes.from_patterns({entry.subject: PRIVATE}).source_of(project) == PRIVATE
 
 
-def _hand_over(database: sqlite3.Connection, project: str) -> None:
+def _hand_over(database: Connection, project: str) -> None:
     """Make upstream the source of a name, even below a private prefix. The caller logs that."""
     database.execute("UPDATE uploads SET project=? WHERE project=?", (uploads_of(project), project))
-    database.execute("REPLACE INTO routes VALUES (?,?)", (project, DEFAULT_SOURCE))
+    database.execute(SET_ROUTE, (project, DEFAULT_SOURCE))
 
 
 class PrivatePages:

@@ -24,6 +24,7 @@ from dpip.base.system.files import sync_folder
 from dpip.features.private.packages import PrivatePackages, format_time
 from dpip.home import Home, disk_errors
 from dpip.ipc.process import home_lock
+from dpip.settings import has_database
 from dpip.simple.archive_metadata import describe
 from dpip.simple.model import File
 from dpip.simple.names import project_from_filename
@@ -72,12 +73,16 @@ def recover(
     Raises AlreadyRunning, HomeNotWritable, DiskFull and ObjectStoreUnavailable.
     """
     paths = Home(home)
+    if paths.cache_mark.exists() and has_database(home):
+        # Half a cache must not pass for a whole one. This fills it again from PostgreSQL.
+        with home_lock(home), closing(State(home, for_node=True)):
+            return None
     if not paths.has_state() or _is_intact(paths):
         return None
     with home_lock(home), disk_errors(home), ipfs_errors():
         shutil.rmtree(paths.staging, ignore_errors=True)
         try:
-            with closing(State(paths.staging)) as state:
+            with closing(State(paths.staging, without_database=True)) as state:
                 recovered = _fill(state, paths, user, progress)
             rename_damaged(paths.state)
             Home(paths.staging).state.rename(paths.state)
@@ -93,6 +98,8 @@ def reserve_unlisted_names(state: State, store: UploadStore) -> bool:
     Such files are left if an older `state.db` was put into the home. They are not listed again,
     because an interrupted import leaves some too. Raises the errors of `State`.
     """
+    if state.database is not None and state.database.failure is not None:
+        return False
     names = {project_from_filename(file.filename): file.modified for file in store.unlisted(state)}
     if not names:
         return False
@@ -128,7 +135,7 @@ def _fill(
         tables = [table for table in FORMAT.tables if table != "known_serials"]
         with state.connection() as connection:
             salvage(home.state, connection, tables)
-    with state.transaction() as database:
+    with state.local_transaction() as database:
         owner_log.add(database, Step.RECOVER, Home.state.name, user, "routes may be missing")
         copy_quarantines(database, home)
     store = open_uploads(home.root)

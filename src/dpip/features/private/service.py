@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from dpip.node.core import NodeCore
     from dpip.node.foundation import Foundation
 
+SAVE_INTERVAL = 3.0
 PAGE_AGE = 1.0
 """Seconds for which the page of a private package is served without reading it again."""
 POLICY = FreshnessPolicy(
@@ -60,21 +61,24 @@ class PrivateService(Service):
         self._core = core
         self.packages = source.packages
         self.uploads = PrivateUploads(core, self.packages)
+        self._page_versions: dict[str, object] = {}
         self.routes = [
             Route("/integrity/{filename}", GET, Access.PROJECTS, self._attestations),
             Route(f"/legacy{AND_BELOW}", None, Access.OWN_CREDENTIALS, self._upload_server),
         ]
         operation = core.changes.operation
+        self.queries: Operations = {"token_uses": self._token_uses}
         self.commands: Operations = {
             "import_project": self.import_project,
             "public_names": self.public_names,
             "upstream_has": self.upstream_has,
             **operation(changes.add_token),
             **operation(changes.remove_token),
+            **operation(changes.remove_person),
+            **operation(changes.delete_uploads, then=lambda _: self.reload()),
             # These return the name of the page that they have changed.
             **operation(changes.add_upload, then=self.uploads.refresh),
             **operation(changes.yank_upload, then=self.uploads.refresh),
-            **operation(changes.delete_upload, then=self.uploads.refresh),
             **operation(changes.extend_project, then=self.uploads.refresh),
             **operation(changes.undo_extension, then=self.uploads.refresh),
             **operation(changes.give_back_project, then=self.uploads.refresh),
@@ -83,11 +87,25 @@ class PrivateService(Service):
     def start(self, url: str) -> None:
         """Update the pages of uploads, which commands may have changed while no node ran."""
         self._core.supervisor.start("private packages", self.reload)
+        save_uses = partial(asyncio.to_thread, self.packages.token_uses.save)
+        self._core.supervisor.start("uses of tokens", save_uses, every=SAVE_INTERVAL)
+
+    async def aclose(self) -> None:
+        """Save when tokens were last used."""
+        await asyncio.to_thread(self.packages.token_uses.save, precision=0)
+
+    async def _token_uses(self) -> dict[str, float]:
+        return await asyncio.to_thread(self.packages.token_uses.read)
 
     async def reload(self) -> None:
-        """Update the pages of all uploaded projects."""
-        for name in await asyncio.to_thread(self.packages.projects):
-            await self.uploads.refresh(name)
+        """Update the pages of the projects whose uploads or source have changed."""
+        routes = self._core.index.routes()
+        database_id = await asyncio.to_thread(self._core.stored.state.database_id)
+        for page, of_files in (await asyncio.to_thread(self.packages.page_versions)).items():
+            version = (database_id, of_files, routes.source_of(page))
+            if self._page_versions.get(page) != version:
+                await self.uploads.refresh(page)
+                self._page_versions[page] = version
 
     async def public_names(self, names: list[str]) -> AsyncIterator[Any]:
         """Yield once: those names that upstream lists, or None if its list cannot be had."""

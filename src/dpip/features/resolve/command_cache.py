@@ -28,7 +28,7 @@ _NAMED = frozenset(
     {"HOME", "USERPROFILE", "VIRTUAL_ENV", "CONDA_PREFIX", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"}
     | {"CONDA_DEFAULT_ENV"}
 )
-_SECRETS = frozenset({"DPIP_CLUSTER_SECRET"})
+_SECRETS = frozenset({"DPIP_CLUSTER_SECRET", "DPIP_DATABASE_URL"})
 """The variables of `settings.SECRETS` that change no result. That module is too slow to import."""
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from dataclasses import dataclass
 from hashlib import sha256
@@ -15,7 +16,7 @@ from dpip.features.guard.team_rules import TeamRules, encode_rules
 from dpip.features.team import receipts, recovery
 from dpip.features.team.protocol import RulesAnswer, index_id
 from dpip.features.team.receipts import Receipt
-from dpip.features.team.stored_rules import Teams
+from dpip.features.team.stored_rules import RulesOutdated, Teams
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM
 from dpip.store import owner_log, restores
 
@@ -31,6 +32,8 @@ class _Issue:
 
     rules: TeamRules
     receipt: Receipt
+    built_from: tuple[object, str]
+    """The version of the state, and the digest of the rules."""
     answer: RulesAnswer | None = None
 
 
@@ -55,7 +58,10 @@ class RulesIssuer:
         health = index.upstream.health
         roots = () if health.has_ever_answered else index.snapshot_roots
         snapshots = roots and (roots, health.failure is None)
-        return index.routes(), self._guard.policy.version, self._core.changes.count, snapshots
+        # The position also changes when another server issues rules.
+        database = self._state.database
+        changes = (self._core.changes.count, database and database.position)
+        return index.routes(), self._guard.policy.version, changes, snapshots
 
     async def serial(self) -> int | None:
         """Return the serial of the rules that members get now; None if they get none."""
@@ -111,6 +117,12 @@ class RulesIssuer:
         return roots if roots and await index.upstream.is_out_of_reach() else ()
 
     def _build(self, snapshots: tuple[str, ...]) -> _Issue | None:
+        while True:
+            with contextlib.suppress(RulesOutdated):
+                return self._try_to_build(snapshots)
+
+    def _try_to_build(self, snapshots: tuple[str, ...]) -> _Issue | None:
+        state_version = self._state.version
         if restores.is_waiting(self._state):
             return None
         now = time.time()
@@ -118,7 +130,7 @@ class RulesIssuer:
         policy = self._guard.policy
         in_force = (entry for entry in decisions.rule_entries if entry.action is not Action.UNBLOCK)
         rules = TeamRules(
-            name=self._core.settings.name,
+            name=policy.settings.name,
             routes=decisions.routes,
             rule_entries=[replace(entry, issuer="") for entry in in_force],
             cooldown=decisions.cooldown,
@@ -130,8 +142,16 @@ class RulesIssuer:
             are_snapshots_restricted=bool(snapshots) and self._core.index.is_restricted(),
         )
         digest = sha256(encode_rules((rules, decisions))).hexdigest()
-        serial = self._teams.own_serial(digest, now)
-        return _Issue(rules, replace(decisions, serial=serial, issued_at=now))
+        built_from = (state_version, digest)
+        last = self._teams.last_issued()
+        is_unchanged = self._issue is not None and self._issue.built_from == built_from
+        if last and is_unchanged and self._state.is_shared and self._state.version == state_version:
+            # Another server has issued rules from the same state. They can differ only in what
+            # each server has for itself, such as snapshots. Two would outbid each other for ever.
+            serial = last[1]
+        else:
+            serial = self._teams.own_serial(digest, now, state_version)
+        return _Issue(rules, replace(decisions, serial=serial, issued_at=now), built_from)
 
     def _decisions(self) -> Receipt:
         """Return what the owner has decided, without a serial. Members can read all of it."""
@@ -139,6 +159,7 @@ class RulesIssuer:
         policy = self._guard.policy
         # The rules must lack nothing that is stored, even if the node has not applied it yet.
         policy.reload()
+        self._core.defaults.reload_public_hosts()
         sources = self._core.stored.routes().patterns().items()
         rule_entries = [
             # Members need not know the user name, nor why a block has ended.

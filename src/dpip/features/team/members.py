@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import secrets
 import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
@@ -46,11 +47,23 @@ class Contact(msgspec.Struct, frozen=True):
 
 
 @dataclass(eq=False)
-class _Query:
+class Query:
+    """A question of `dpip rules who-has`, and the members that are still `waiting` to answer."""
+
     subject: str
     waiting: set[str]
     answers: dict[str, list[Holding]] = field(default_factory=dict)
     is_answered: asyncio.Event = field(default_factory=asyncio.Event)
+    id: str = field(default_factory=lambda: secrets.token_hex(8))
+    is_own: bool = True
+    """False if another server of the team has asked it."""
+
+    def add_answer(self, member: str, copies: list[Holding]) -> None:
+        """Take the copies that a member has."""
+        self.answers[member] = copies
+        self.waiting.discard(member)
+        if not self.waiting:
+            self.is_answered.set()
 
 
 class Members:
@@ -65,7 +78,7 @@ class Members:
         self._catalog = catalog
         self._seen: dict[str, Contact] = {}
         """By label: the name of the invitation, a comma, and that of the machine."""
-        self._queries: list[_Query] = []
+        self._queries: list[Query] = []
         self._watching: asyncio.Task[None] | None = None
         self.waiting = 0
         """The number of members in `await_change`."""
@@ -81,6 +94,12 @@ class Members:
             text = msgspec.json.encode(self._seen).decode()
             with contextlib.suppress(DpipError):  # as on a full disk; the next query tries again
                 await asyncio.wrap_future(self._catalog.set_mark(MEMBERS_MARK, text))
+
+    async def exchange(self) -> None:
+        """Share contacts, queries and answers with the team's other servers, if it has any."""
+
+    async def refresh(self) -> None:
+        """Learn whom those have seen."""
 
     def note(self, member: str, serial: int | None, report: MemberReport | None) -> None:
         """Keep what a listed member says about itself. Without a report, its last one stays."""
@@ -139,25 +158,26 @@ class Members:
     def report(self, member: str, subject: str, copies: list[Holding]) -> None:
         """Take the answer of a member that is listed."""
         for query in self._queries:
-            if query.subject == subject and member in self._seen:
-                query.answers[member] = copies
-                query.waiting.discard(member)
-                if not query.waiting:
-                    query.is_answered.set()
+            if query.subject == subject:
+                query.add_answer(member, copies)
 
     async def who_has(self, subject: str) -> dict[str, list[Holding] | str]:
         """Return each member's copies of a subject, or a string that says why it did not answer."""
+        await self.refresh()
         recent = time.time() - PATIENCE
-        query = _Query(subject, {name for name, c in self._seen.items() if c.at > recent})
+        query = Query(subject, {name for name, c in self._seen.items() if c.at > recent})
         self._queries.append(query)
         try:
             if query.waiting:
-                with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(query.is_answered.wait(), PATIENCE)
+                await self._ask(query)
         finally:
             self._queries.remove(query)
         unanswered = {name: f"last seen {moment(c.at)}" for name, c in self._seen.items()}
         return {**unanswered, **query.answers}
+
+    async def _ask(self, query: Query) -> None:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(query.is_answered.wait(), PATIENCE)
 
 
 def _recent(contacts: dict[str, Contact]) -> dict[str, Contact]:

@@ -13,7 +13,6 @@ from dpip.base.handlers.requests import BadRequest, header, read_body
 from dpip.base.handlers.responses import uncached
 from dpip.base.http.urls import without_urls
 from dpip.features.guard.rules import short_line
-from dpip.features.private.packages import PrivatePackages
 from dpip.features.team import protocol, receipts
 from dpip.features.team.protocol import (
     Answer,
@@ -38,6 +37,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
+    from dpip.features.private.packages import PrivatePackages
     from dpip.features.team.issuer import RulesIssuer
     from dpip.features.team.members import Members
     from dpip.node.core import NodeCore
@@ -53,12 +53,13 @@ class TeamServer:
     def __init__(
         self,
         core: NodeCore,
+        tokens: PrivatePackages,
         issuer: RulesIssuer,
         members: Members,
         key: Callable[[], Awaitable[PrivateKey]],
     ) -> None:
         self._core = core
-        self._tokens = PrivatePackages(core.stored.state)
+        self._tokens = tokens
         self._issuer = issuer
         self._members = members
         self._key = key
@@ -116,7 +117,10 @@ class TeamServer:
         # A machine that is not listed gets the rules all the same.
         is_listed = bool(query.machine) and members.admit(invitation, member)
         if isinstance(query, protocol.CopiesReport):
-            members.report(member, query.subject, query.copies)
+            # The query may be one that another server has only just passed on.
+            await members.exchange()
+            if is_listed:
+                members.report(member, query.subject, query.copies)
             return Nothing()
         version = self._issuer.version()
         wanted = members.wanted_from(member) if is_listed else []

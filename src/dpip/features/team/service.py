@@ -11,9 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from dpip.base.errors import DiskFull
+from dpip.base.errors import DiskFull, DpipError
 from dpip.base.handlers.requests import POST
-from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.invitation import Invitation
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.guard.rules import Subject, short_line
@@ -33,15 +32,19 @@ from dpip.features.team.overview import (
     savings_of,
 )
 from dpip.features.team.server import TeamServer
+from dpip.features.team.shared_members import EXCHANGE_INTERVAL, SharedMembers
 from dpip.features.team.sources import NoInvitation, TeamIndex
 from dpip.features.team.stored_rules import Teams, leave_team, log_joining
+from dpip.home import Home
 from dpip.node.access.policy import Access, Route
 from dpip.node.explainer import Explainer
 from dpip.node.index import NamedSource
 from dpip.node.relay.errors import NotOnThisIndex
 from dpip.node.service import Service
 from dpip.simple.routing import TEAM
+from dpip.store import team_config
 from dpip.store.catalog.senders import TEAM_SENDER, forget_senders
+from koinode.signing import PrivateKey, key_id
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -55,7 +58,6 @@ if TYPE_CHECKING:
     from dpip.node.foundation import Foundation
     from dpip.settings import Settings
     from dpip.store.databases import Databases
-    from koinode.signing import PrivateKey
 
 PAGE_POLICY = FreshnessPolicy(max_age=1.0, max_absent_age=0, first_delay=0, max_delay=0)
 """For the team's names. While its node is away, asking for them fails at once."""
@@ -120,13 +122,21 @@ class TeamService(Service, Explainer):
         core: NodeCore,
         source: TeamSource,
         guard: GuardService,
+        tokens: PrivatePackages,
         key: Callable[[], Awaitable[PrivateKey]],
     ) -> None:
         self._core = core
         self._guard = guard
-        self.members = Members(core.stored.catalog, core.stop)
+        self._state = core.stored.state
+        self._node_key = key
+        self._team_key: PrivateKey | None = None
+        self.members = (
+            SharedMembers(core.stored, core.stop)
+            if self._state.is_shared
+            else Members(core.stored.catalog, core.stop)
+        )
         self._issuer = RulesIssuer(core, guard)
-        self._server = TeamServer(core, self._issuer, self.members, key)
+        self._server = TeamServer(core, tokens, self._issuer, self.members, self._key)
         # Members believe only what the team's node has signed, so it signs refusals too.
         self.routes = [
             Route(
@@ -138,6 +148,7 @@ class TeamService(Service, Explainer):
             )
         ]
         self.queries: Operations = {
+            "key": self._key_id,
             "team": self.status,
             "who_has": self.who_has,
             "members": self.about_members,
@@ -163,10 +174,30 @@ class TeamService(Service, Explainer):
             self.before_packages.append(self.membership.require_rules)
 
     async def _apply_rules(self) -> None:
-        core = self._core
-        of_team = await asyncio.to_thread(core.stored.state.team_hosts)
-        core.defaults.public_hosts = PublicHosts([*core.settings.public_hosts, *of_team])
-        await core.changes.reload_rules()
+        await asyncio.to_thread(self._core.defaults.reload_public_hosts)
+        await self._core.changes.reload_rules()
+
+    async def _key(self) -> PrivateKey:
+        """Return the key by which members know the team. A single server uses its node's."""
+        if not self._state.is_shared:
+            return await self._node_key()
+        if self._team_key is None:
+            if not self._state.database_id():
+                await asyncio.to_thread(self._state.require_database)
+            pem = team_config.read_file(self._state, Home.node_key)
+            self._team_key = PrivateKey.from_pem(pem or b"", name="the team's key")
+        return self._team_key
+
+    async def _key_id(self) -> str:
+        return key_id((await self._key()).public_text)
+
+    async def _work_with_other_servers(self) -> None:
+        await self.members.exchange()
+        # Rules get their serial before anybody asks, because that is impossible during an outage.
+        with contextlib.suppress(DpipError):
+            database = self._state.database
+            if database is not None and database.failure is None and self._state.has_invitations():
+                await self._issuer.serial()
 
     async def reload(self) -> None:
         """Apply the rules that another machine of a shared home has got from the team."""
@@ -188,6 +219,10 @@ class TeamService(Service, Explainer):
         """Start the background tasks."""
         supervisor = self._core.supervisor
         supervisor.start("members of the team", self.members.save, every=SAVE_INTERVAL)
+        if self._state.is_shared:
+            supervisor.start(
+                "servers of the team", self._work_with_other_servers, every=EXCHANGE_INTERVAL
+            )
         if self.membership is not None:
             supervisor.start("rules of the team", self.membership.follow)
 
@@ -219,6 +254,7 @@ class TeamService(Service, Explainer):
 
     async def listed_members(self) -> list[Member]:
         """Return the machines that have asked this node for the rules."""
+        await self.members.refresh()
         contacts = self.members.contacts()
         # A secondary has a copy of the primary's list, but not the serial to compare it with.
         if not contacts or self._core.stored.home.is_secondary:

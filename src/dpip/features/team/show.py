@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -16,6 +17,7 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands import config
 from dpip.cli.output import Table, print_result
 from dpip.client import changes, control
+from dpip.features.private.changes import remove_person
 from dpip.features.team.overview import TeamOverview, about_members
 from dpip.features.team.recovery import pending, resume_team
 from dpip.features.team.status import attention_lines, team_lines
@@ -25,6 +27,7 @@ from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
+    from pathlib import Path
 
 _HEAD = ("invitation", "machine", "last contact", "version", "rules")
 _STYLES = {"current": "green", "outdated": "bold yellow", "invitation ended": "dim"}
@@ -32,18 +35,21 @@ _STYLES = {"current": "green", "outdated": "bold yellow", "invitation ended": "d
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
-    parser.add_argument(
-        "action",
-        nargs="?",
-        choices=("resume",),
-        help="After a restore: show what this node has lost, and send rules to members again",
+    actions = parser.add_subparsers(dest="action", metavar="COMMAND")
+    remove = actions.add_parser("remove", help="Revoke all invitations and tokens of a person")
+    remove.add_argument("name", help="Such as alice, which includes a token named alice/laptop")
+    resume = actions.add_parser(
+        "resume", help="After a restore: show what was lost, and send rules to members again"
     )
-    add_json(parser)
+    add_json(parser, remove, resume)
 
 
 def run(args: argparse.Namespace) -> int:
     """Ask the node, which is started if necessary; returns the exit code."""
     loaded = settings.load()
+    if args.action == "remove":
+        _remove(loaded.home, args.name, as_json=args.json)
+        return 0
     if args.action == "resume":
         _resume(loaded, as_json=args.json)
         return 0
@@ -77,6 +83,17 @@ def run(args: argparse.Namespace) -> int:
     return 0
 
 
+def _remove(home: Path, name: str, *, as_json: bool) -> None:
+    removed = changes.change(home, remove_person, name=name, user=changes.user_name())
+    lines = [f"Revoked {token['name']} ({token['id']})" for token in removed["revoked"]]
+    print_result(removed, *lines, as_json=as_json)
+    for token in removed["similar"]:
+        sys.stderr.write(
+            f"warning: the token {token['name']} is still valid. If it is theirs too, run"
+            f" `dpip private token remove {token['id']}`\n"
+        )
+
+
 def _resume(loaded: settings.Settings, *, as_json: bool) -> None:
     """Show what was lost, and end the wait. It needs neither a running node nor a member."""
     home = loaded.home
@@ -88,9 +105,8 @@ def _resume(loaded: settings.Settings, *, as_json: bool) -> None:
     else:
         Home(home).require_primary("this change")
         # Before the wait ends, so that no member gets rules without the cooldown.
-        if recovery.lost_cooldown > parse_duration(loaded.cooldown):
-            before = config.change(home, "cooldown", f"{recovery.lost_cooldown:.0f}s")
-            config.apply(home, "cooldown", before)
+        if recovery.lost_cooldown > parse_duration(config.in_force(loaded).cooldown):
+            config.update(home, "cooldown", f"{recovery.lost_cooldown:.0f}s")
         changes.change(home, resume_team, seen=seen, user=changes.user_name())
         lines = [
             *recovery.details(),

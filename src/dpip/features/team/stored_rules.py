@@ -19,6 +19,13 @@ if TYPE_CHECKING:
 SETTING_LOST = "this home has the rules of a team, but the setting team is missing"
 SETTING_LOST_HINT = "run `dpip join` with your invitation, or end the rules with `dpip leave`"
 _ADD_SERIAL = "INSERT INTO known_serials (highest, lowest) VALUES (?,?) ON CONFLICT DO NOTHING"
+_LAST_ISSUED = (
+    "SELECT digest, serial FROM own_rules WHERE serial=(SELECT MAX(highest) FROM known_serials)"
+)
+
+
+class RulesOutdated(Exception):
+    """Another server has made a change. With a new serial, these rules would undo it on members."""
 
 
 class KeptRules(NamedTuple):
@@ -47,7 +54,7 @@ class Teams:
         if not self._state.read("SELECT 1 FROM teams WHERE is_joined != (key=?)", key):
             return
         if key or self.has_left():
-            self._state.write("UPDATE teams SET is_joined = (key=?)", key)
+            self._state.write_locally("UPDATE teams SET is_joined = (key=?)", key)
 
     def has_left(self) -> bool:
         """Return whether the log says that the home has left its team, and joined none since."""
@@ -56,7 +63,7 @@ class Teams:
 
     def forget(self) -> None:
         """Delete the rules of all teams."""
-        self._state.write("DELETE FROM teams")
+        self._state.write_locally("DELETE FROM teams")
 
     def kept(self) -> KeptRules | None:
         """Return the version of the rules that hold; None if there are none."""
@@ -74,7 +81,7 @@ class Teams:
         """Store a team's rules, and let them hold. Returns False if newer ones are stored."""
 
         def write() -> bool:
-            with self._state.transaction() as database:
+            with self._state.local_transaction() as database:
                 newer = "SELECT 1 FROM teams WHERE key=? AND serial>?"
                 if database.execute(newer, (key, serial)).fetchall():
                     return False
@@ -87,29 +94,41 @@ class Teams:
 
     def confirm(self, now: float) -> None:
         """Store that the rules that hold are current."""
-        self._state.write("UPDATE teams SET confirmed_at=? WHERE is_joined", now)
+        self._state.write_locally("UPDATE teams SET confirmed_at=? WHERE is_joined", now)
 
-    def own_serial(self, digest: str, now: float) -> int:
+    def last_issued(self) -> tuple[str, int] | None:
+        """Return digest and serial of the last rules; None if members have returned later ones."""
+        rows = self._state.read(_LAST_ISSUED)
+        return rows[0] if rows else None
+
+    def own_serial(self, digest: str, now: float, built_from: object = None) -> int:
         """Return the serial of this node's own rules, which grows whenever their digest changes.
 
         It is at least the time in milliseconds, and higher than all that members have returned.
+        `built_from` is the `State.version` from before the rules were built. Raises RulesOutdated.
         """
-        return self._state.even_if_full(lambda: self._own_serial(digest, now))
+        # Unchanged rules need no transaction, so that they can be sent while PostgreSQL is down.
+        if (last := self.last_issued()) and last[0] == digest:
+            return last[1]
+        return self._state.even_if_full(lambda: self._own_serial(digest, now, built_from))
 
-    def _own_serial(self, digest: str, now: float) -> int:
+    def _own_serial(self, digest: str, now: float, built_from: object) -> int:
         with self._state.transaction() as database:
-            last = database.execute("SELECT digest, serial FROM own_rules").fetchone()
+            if (last := database.execute(_LAST_ISSUED).fetchone()) and last[0] == digest:
+                return int(last[1])
+            if self._state.is_shared and self._state.version != built_from:
+                raise RulesOutdated
             query = "SELECT COALESCE(MAX(highest), 0) FROM known_serials"
             highest: int = database.execute(query).fetchone()[0]
-            if last == (digest, highest):
-                return highest
             serial = int(now * 1000)
             if serial <= highest:
                 # The clock was set back. With a fixed step, a server that is then restored would
                 # give the serial of lost rules to other ones.
                 serial = highest + 1 + secrets.randbelow(2**20)
             database.execute("DELETE FROM own_rules")
-            database.execute("INSERT INTO own_rules VALUES (?,?)", (digest, serial))
+            database.execute(
+                "INSERT INTO own_rules (digest, serial) VALUES (?,?)", (digest, serial)
+            )
             database.execute(_ADD_SERIAL, (serial, serial))
         return serial
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 import webbrowser
+from contextlib import closing
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -12,10 +13,14 @@ from dpip import settings
 from dpip.cli.arguments import add_json
 from dpip.client import control
 from dpip.features.team.commands import own_url
+from dpip.home import Home
 from dpip.ipc.owner import Owner
+from dpip.node.access.team_sessions import owner_of
+from dpip.store.state import State
 
 if TYPE_CHECKING:
     import argparse
+    from pathlib import Path
 
     from dpip.settings import Settings
 
@@ -35,12 +40,19 @@ def run(args: argparse.Namespace) -> int:
     loaded = settings.load()
     node = control.ensure_running(loaded)
     local, shown = addresses(loaded, node.url)
-    path = f"/open?{Owner(loaded.home).ticket()}"
+    path = f"/open?{_ticket(loaded.home)}"
     if args.json:
         sys.stdout.write(json.dumps({"url": shown + path}) + "\n")
     elif args.print or not webbrowser.open(local + path):
         sys.stdout.write(shown + path + "\n")
     return 0
+
+
+def _ticket(home: Path) -> str:
+    if not Home(home).cache_mark.exists():
+        return Owner(home).ticket()  # The page must also open if `state.db` is damaged.
+    with closing(State(home)) as state:
+        return owner_of(home, state).ticket()
 
 
 def addresses(loaded: Settings, listening: str) -> tuple[str, str]:

@@ -177,7 +177,12 @@ class SharedArchiveStore(ArchiveStore, Protocol):
             max_size: The largest archive to accept, in bytes.
             blake2b: The BLAKE2b-256 digest that it must have too, in hexadecimal; empty for any.
             must_be_shared: Turn this off only for an archive that is known to belong to this home.
+                An outage then raises RemoteStoreError.
         """
+        ...
+
+    def check(self) -> None:
+        """Raise RemoteStoreError unless the store answers."""
         ...
 
     def catch_up(self, stop: Callable[[], bool]) -> None:

@@ -35,25 +35,24 @@ async def open_page(owner: Owner, request: Request) -> Response:
     client, server = request.get("client"), request.get("server")
     is_ours = not (client and server and await asyncio.to_thread(is_other_user, client, server))
     ticket = request["query_string"].decode("latin-1")
-    cookie = owner.redeem(ticket) if is_ours else None
+    cookie = await asyncio.to_thread(owner.redeem, ticket) if is_ours else None
     headers = {"cache-control": "no-store", "referrer-policy": "no-referrer"}
     if cookie is None:
         text = "This link has expired or was already used. Run `dpip node open` again.\n"
         return PlainTextResponse(text, 403, headers)
-    name = cookie_name(request)
+    name = _cookie_name(owner, request)
     value = f"{name}={cookie}; Path=/; HttpOnly; SameSite=Strict; Max-Age={SESSION_TIME:.0f}"
     return Response(None, 303, headers | {"set-cookie": value, "location": "/"})
 
 
-def cookie_name(request: Request) -> str:
-    """Return the cookie's name, with the port: browsers share cookies between ports."""
+def _cookie_name(owner: Owner, request: Request) -> str:
     server = request.get("server") or ("", 0)
-    return f"dpip-{server[1]}"
+    return owner.cookie_name(server[1])
 
 
 def has_session(owner: Owner, request: Request) -> bool:
     """Return whether a request has the cookie of a session that has not expired."""
-    name = cookie_name(request).encode()
+    name = _cookie_name(owner, request).encode()
     for key, value in request["headers"]:
         if key == b"cookie":
             for part in value.split(b";"):

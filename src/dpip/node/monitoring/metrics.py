@@ -18,6 +18,7 @@ from dpip.base.handlers.responses import uncached
 from dpip.cache.files.traffic import SOURCES, MissReason, Traffic
 from dpip.node.monitoring import logs
 from dpip.node.monitoring.refusals import RecentRequests
+from dpip.node.readiness import PARTS, status_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -32,8 +33,6 @@ if TYPE_CHECKING:
 
 BUCKETS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
 """Upper bounds of the histogram of durations, in seconds."""
-_PARTS = ("background", "disk", "routes", "upstream")
-"""Those of `Problem`. Each has a series from the start, so that an alert sees it change."""
 _PACKAGE_ROUTES = frozenset({"simple", "files", "packages", "pypi", "upstream"})
 
 # Otherwise each counter would come with a second series, for the time at which it was created.
@@ -138,8 +137,20 @@ def _activity(core: NodeCore) -> Iterator[Metric]:
 
 
 def _health(core: NodeCore) -> Iterator[Metric]:
-    parts, failing = {one.part for one in core.readiness.problems()}, core.supervisor.failing
-    yield GaugeMetricFamily("dpip_ready", "1 if the node is ready, else 0; see /readyz.", not parts)
+    current, failing = core.readiness.problems(), core.supervisor.failing
+    parts = {one.part for one in current}
+    is_ready = status_of(current) != "not-ready"
+    yield GaugeMetricFamily("dpip_ready", "1 if the node is ready, else 0; see /readyz.", is_ready)
+    if core.settings.archive_url:
+        text = "1 if the bucket answered the last check, else 0."
+        yield GaugeMetricFamily("dpip_bucket_up", text, "bucket" not in parts)
+    if (database := core.stored.state.database) is not None:
+        text = "1 if the team's database can be used, else 0."
+        yield GaugeMetricFamily("dpip_database_up", text, "database" not in parts)
+        if database.confirmed_at is not None:
+            text = "Seconds since the team's database last confirmed this server's rules."
+            age = time.time() - database.confirmed_at
+            yield GaugeMetricFamily("dpip_rules_age_seconds", text, age)
     if not core.settings.offline:
         yield GaugeMetricFamily(
             "dpip_upstream_up",
@@ -151,9 +162,10 @@ def _health(core: NodeCore) -> Iterator[Metric]:
     )
     yield _with_values(faults, logs.faults)
     problems = GaugeMetricFamily(
-        "dpip_problem", "1 if this part of the node is not ready, else 0.", labels=["part"]
+        "dpip_problem", "1 if this part of the node has a problem, else 0.", labels=["part"]
     )
-    yield _with_values(problems, {part: part in parts for part in _PARTS})
+    # Each has a series from the start, so that an alert sees it change.
+    yield _with_values(problems, {part: part in parts for part in PARTS})
     tasks = GaugeMetricFamily(
         "dpip_background_task_up", "1 if a background task is healthy, else 0.", labels=["task"]
     )

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from dpip import __version__
 from dpip.base.handlers.responses import uncached_json
 from dpip.node.access.sessions import is_owner
+from dpip.node.readiness import PARTS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -37,10 +38,15 @@ async def answer_health(core: NodeCore, services: Sequence[Service], request: Re
         body["readers_only"] = core.index.is_restricted()
     if for_owner:
         body["upstream"] = core.index.upstream.url
+        if (database := core.stored.state.database) is not None:
+            body["state"] = f"in PostgreSQL, with the uploads in {database.bucket}"
     return uncached_json(body)
 
 
 async def answer_ready(core: NodeCore, request: Request) -> Response:
-    """Answer 200 if the node is ready, else 503 with its problems."""
-    readiness = await core.readiness.describe(detailed=is_owner(core.owner, request))
-    return uncached_json(readiness, 200 if readiness["status"] == "ok" else 503)
+    """Answer 200 if the node is ready, else 503. `/readyz/database` judges by that part alone."""
+    part = request["path"].removeprefix("/readyz/")
+    readiness = await core.readiness.describe(
+        detailed=is_owner(core.owner, request), part=part if part in PARTS else ""
+    )
+    return uncached_json(readiness, 503 if readiness["status"] == "not-ready" else 200)

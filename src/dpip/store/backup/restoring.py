@@ -19,6 +19,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip import settings
 from dpip.base.errors import DpipError, HomeTooOld
 from dpip.base.system.files import make_private, sync, sync_folder
 from dpip.base.system.locks import try_lock
@@ -29,7 +30,7 @@ from dpip.store.backup.manifest import BackupDamaged, BackupFailed, files_in, op
 from dpip.store.content_store import open_local_uploads
 from dpip.store.home_check import check_home
 from dpip.store.restores import note_restore
-from dpip.store.state import State, StateLost
+from dpip.store.state import State, StateLost, require_postgres
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -61,8 +62,10 @@ class Restored:
 def restore(source: Path, home: Path, progress: ShowProgress = lambda *_: None) -> Restored:
     """Restore a backup into a folder that is empty or does not exist.
 
-    Raises HomeNotEmpty, BackupDamaged, BackupFailed, DatabaseTooNew, DiskFull and HomeNotWritable.
-    Nothing has changed then.
+    If a variable sets `database_url`, the state goes to that database, which must be empty too.
+
+    Raises HomeNotEmpty, BackupDamaged, BackupFailed, DatabaseTooNew, DiskFull, HomeNotWritable and
+    the errors of `migrate`. Nothing has changed then.
     """
     if not source.exists():
         raise BackupFailed(f"file not found: {source}")
@@ -74,7 +77,18 @@ def restore(source: Path, home: Path, progress: ShowProgress = lambda *_: None) 
         manifest = verify(source, lambda total, done, _: progress(total, done, "verifying"))
         with _staged(Home(home)) as staging:
             _unpack(source, manifest, staging, progress)
-            return _check(source, manifest, staging)
+            restored = _check(source, manifest, staging)
+            if settings.has_database(home):
+                _move_to_database(staging, progress)
+            return restored
+
+
+def _move_to_database(staging: Home, progress: ShowProgress) -> None:
+    loaded = settings.load({"home": staging.root})
+    require_postgres(loaded)
+    from dpip.store.postgres import migration  # noqa: PLC0415 - psycopg is optional
+
+    migration.migrate(loaded, progress)
 
 
 def _require_empty(home: Home) -> None:
@@ -157,7 +171,7 @@ def _check(source: Path, manifest: Manifest, staging: Home) -> Restored:
     try:
         if not staging.has_state():
             return Restored(manifest)
-        with closing(State(staging.root)) as state:
+        with closing(State(staging.root, without_database=True)) as state:
             _check_uploads(source, manifest, staging, state)
             return Restored(manifest, state.valid_tokens(), note_restore(state, manifest.created))
     except HomeTooOld:

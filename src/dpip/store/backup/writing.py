@@ -29,6 +29,9 @@ from dpip.base.system.files import open_shared
 from dpip.base.units import counted
 from dpip.base.unpack import unpack_tar
 from dpip.home import Home, belongs_to_process, from_os
+from dpip.settings import has_database
+from dpip.store import team_config
+from dpip.store.backup import of_team
 from dpip.store.backup.manifest import (
     DATABASES,
     MANIFEST,
@@ -62,6 +65,7 @@ LEFT_OUT = (
     Home.repositories,
     Home.staging,
     Home.manifest,
+    Home.cache_mark,
 )
 PACKAGES = (Home.catalog, Home.archives, Home.blocks, Home.uploads, Home.state, Home.state_mark)
 """The parts of a home with packages, and the state that says which are private or blocked.
@@ -134,6 +138,8 @@ def backup(
     Raises BackupFailed, BackupWouldLoseData, DiskFull, OutputNotWritable and the errors of `State`.
     An earlier file is unchanged then.
     """
+    if has_database(home):
+        State(home).close()  # A nightly job may have an empty home, which this fills.
     if not home.is_dir():
         raise BackupFailed(f"home directory not found: {home}")
     if target.resolve().is_relative_to(home.resolve()):
@@ -190,7 +196,7 @@ def _check(
             hint="`dpip store verify` lists them, and says how to repair the home; until then,"
             " write backups to new files",
         )
-    with _unpacked_state_and_keys(target) as earlier:
+    with _unpacked_state_and_keys(target, home) as earlier:
         lacking = next(_only_in(earlier, home, packages_only=packages_only), None)
     if lacking:
         raise BackupWouldLoseData(
@@ -200,9 +206,12 @@ def _check(
 
 
 @contextmanager
-def _unpacked_state_and_keys(earlier: Path) -> Iterator[Home]:
+def _unpacked_state_and_keys(earlier: Path, home: Home) -> Iterator[Home]:
     """Yield a temporary home with those parts of an earlier backup, as far as it can be read."""
-    wanted = (Home.state, Home.node_key, Home.keys)
+    is_of_team = home.cache_mark.exists()
+    wanted = [Home.state, Home.node_key, Home.keys]
+    if is_of_team:
+        wanted.append(Home.published_indexes)
     with tempfile.TemporaryDirectory(prefix="dpip-backup-") as folder:
         try:
             with open_backup(earlier) as tar:
@@ -211,7 +220,11 @@ def _unpacked_state_and_keys(earlier: Path) -> Iterator[Home]:
         except (tarfile.TarError, EOFError, OSError) as error:
             # It may be any other file that the user wants to overwrite.
             output.raise_if_full(folder, error)
-        yield Home(Path(folder))
+        unpacked = Home(Path(folder))
+        if is_of_team and not unpacked.published_names():
+            # Each node makes this key, and the earlier backup may be another server's.
+            (unpacked.keys / "self.pem").unlink(missing_ok=True)
+        yield unpacked
 
 
 def _only_in(earlier: Home, home: Home, *, packages_only: bool) -> Iterator[str]:
@@ -230,8 +243,16 @@ def _only_in(earlier: Home, home: Home, *, packages_only: bool) -> Iterator[str]
                     yield f"{description} {name}"
     for path in (earlier.node_key, *earlier.keys.glob("*.pem")):
         name = path.relative_to(earlier.root)
-        if (key := _read_key(path)) and key != _read_key(home.root / name):
+        if (key := _read_key(path)) and key != _current_key(home, name):
             yield f"the key {name.as_posix()}"
+
+
+def _current_key(home: Home, name: Path) -> bytes:
+    if home.has_state():
+        with closing(State(home.root)) as state:
+            if key := team_config.read_file(state, name):
+                return key
+    return _read_key(home.root / name)
 
 
 def _read_key(path: Path) -> bytes:
@@ -258,6 +279,8 @@ class _Writer:
         self._packages_only = packages_only
         self._manifest = Manifest(datetime.now(UTC).replace(microsecond=0), {})
         self._total = self._done = 0
+        self._replaced: list[Path] = []
+        """The files and folders of this server in whose place the backup has the team's."""
 
     def write(self, lost: list[LostUpload], *, may_start_again: bool) -> Manifest:
         """Add all files but the `lost` uploads, and the manifest. Raises _HomeChanged."""
@@ -267,7 +290,7 @@ class _Writer:
                 self._total += (self._home.root / name).stat().st_size
         uploads = self._add_state() if self._home.has_state() else []
         for name in names:
-            if name.endswith(DATABASES):
+            if name.endswith(DATABASES) and not _is_below(name, self._replaced):
                 self._add_cache_database(name)
         lost_hashes = {loss.sha256 for loss in lost}
         self._manifest.lost_uploads.extend(lost)
@@ -288,14 +311,19 @@ class _Writer:
             copy = Path(folder, "copy")
             try:
                 databases.snapshot(self._home.state, copy)
+                team_files = of_team.as_single_server(self._home, copy)
                 if self._packages_only:
                     with closing(sqlite3.connect(copy)) as database:
-                        database.executescript("DELETE FROM tokens; VACUUM;")
+                        database.executescript("DELETE FROM tokens; DELETE FROM notes; VACUUM;")
                 uploads = _uploads_in(copy)
             except sqlite3.Error as error:
                 raise from_sqlite(error, self._home.state) from None
             with copy.open("rb") as content:
                 self._add(Home.state.as_posix(), content, digest_of(content))
+        if team_files:
+            self._replaced = [*team_files, *of_team.OF_THIS_SERVER]
+        for path, data in () if self._packages_only else team_files.items():
+            self._add(path.as_posix(), io.BytesIO(data), digest_of(io.BytesIO(data)))
         return uploads
 
     def _add_cache_database(self, name: str) -> None:
@@ -318,8 +346,12 @@ class _Writer:
             return
         self._total += sum(upload.size for upload in uploads)
         # An upload that has just been deleted is in the cache now.
-        archives = open_uploads(self._home.root).with_cache()
-        for filename, sha256, size, _ in uploads:
+        store = open_uploads(self._home.root)
+        archives = store.with_cache()
+        for upload in uploads:
+            filename, sha256, size, _ = upload
+            if archives.find(sha256, filename) is None:
+                store.find_in_bucket(upload)  # Another server may have received it just now.
             if (stored := archives.find(sha256, filename)) is None:
                 raise _HomeChanged
             name = (Home.whole_uploads / sha256[:2] / sha256 / filename).as_posix()
@@ -391,7 +423,9 @@ class _Writer:
             # Those are written first, so each listed archive has its mark listed too.
             for entry in sorted(real.iterdir(), reverse=True):
                 path = folder / entry.name
-                if _is_excluded(path) or (self._packages_only and not _is_below(path, PACKAGES)):
+                if _is_excluded(path) or path in self._replaced:
+                    continue
+                if self._packages_only and not _is_below(path, PACKAGES):
                     continue
                 if entry.is_dir():
                     yield from self._walk(path, (*above, real))
@@ -426,7 +460,7 @@ def _is_excluded(path: Path) -> bool:
         return False  # A package may have any name.
     is_added_apart = path in {Home.state, Home.whole_uploads}
     is_log_of_database = path.name.endswith(("-wal", "-shm", "-journal"))
-    is_old_database = ".damaged" in path.name or ".format-" in path.name
+    is_old_database = any(word in path.name for word in (".damaged", ".format-", ".before-"))
     is_of_this_machine = belongs_to_process(path) or path.name == "lost+found"
     return (
         path in LEFT_OUT

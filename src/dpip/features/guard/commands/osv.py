@@ -14,7 +14,10 @@ from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
 from dpip.features.guard import feeds
 from dpip.features.guard.advisories import NoOsvData
+from dpip.home import Home
 from dpip.ipc.admin import Admin
+from dpip.store.state import State
+from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
     import argparse
@@ -35,6 +38,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Load the feeds; returns the exit code. Raises NoOsvData."""
     loaded = settings.load()
+    if not (loaded.database_url or Home(loaded.home).cache_mark.exists()):
+        return _update(args, loaded, None)
+    with closing(State(loaded.home)) as shared:
+        return _update(args, with_team_settings(loaded, shared), shared)
+
+
+def _update(args: argparse.Namespace, loaded: settings.Settings, shared: State | None) -> int:
     if not loaded.osv_feeds:
         raise NoOsvData("no feed is configured", hint="run `dpip config set osv_feeds PATH-OR-URL`")
     urls = [feed for feed in loaded.osv_feeds if feeds.local_place(loaded.home, feed) is None]
@@ -47,7 +57,9 @@ def run(args: argparse.Namespace) -> int:
                 continue
             try:
                 with Progress(f"loading {shown}"):
-                    state = feeds.update(loaded.home, feed, transport, force=args.force)
+                    state = feeds.update(
+                        loaded.home, feed, transport, force=args.force, shared=shared
+                    )
             except NoOsvData as error:
                 errors.append(error.message)
                 continue

@@ -165,7 +165,14 @@ class BlockedNodes:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._nodes = frozenset(node for (node,) in state.read("SELECT node FROM blocked_nodes"))
+        self._nodes: frozenset[str] = frozenset()
+        self.reload()
+
+    def reload(self) -> None:
+        """Read what other processes have changed."""
+        self._nodes = frozenset(
+            node for (node,) in self._state.read("SELECT node FROM blocked_nodes")
+        )
 
     def __contains__(self, node: object) -> bool:
         """Return whether a node is blocked, by its key."""
@@ -173,7 +180,9 @@ class BlockedNodes:
 
     def add(self, node: KoiNetNode) -> None:
         """Block a node durably."""
-        self._state.write("INSERT OR IGNORE INTO blocked_nodes VALUES (?)", node.id)
+        self._state.write(
+            "INSERT INTO blocked_nodes (node) VALUES (?) ON CONFLICT DO NOTHING", node.id
+        )
         self._nodes |= {node.id}
 
     def remove(self, node: KoiNetNode) -> None:

@@ -4,7 +4,8 @@
     dpip private token list | remove NAME|ID
     dpip private list | log [PROJECT]
     dpip private import URL
-    dpip private yank FILE --reason "…" | unyank FILE | delete FILE
+    dpip private yank FILE --reason "…" | unyank FILE
+    dpip private delete FILE|PROJECT|PATTERN [--version RANGE] [--older-than 90d] [--dry-run]
     dpip private extend [--undo] PROJECT | give-back PROJECT
 
 A running node has applied a change when the command returns.
@@ -19,6 +20,7 @@ from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
+from dpip.base.errors import DpipError
 from dpip.base.units import format_size
 from dpip.cli.arguments import add_json, duration
 from dpip.cli.output import Table, print_result
@@ -26,7 +28,9 @@ from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client import changes
 from dpip.features.private import changes as private_changes
+from dpip.features.private.commands import delete
 from dpip.features.private.packages import PrivatePackages
+from dpip.ipc.admin import Admin
 from dpip.simple.names import normalize
 from dpip.simple.routing import project_of
 from dpip.store.databases import Databases
@@ -53,8 +57,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--reason", default="", help="Reason, shown when the file is installed all the same"
     )
     unyank = actions.add_parser("unyank", help="Undo a yank")
-    delete = actions.add_parser("delete", help="Delete a file permanently")
-    for action in (yank, unyank, delete):
+    _delete(actions.add_parser("delete", help="Delete files by name, pattern, version or age"))
+    for action in (yank, unyank):
         action.add_argument("filename", metavar="FILE")
     extend = actions.add_parser(
         "extend", help="Let uploads of a public project stand beside upstream's files"
@@ -65,6 +69,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     give_back.add_argument("--delete", action="store_true", help="Delete its uploaded files")
     for action in (extend, give_back):
         action.add_argument("project", help="Name of the project; upstream will be asked for it")
+
+
+def _delete(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    text = "A file, a project, or a pattern for either, such as 'acme-*' or '*.dev*'"
+    add("patterns", nargs="+", metavar="NAME", help=text)
+    add("--version", metavar="RANGE", help="Only these versions, such as '<2' or '*.dev*'")
+    text = "Only releases that were uploaded longer ago than this, such as 90d"
+    add("--older-than", type=period, metavar="DURATION", help=text)
+    text = "Keep the N most recently uploaded matching releases of each project"
+    add("--keep", type=int, metavar="N", help=text)
+    add("--dry-run", action="store_true", help="List what would be deleted, and change nothing")
+    add_json(parser)
 
 
 def _import(parser: argparse.ArgumentParser) -> None:
@@ -91,7 +108,7 @@ def _import(parser: argparse.ArgumentParser) -> None:
 def _tokens(parser: argparse.ArgumentParser) -> None:
     actions = parser.add_subparsers(dest="token_action", required=True, metavar="COMMAND")
     add = actions.add_parser("add", help="Create a token and print it")
-    add.add_argument("name", help="Name of the token, such as ci")
+    add.add_argument("name", help="Name of the token, such as ci, or alice/laptop for a person's")
     rights = add.add_mutually_exclusive_group()
     rights.add_argument(
         "--project",
@@ -102,7 +119,9 @@ def _tokens(parser: argparse.ArgumentParser) -> None:
     rights.add_argument(
         "--read-only", dest="project", action="store_const", const=[], help="Allow no uploads"
     )
-    listing = actions.add_parser("list", help="List tokens, without their secrets")
+    listing = actions.add_parser(
+        "list", help="List tokens and their last use, without their secrets"
+    )
     add.add_argument(
         "--expires",
         type=period,
@@ -142,8 +161,7 @@ def run(args: argparse.Namespace) -> int:
         changes.change(home, private_changes.remove_token, name_or_id=args.token, user=user)
         print_summary(f"Revoked the token {args.token}")
     elif action == "delete":
-        changes.change(home, private_changes.delete_upload, filename=args.filename, user=user)
-        print_summary(f"Deleted {args.filename}")
+        return delete.run(home, args)
     elif action == "give-back":
         give_back = private_changes.give_back_project
         changes.change(home, give_back, project=args.project, user=user, delete=args.delete)
@@ -187,16 +205,35 @@ def _add_token(home: Path, args: argparse.Namespace) -> None:
 
 def _list_tokens(private: PrivatePackages, args: argparse.Namespace) -> None:
     tokens = private.tokens()
+    last_uses: dict[str, str] = {}
+    unused = "never"
+    try:
+        # A node knows of uses that it has not saved yet.
+        admin = Admin.find(settings.find_home())
+        uses = admin.get("token_uses") if admin else private.token_uses.read()
+        last_uses = {key: f"{datetime.fromtimestamp(at, UTC):{_TIME}}" for key, at in uses.items()}
+    except DpipError as error:
+        sys.stderr.write(f"warning: the last uses are not known: {error.message}\n")
+        unused = "unknown"
     lines = [
         f"{token.id}  {token.name}  {_scope(token.projects)}"
         + (f"  until {token.expires}" if token.expires else "")
+        + f"  last used {last_uses.get(token.id, unused)}"
         for token in tokens
     ]
     rows = [
-        (token.id, token.name, _scope(token.projects), token.expires or "never") for token in tokens
+        (
+            token.id,
+            token.name,
+            _scope(token.projects),
+            token.expires or "never",
+            last_uses.get(token.id, unused)[:16].replace("T", " "),
+        )
+        for token in tokens
     ]
-    table = Table(("ID", "name", "may upload", "expires"), rows)
-    print_result(list(map(asdict, tokens)), *lines, as_json=args.json, table=table)
+    table = Table(("ID", "name", "may upload", "expires", "last used (UTC)"), rows)
+    facts = [asdict(token) | {"last_used": last_uses.get(token.id)} for token in tokens]
+    print_result(facts, *lines, as_json=args.json, table=table)
     if not tokens:
         print_summary("No tokens")
 

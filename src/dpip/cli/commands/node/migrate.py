@@ -1,0 +1,77 @@
+"""`dpip node migrate`: move this home's state to PostgreSQL, and its uploads to a bucket.
+
+Afterwards, all servers with the same database_url and archive_url are one team's server. Members
+keep their invitations. With an empty home, this makes a new team. The database must be empty, and
+the node stopped.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import closing
+from dataclasses import asdict
+from typing import TYPE_CHECKING
+
+from dpip import settings
+from dpip.base.errors import AlreadyRunning, UsageError
+from dpip.base.units import counted
+from dpip.cli.arguments import add_json
+from dpip.cli.output import Progress, print_result
+from dpip.ipc.process import home_lock, read_record
+from dpip.store.home_check import REPAIR_HINT
+from dpip.store.postgres.model import WrongDatabase
+from dpip.store.state import State, require_postgres
+
+if TYPE_CHECKING:
+    import argparse
+
+    from dpip.settings import Settings
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the options."""
+    add_json(parser)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Move the home; returns the exit code. Raises WrongDatabase and AlreadyRunning."""
+    loaded = settings.load()
+    if not loaded.database_url:
+        raise UsageError(
+            "the setting database_url is missing",
+            hint="set DPIP_DATABASE_URL=postgresql://USER:PASSWORD@HOST/NAME, and DPIP_ARCHIVE_URL",
+        )
+    require_postgres(loaded)
+    from dpip.store.postgres import migration  # noqa: PLC0415 - psycopg is optional
+
+    if not migration.is_empty(loaded) and _is_server_of_team(loaded):
+        text = "Nothing has changed: the database has a team, and this home is one of its servers"
+        print_result({"migrated": None}, text, as_json=args.json)
+        return 0
+    if read_record(loaded.home) is not None:
+        raise AlreadyRunning("the node of this home is running", hint="run `dpip node stop` first")
+    with home_lock(loaded.home), Progress("copying uploads", unit="B") as progress:
+        migrated = migration.migrate(loaded, progress.show)
+    uploads, tokens = counted(migrated.uploads, "upload"), counted(migrated.tokens, "token")
+    moved = f"Moved {uploads}, {tokens}, the rules and the key to the database and the bucket."
+    print_result(
+        {"migrated": asdict(migrated)},
+        "Created a new team in the database." if migrated.is_new_team else moved,
+        "Start any number of servers with the same database_url and archive_url.",
+        as_json=args.json,
+    )
+    for loss in migrated.lost_uploads:
+        sys.stderr.write(f"warning: {loss}\n")
+    if migrated.lost_uploads:
+        sys.stderr.write(f"hint: {REPAIR_HINT}\n")
+    return 0
+
+
+def _is_server_of_team(loaded: Settings) -> bool:
+    """Return whether the database has a team, and this home nothing that it would replace."""
+    try:
+        with closing(State(loaded.home, for_node=True)) as state:
+            state.require_database()
+    except WrongDatabase:
+        return False
+    return True

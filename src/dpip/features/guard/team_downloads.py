@@ -1,0 +1,71 @@
+"""Which clients have downloaded a file from any server of a team, for `dpip rules who-has`.
+
+A note names the project and the file, and not only its hash. The server that is asked may never
+have seen the page, and an index removes malware from its pages.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from typing import TYPE_CHECKING
+
+from dpip.features.guard.policy import MAX_REMEMBERED
+from dpip.features.guard.rules import DAY, Subject, short_line, version_of
+from dpip.simple.names import project_from_filename
+from dpip.store.notes import Note, Notes
+from dpip.store.postgres.model import DatabaseUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from dpip.store.databases import Databases
+
+MAX_AGE = 180 * DAY
+LONGEST_DOWNLOAD = 3600.0
+"""Seconds for which the name of a file is looked for. The catalog may have it only at the end."""
+
+
+class TeamDownloads:
+    """The downloads from all servers. Methods block."""
+
+    def __init__(self, databases: Databases) -> None:
+        self._catalog = databases.catalog
+        self._notes = Notes(databases.state, "download")
+        self._unsaved: dict[tuple[str, str], float] = {}
+        self._cleaned_at = 0.0
+
+    def add(self, downloads: Mapping[tuple[str, str], float]) -> None:
+        """Store the times of downloads by (file key, client); during an outage, at a later call."""
+        if len(self._unsaved) < MAX_REMEMBERED:
+            self._unsaved.update(downloads)
+        now = time.time()
+        notes = []
+        unnamed = {}
+        for (key, client), at in self._unsaved.items():
+            sha256 = self._catalog.sha256_of(key) or key
+            if filename := self._filename(sha256):
+                subject = f" {project_from_filename(filename)} {sha256} {short_line(client)}"
+                notes.append(Note(subject, at, filename))
+            elif at > now - LONGEST_DOWNLOAD:
+                unnamed[key, client] = at
+        with contextlib.suppress(DatabaseUnavailable):
+            self._notes.write(notes)
+            self._unsaved = unnamed
+            if self._cleaned_at < now - DAY:
+                self._notes.forget(now - MAX_AGE)
+                self._cleaned_at = now
+
+    def of(self, wanted: Subject) -> list[tuple[Subject, str, float]]:
+        """Return release, client and time of each download. Raises DatabaseUnavailable."""
+        downloads = []
+        for note in self._notes.read(containing=f" {wanted.sha256 or wanted.name} "):
+            _, name, _, client = note.subject.split(" ", 3)
+            version = version_of(name, note.body)
+            if wanted.covers(version):
+                downloads.append((Subject(name, version), client, note.at))
+        return downloads
+
+    def _filename(self, sha256: str) -> str:
+        records = [self._catalog.archive(sha256), *self._catalog.files_with_hash(sha256)]
+        return next((record.filename for record in records if record is not None), "")

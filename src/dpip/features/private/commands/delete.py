@@ -1,0 +1,68 @@
+"""`dpip private delete`: delete uploaded files by name, pattern, version or age."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import UsageError
+from dpip.base.units import counted, format_size
+from dpip.cli.output import Progress, print_result
+from dpip.cli.text import printable
+from dpip.client import changes
+from dpip.features.private.changes import delete_uploads
+from dpip.features.private.packages import NoSuchFile, PrivatePackages
+from dpip.features.private.selection import UploadedFile, named_by, narrowed
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    import argparse
+    from pathlib import Path
+
+BATCH = 10
+"""Files in one request to the node, which has to answer within its time limit."""
+
+
+def run(home: Path, args: argparse.Namespace) -> int:
+    """Delete the files, or list them; returns the exit code. Raises NoSuchFile and UsageError."""
+    with Databases(home) as databases:
+        chosen = _choose(PrivatePackages(databases.state).files(), args)
+    names = [file.filename for file in chosen]
+    if not args.dry_run:
+        with Progress("deleting") as progress:
+            for done in range(0, len(names), BATCH):
+                progress.show(len(names), done)
+                batch = names[done : done + BATCH]
+                changes.change(home, delete_uploads, filenames=batch, user=changes.user_name())
+    size = sum(file.size for file in chosen)
+    verb = "Would delete" if args.dry_run else "Deleted"
+    print_result(
+        {"files": names, "bytes": size, "dry_run": args.dry_run},
+        *map(printable, names),
+        f"{verb} {counted(len(names), 'file')}, {format_size(size)}",
+        as_json=args.json,
+    )
+    return 0
+
+
+def _choose(files: list[UploadedFile], args: argparse.Namespace) -> list[UploadedFile]:
+    if args.keep is not None and args.keep < 0:
+        raise UsageError("--keep takes a number of releases, such as 5")
+    has_condition = (args.version, args.older_than, args.keep) != (None, None, None)
+    named: set[UploadedFile] = set()
+    for pattern in args.patterns:
+        matches = named_by(pattern, files)
+        # A nightly job must not fail because there is nothing left to delete.
+        if not matches and not (has_condition and "*" in pattern):
+            message = f"private file or project {pattern!r} not found"
+            raise NoSuchFile(message, hint="see `dpip private list`")
+        named.update(matches)
+    filenames = {file.filename for file in named}
+    emptied = {file.project for file in named} - {f.project for f in files if f not in named}
+    if emptied and not (has_condition or args.dry_run or filenames <= set(args.patterns)):
+        raise UsageError(
+            f"this would delete every release of {min(emptied)}",
+            hint="choose some with --version or --older-than, or confirm it with --keep 0",
+        )
+    before = args.older_than and datetime.now(UTC) - args.older_than
+    return narrowed(sorted(named), versions=args.version, before=before, keep=args.keep or 0)

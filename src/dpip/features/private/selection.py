@@ -1,0 +1,76 @@
+"""Which uploaded files `dpip private delete` is about."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING, NamedTuple
+
+from packaging.specifiers import InvalidSpecifier, SpecifierSet
+
+from dpip.base.errors import UsageError
+from dpip.simple.names import normalize
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+    from datetime import datetime
+
+
+class UploadedFile(NamedTuple):
+    """A file that is not deleted. `project` is normalized, and `size` is in bytes."""
+
+    filename: str
+    project: str
+    version: str
+    uploaded: datetime
+    size: int
+
+
+def named_by(pattern: str, files: Iterable[UploadedFile]) -> list[UploadedFile]:
+    """Return the files whose name or whose project matches a pattern, as in a shell."""
+    files = list(files)
+    if any(mark in pattern for mark in "*?["):
+        # Projects come first: as a file name, `acme-*` would also match `acme-1.0.tar.gz`.
+        wanted = pattern.lower().replace("_", "-")
+        of_projects = [file for file in files if fnmatchcase(file.project, wanted)]
+        return of_projects or [file for file in files if fnmatchcase(file.filename, pattern)]
+    return [
+        file for file in files if file.filename == pattern or file.project == normalize(pattern)
+    ]
+
+
+def narrowed(
+    files: Sequence[UploadedFile],
+    *,
+    versions: str | None = None,
+    before: datetime | None = None,
+    keep: int = 0,
+) -> list[UploadedFile]:
+    """Return the files that meet all conditions. Raises UsageError.
+
+    `versions` is a specifier such as `<2` (PEP 440), or a pattern such as `*.dev*`. Of the releases
+    that match, the `keep` most recently uploaded ones of each project are left out. So are those
+    with a file from `before` or later: half a release would install on some platforms only.
+    """
+    if versions is not None:
+        files = [file for file in files if _has_version(file.version, versions)]
+    last_upload: dict[str, dict[str, datetime]] = defaultdict(dict)
+    for file in sorted(files, key=lambda file: file.uploaded):
+        last_upload[file.project][file.version] = file.uploaded
+    chosen = {
+        (project, version)
+        for project, releases in last_upload.items()
+        for version in sorted(releases, key=releases.__getitem__, reverse=True)[keep:]
+        if before is None or releases[version] < before
+    }
+    return [file for file in files if (file.project, file.version) in chosen]
+
+
+def _has_version(version: str, wanted: str) -> bool:
+    if not wanted.startswith(tuple("<>=!~")):
+        return fnmatchcase(version, wanted)
+    try:
+        return SpecifierSet(wanted).contains(version, prereleases=True)
+    except InvalidSpecifier:
+        hint = "use a range such as '>=1,<2', or a pattern such as '*.dev*'"
+        raise UsageError(f"{wanted!r} is not a range of versions", hint=hint) from None

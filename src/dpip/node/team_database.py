@@ -1,0 +1,122 @@
+"""One of several servers of a team: it applies what the others have changed in their database.
+
+`store/postgres/__init__.py` explains why no request misses a change that was acknowledged before
+it. During an outage, a server goes on with the rules that it has. But one that has not reached the
+database since its start serves nothing, because its cache may be empty or months old.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from concurrent.futures import ThreadPoolExecutor
+from math import inf
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.settings import OF_THE_TEAM, Settings
+from dpip.store.postgres.model import LEASE, DatabaseUnavailable
+from dpip.store.team_config import with_team_settings
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from starlette.requests import Request
+    from starlette.responses import Response
+
+    from dpip.base.handlers.responses import Handler
+    from dpip.node.core import NodeCore
+    from dpip.store.postgres.database import TeamDatabase
+
+log = logging.getLogger(__name__)
+FOLLOW_INTERVAL = 0.5
+"""Seconds between looks at the database without a request, for the members that wait for news."""
+_ABOUT_THE_SERVER = frozenset({"healthz", "readyz", "metrics", "proof"})
+"""The first segments of the paths that need no rules."""
+
+
+class DatabaseFollower:
+    """Keeps a node's rules current. `reload` applies what `state.db` has."""
+
+    def __init__(
+        self, core: NodeCore, database: TeamDatabase, reload: Callable[[], Awaitable[None]]
+    ) -> None:
+        self._core = core
+        self._state = core.stored.state
+        self._database = database
+        self._reload = reload
+        # All requests wait for this thread, so it must not queue behind slow work of others.
+        self._thread = ThreadPoolExecutor(1, "database")
+        self._looking: asyncio.Task[None] | None = None
+        self._looked_at = -inf
+        self._applied: object = None
+
+    def around(self, handler: Handler) -> Handler:
+        """Return a handler that first applies all changes, even before a token is checked."""
+
+        async def answer(request: Request) -> Response:
+            segment = request["path"].removeprefix("/").partition("/")[0]
+            if segment == "admin":
+                # The owner has to be able to look at a server in any state, and to stop it.
+                with contextlib.suppress(DpipError):
+                    await self._require_current()
+            elif segment not in _ABOUT_THE_SERVER:
+                await self._require_current()
+            return await handler(request)
+
+        return answer
+
+    async def follow(self) -> None:
+        """Look at the database, or wait for the look that has begun. An outage raises nothing."""
+        if self._looking is None or self._looking.done():
+            self._looking = asyncio.create_task(self._look())
+        # A client that hangs up must not leave the rules half applied.
+        await asyncio.shield(self._looking)
+
+    async def aclose(self) -> None:
+        """Wait for the last look."""
+        if self._looking is not None:
+            await asyncio.gather(self._looking, return_exceptions=True)
+        self._thread.shutdown()
+
+    async def _require_current(self) -> None:
+        oldest = time.monotonic() - LEASE
+        # While the database hangs, only the background task waits for it. One that refuses
+        # connections is tried as usual, so that it is used from the moment when it is back.
+        while self._looked_at <= oldest and not self._database.is_unresponsive:
+            await self.follow()
+        if self._applied is None:
+            message = "this server has not reached the team's database yet"
+            raise DatabaseUnavailable(message, retry_after=1)
+
+    async def _look(self) -> None:
+        began = time.monotonic()
+        version = await asyncio.get_running_loop().run_in_executor(self._thread, self._catch_up)
+        if self._database.confirmed_at is not None and version != self._applied:
+            uploaded = await asyncio.to_thread(self._state.uploaded_hashes)
+            self._core.index.private_files.add(uploaded)
+            await self._reload()
+            if self._applied is None:
+                self._warn_of_ignored_settings()
+            self._applied = version
+        self._looked_at = began
+
+    def _catch_up(self) -> object:
+        with contextlib.suppress(DatabaseUnavailable):  # `Readiness` reports it
+            self._state.catch_up()
+        return self._state.version
+
+    def _warn_of_ignored_settings(self) -> None:
+        own = self._core.settings
+        in_force = with_team_settings(own, self._state)
+        # A server's own name is still the one that its peers see.
+        for name in sorted(set(OF_THE_TEAM) - {"name"}):
+            if getattr(own, name) not in {Settings._field_defaults[name], getattr(in_force, name)}:
+                log.warning(
+                    "this server's own setting %s is ignored; change the team's with"
+                    " `dpip config set %s VALUE`",
+                    name,
+                    name,
+                )

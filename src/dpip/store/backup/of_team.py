@@ -1,0 +1,52 @@
+"""The backup of a team with several servers is that of a single server on SQLite.
+
+So there is one format, it does not matter which server makes it, and it can be restored when both
+the database and the bucket are gone. To restore it to PostgreSQL is to migrate that home again.
+"""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from contextlib import closing, suppress
+from pathlib import Path
+
+from dpip.base import toml_files
+from dpip.home import Home
+from dpip.settings import OF_THE_TEAM
+from dpip.store import notes
+from dpip.store.postgres.model import DatabaseUnavailable
+from dpip.store.sql import insert_into
+from dpip.store.state import State
+
+OF_THIS_SERVER = (Home.koi, Home.bucket_lists, Home.uploads / "buckets")
+"""Its identity as a peer, and its claims in the bucket. A restored copy must have neither."""
+
+
+def as_single_server(home: Home, copy_of_state: Path) -> dict[Path, bytes]:
+    """Make a copy of a cached state stand alone, and return the files that go with it.
+
+    Those are by their path in a home. There are none if the home is a single server anyway.
+    Raises sqlite3.Error and the errors of `State`.
+    """
+    with closing(sqlite3.connect(copy_of_state)) as copy, copy:
+        if not copy.execute("DELETE FROM cached_database").rowcount:
+            return {}
+        rows = copy.execute("SELECT path, content FROM team_files").fetchall()
+        files = {Path(path): bytes(content) for path, content in rows}
+        config = toml_files.read(home.config)
+        for name in ("database_url", "archive_url", *OF_THE_TEAM):
+            config.pop(name, None)
+        for name, value in copy.execute("SELECT name, value FROM team_settings").fetchall():
+            config[name] = json.loads(value)
+        for table in ("team_files", "team_settings", "notes"):
+            copy.execute(f"DELETE FROM {table}")
+        # During an outage a backup is needed most, and it can do without the notes.
+        with (
+            closing(State(home.root)) as state,
+            suppress(DatabaseUnavailable),
+            state.transaction_for_notes() as database,
+        ):
+            rows = database.execute(f"SELECT {', '.join(notes.COLUMNS)} FROM notes").fetchall()
+            copy.executemany(insert_into("notes", notes.COLUMNS), rows)
+    return files | {Home.config: toml_files.encode(config)}

@@ -1,0 +1,19 @@
+"""The state of a team with several servers, in PostgreSQL (decision 61).
+
+Every change is a transaction in PostgreSQL, with the same SQL that a single server runs on SQLite.
+One row is locked first, so that changes come one after the other, as they do in SQLite.
+
+Reading is different. A server checks a token for almost every request, and has to go on serving
+while the database is down. So its `state.db` stays, as a cache of the tables that it only reads.
+Triggers number each changed row, and the server fetches the rows after the last number that it has.
+
+A server trusts that cache for `LEASE` seconds, and a writer waits that long before it reports
+success. So a change applies on all servers by the time it is acknowledged, although servers never
+talk to each other, and a busy one sends only ten queries a second.
+
+    connections.py   psycopg, with time limits and without the password in errors
+    schema.py        the tables and triggers, made from the migrations of SQLite
+    database.py      transactions, and the update of the cache
+    migration.py     moving a home there
+    model.py         what other modules need even without psycopg
+"""

@@ -1,0 +1,205 @@
+"""Move the state of a home to an empty PostgreSQL database, and its uploads to the bucket.
+
+The uploads are copied first, and then one transaction fills the database. If anything fails before
+its commit, the home is as it was. Just before the commit, `state.db` is marked as a cache, so that
+no crash leaves two places in which the state can be changed. A cache is complete, and can be moved
+to an empty database again: after such a crash, and after the loss of the database.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+import time
+from contextlib import closing
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from dpip.base import output, toml_files
+from dpip.base.system.databases import columns
+from dpip.home import Home, disk_errors
+from dpip.ipfs.archive import LocalArchives
+from dpip.settings import OF_THE_TEAM, Settings, saved
+from dpip.store import team_config
+from dpip.store.content_store import ipfs_errors, open_team_bucket, open_uploads_at
+from dpip.store.home_check import check_home
+from dpip.store.postgres import schema
+from dpip.store.postgres.connections import Connections
+from dpip.store.postgres.database import BATCH, WRITE, read_position, write_cached_position
+from dpip.store.postgres.model import WrongDatabase, bucket_location
+from dpip.store.sql import insert_into
+from dpip.store.state import LostUpload, State, StateLost
+from dpip.store.state_schema import FORMAT
+from dpip.store.uploads import ObjectStoreUnavailable
+from koinode.errors import UnreadableKey
+from koinode.signing import PrivateKey
+
+if TYPE_CHECKING:
+    from dpip.store.backup.manifest import ShowProgress
+    from dpip.store.sql import Connection
+    from dpip.store.team_bucket import TeamBucket
+
+
+@dataclass(frozen=True, slots=True)
+class Migrated:
+    """What is in the database now. `lost_uploads` are listed, but their files could not be had."""
+
+    is_new_team: bool
+    uploads: int
+    tokens: int
+    lost_uploads: list[LostUpload] = field(default_factory=list)
+
+
+def is_empty(settings: Settings) -> bool:
+    """Return whether the database has no tables. Raises DatabaseUnavailable."""
+    query = "SELECT 1 FROM pg_tables WHERE schemaname=current_schema() LIMIT 1"
+    with (
+        closing(Connections(settings.database_url, settings.timeouts.database)) as connections,
+        connections.transaction("BEGIN") as database,
+    ):
+        return database.execute(query).fetchone() is None
+
+
+def require_empty(settings: Settings) -> None:
+    """Raise WrongDatabase if the database has tables, and DatabaseUnavailable."""
+    if not is_empty(settings):
+        raise WrongDatabase(
+            "the database is not empty, and nothing in it is overwritten",
+            hint="create a new one with `createdb`. To add a server to a team that is there"
+            " already, start it with an empty home",
+        )
+
+
+def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
+    """Move a home, whose node must not run, to the database and the bucket of `settings`.
+
+    Raises WrongDatabase, DatabaseUnavailable, ObjectStoreUnavailable and the errors of `State`.
+    """
+    home = Home(settings.home)
+    require_empty(settings)
+    database_id = secrets.token_hex(16)
+    bucket = open_team_bucket(settings)
+    with closing(State(home.root, without_database=True)) as state, ipfs_errors():
+        is_new_team = not (state.is_shared or state.has_decisions())
+        key = team_config.read_file(state, Home.node_key) or _key_of(home)
+        team_id = hashlib.sha256(key).hexdigest()
+        if bucket.team_id() not in {None, team_id}:
+            # A job that runs this at each deployment must not hide the loss of the database.
+            raise WrongDatabase(
+                f"{bucket_location(settings.archive_url)} belongs to a team already",
+                hint="if its database is lost, run this on one of its servers, or restore a backup"
+                " with `dpip node restore FILE`. A new team needs another prefix in archive_url",
+            )
+        lost = _copy_uploads(state, settings, bucket, database_id, progress)
+        identity = (database_id, team_id, time.time(), FORMAT.version)
+        _fill(state, settings, (*identity, bucket_location(settings.archive_url)), key)
+        with disk_errors(home.root):
+            home.cache_mark.touch()
+        _save_settings(settings)
+        bucket.set_team_id(team_id)
+        # The bucket has these now, and a damaged copy here would hide the intact one.
+        on_disk = LocalArchives(home.uploads)
+        for sha256 in state.listed_upload_hashes() - {loss.sha256 for loss in lost}:
+            on_disk.delete(sha256)
+        return Migrated(is_new_team, len(state.listed_uploads()), len(state.valid_tokens()), lost)
+
+
+def _save_settings(settings: Settings) -> None:
+    """Update `config.toml`: it names the database, which has the team's settings."""
+    path = Home(settings.home).config
+    document = toml_files.read(path)
+    for name in set(OF_THE_TEAM) - {"name"}:
+        document.pop(name, None)
+    # So that a service starts as before, without the variables that this command has had.
+    document["database_url"] = settings.database_url
+    document["archive_url"] = settings.archive_url
+    with disk_errors(path):
+        output.write(path, toml_files.encode(document), private=True)
+
+
+def _key_of(home: Home) -> bytes:
+    """Return the key by which members know a home; a new one if its node has never run."""
+    with disk_errors(home.node_key):
+        if not home.node_key.exists():
+            home.koi.mkdir(mode=0o700, exist_ok=True)
+            PrivateKey.generate().save(home.node_key)
+        pem = home.node_key.read_bytes()
+    try:
+        PrivateKey.load(home.node_key)
+    except UnreadableKey as error:
+        hint = "take it from a backup; or delete it, and invite all members again"
+        raise StateLost(str(error), hint=hint) from None
+    return pem
+
+
+def _copy_uploads(
+    state: State,
+    settings: Settings,
+    bucket: TeamBucket,
+    database_id: str,
+    progress: ShowProgress,
+) -> list[LostUpload]:
+    """Put the uploads into the team's bucket, and return those that are lost."""
+    # A variable may name a new bucket, while `config.toml` has the one that was used so far.
+    earlier_bucket = saved(settings.home).archive_url or settings.archive_url
+    source = open_uploads_at(
+        settings._replace(
+            archive_url=earlier_bucket,
+            database_url=settings.database_url if state.is_shared else "",
+        )
+    )
+    checked = check_home(
+        state, source, progress=lambda total, done, _: progress(total, done, "verifying")
+    )
+    if checked.unchecked:
+        raise ObjectStoreUnavailable(checked.unchecked[0].problem)
+    lost_hashes = {loss.sha256 for loss in checked.lost}
+    uploads = [each for each in state.listed_uploads() if each.sha256 not in lost_hashes]
+    is_same_bucket = bucket_location(earlier_bucket) == bucket_location(settings.archive_url)
+    total = sum(upload.size for upload in uploads)
+    done = 0
+    for upload in uploads:
+        progress(total, done, upload.filename)
+        done += upload.size
+        stored = source.with_cache().find(upload.sha256)
+        assert stored is not None, "it has just been checked"
+        if stored.path is None and stored.is_permanent and is_same_bucket:
+            bucket.claim(upload.sha256, database_id)
+        else:
+            with stored.as_file() as path:
+                bucket.store(path, upload.sha256, upload.filename, database_id)
+    return checked.lost
+
+
+def _fill(state: State, settings: Settings, identity: tuple[object, ...], key: bytes) -> None:
+    """Create the tables with the rows of a home, and make its `state.db` their cache."""
+    home = Home(settings.home)
+    # Nobody else uses the database yet, so slow steps delay no one.
+    timeout = max(settings.timeouts.database, 60.0)
+    with (
+        closing(Connections(settings.database_url, timeout)) as connections,
+        connections.transaction(WRITE.format(milliseconds=timeout * 1000)) as database,
+        state.local_transaction() as local,
+    ):
+        schema.create(database)
+        database.execute("INSERT INTO dpip_team VALUES (?,?,?,?,?)", identity)
+        if not state.is_shared:
+            _store_config(local, settings, home, key)
+        for table in (*schema.CACHED_TABLES, "notes"):
+            database.execute(f"DELETE FROM {table}")  # Migrations insert some rows.
+            statement = insert_into(table, columns(local, table))
+            rows = local.execute(f"SELECT * FROM {table}")
+            while batch := rows.fetchmany(BATCH):
+                database.executemany(statement, batch)
+        position = read_position(database)
+        write_cached_position(local, position, position.change_number)
+
+
+def _store_config(database: Connection, settings: Settings, home: Home, key: bytes) -> None:
+    for name in OF_THE_TEAM:
+        if getattr(settings, name) != Settings._field_defaults[name]:
+            team_config.write_setting(database, name, getattr(settings, name))
+    team_config.write_file(database, Home.node_key, key)
+    for path in home.guard.glob(home.advisories("*").name):
+        with disk_errors(path):
+            team_config.write_file(database, path.relative_to(home.root), path.read_bytes())

@@ -1,0 +1,59 @@
+"""The errors of a team's database, and how a server tells that it is the right one."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from dpip.base.errors import DpipError
+
+LEASE = 0.1
+"""Seconds for which a server relies on its last look at the database. All releases must agree."""
+
+
+class DatabaseUnavailable(DpipError):
+    """The team's PostgreSQL database cannot be used now, so nothing can be changed."""
+
+    slug = "database-unavailable"
+    default_hint = "check PostgreSQL, the network and the setting database_url; then try again"
+    http_status = 503
+
+
+class WrongDatabase(DatabaseUnavailable):
+    """The database is empty or another team's, or does not fit this home or this release."""
+
+    slug = "wrong-database"
+    exit_code = 3
+    default_hint = "check the settings database_url and archive_url"
+
+
+class Position(NamedTuple):
+    """A database, and the last change in it. The default is that of a home without any."""
+
+    database_id: str = ""
+    """Random. Each `dpip node migrate` and `dpip node restore` makes a new one."""
+    team_id: str = ""
+    """A hash of the team's key, which outlasts both."""
+    created: float = 0.0
+    """In seconds since the epoch."""
+    format: int = 0
+    bucket: str = ""
+    change_number: int = 0
+    change_id: str = ""
+    """Random, because a database that has gone back in time uses its numbers again."""
+
+
+def bucket_location(archive_url: str) -> str:
+    """Return a bucket and its prefix. The endpoint is left out: servers may use different ones."""
+    return archive_url.partition("?")[0].rstrip("/")
+
+
+def check_database(database: Position, cached: Position, bucket: str) -> None:
+    """Raise WrongDatabase unless a server with this cache and bucket may use a database."""
+    if cached.team_id not in {"", database.team_id}:
+        raise WrongDatabase("the database belongs to another team than this home")
+    if database.created < cached.created:
+        raise WrongDatabase("the team has moved from this database to a newer one")
+    if database.bucket != bucket:
+        raise WrongDatabase(
+            f"the team in the database has its uploads in {database.bucket}, not in {bucket}"
+        )

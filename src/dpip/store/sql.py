@@ -1,0 +1,48 @@
+"""What a change of the state may expect of its database, which is SQLite or PostgreSQL.
+
+Such SQL must mean the same to both. Write `?` for values, name the columns of an INSERT, use
+`ON CONFLICT` in place of `REPLACE`, and store and compare flags as the numbers 0 and 1.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Protocol
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+
+class Cursor(Protocol):
+    """The result of a statement, as in PEP 249."""
+
+    @property
+    def rowcount(self) -> int:
+        """The number of changed rows."""
+
+    def fetchone(self) -> Any:
+        """Return the next row, or None."""
+
+    def fetchall(self) -> list[Any]:
+        """Return the remaining rows."""
+
+
+class Connection(Protocol):
+    """A connection inside a transaction."""
+
+    def execute(self, sql: str, values: Sequence[Any] = (), /) -> Cursor:
+        """Run a statement."""
+
+    def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> object:
+        """Run a statement for each row."""
+
+
+def insert_into(table: str, columns: Sequence[str]) -> str:
+    """Return the statement that inserts a row with these columns."""
+    names = ", ".join(f'"{name}"' for name in columns)
+    return f"INSERT INTO {table} ({names}) VALUES ({','.join('?' * len(columns))})"
+
+
+def upsert_into(table: str, key: str, *others: str) -> str:
+    """Return the statement that inserts a row, or updates the one that has the same `key`."""
+    updates = ", ".join(f"{name}=excluded.{name}" for name in others)
+    return f"{insert_into(table, [key, *others])} ON CONFLICT ({key}) DO UPDATE SET {updates}"

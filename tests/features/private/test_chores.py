@@ -1,0 +1,98 @@
+"""An administrator's chores: removing a person, finding unused tokens, deleting old builds."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+from tests.node.nodes import dpip, node
+from tests.node.uploading import upload
+from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.store.homes import add_uploads
+
+from dpip.features.private.selection import UploadedFile, narrowed
+from dpip.store.databases import Databases
+
+
+@pytest.fixture(autouse=True)
+def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path / "home"))
+    return tmp_path / "home"
+
+
+def facts(*argv: str) -> Any:
+    done = dpip(*argv, "--json")
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)
+
+
+def test_a_person_is_removed_with_all_their_tokens() -> None:
+    for name in ("ann", "ann", "Ann/laptop", "ann-marie", "bob"):
+        facts("private", "token", "add", name)
+    done = dpip("team", "remove", "ann")
+    assert done.stdout.count("Revoked") == 3
+    assert "ann-marie is still valid" in done.stderr
+    assert {token["name"] for token in facts("private", "token", "list")} == {"ann-marie", "bob"}
+    assert [entry["action"] for entry in facts("private", "log")] == ["revoke"] * 3
+    assert dpip("team", "remove", "ann").returncode
+
+
+@pytest.mark.process
+def test_the_last_use_of_tokens_and_invitations_outlasts_the_node(home: Path) -> None:
+    def used() -> set[str]:
+        return {each["name"] for each in facts("private", "token", "list") if each["last_used"]}
+
+    with FixtureIndex() as index, node(home, "--index-url", index.url) as server:
+        facts("private", "token", "add", "forgotten")
+        secret = facts("private", "token", "add", "ci")["secret"]
+        invitation = facts("invite", "alice")["invitation"]
+        assert used() == set()
+        with node(home.parent / "alice", "--index-url", index.url, DPIP_TEAM=invitation) as alice:
+            facts("status", "--home", str(alice.home))
+        assert used() == {"alice"}
+        assert upload(server, secret, wheel("acme", "1.0"))[0] == 200
+    assert used() == {"alice", "ci"}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "deleted"),
+    [
+        ("*.dev*", "acme-1.1.dev1 acme-1.1.dev2"),
+        ("Acme --version <=1.0", "acme-1.0"),
+        ("acme --version *.dev* --keep 1", "acme-1.1.dev1"),
+        ("* --older-than 90d", "acme-1.0 bolt-1.0"),
+        ("* --older-than 90d --keep 1", "acme-1.0"),
+        ("bolt --keep 0", "bolt-1.0"),
+        ("*.rc* --older-than 1d", ""),
+    ],
+)
+def test_old_builds_are_deleted(home: Path, arguments: str, deleted: str) -> None:
+    def listed() -> set[str]:
+        return {file["filename"] for file in facts("private", "list")}
+
+    builds = [wheel("acme", version) for version in ("1.0", "1.1.dev1", "1.1.dev2")]
+    with Databases(add_uploads(home, *builds, wheel("bolt", "1.0"))) as databases:
+        databases.state.write("UPDATE uploads SET uploaded='2020-01-01T00:00Z' WHERE version='1.0'")
+    before = listed()
+    expected = [f"{release}-py3-none-any.whl" for release in deleted.split()]
+    assert facts("private", "delete", *arguments.split(), "--dry-run")["files"] == expected
+    assert listed() == before
+    facts("private", "delete", *arguments.split())
+    assert listed() == before - set(expected)
+
+
+def test_a_whole_project_is_not_deleted_by_a_slip(home: Path) -> None:
+    add_uploads(home, wheel("acme", "1.0"))
+    for pattern in ("acme", "*"):
+        assert "every release of acme" in dpip("private", "delete", pattern).stderr
+    # A variable of a script may be empty.
+    assert facts("private", "delete", "acme", "--version", "")["files"] == []
+
+
+def test_a_release_is_as_old_as_its_last_file() -> None:
+    early, limit, late = (datetime(year, 1, 1, tzinfo=UTC) for year in (2020, 2021, 2022))
+    files = [UploadedFile(f"{at.year}.whl", "acme", "1.0", at, 1) for at in (early, late)]
+    assert narrowed(files, before=limit) == []

@@ -1,0 +1,113 @@
+"""A real PostgreSQL server on loopback."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import secrets
+import shutil
+import signal
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import psutil
+import psycopg
+from tests import programs
+from tests.ports import free_port
+from tests.waiting import until
+
+PASSWORD = "s3cret-of-the-database"
+
+
+class Postgres:
+    def __init__(self, folder: Path) -> None:
+        # Debian keeps the server's programs off the PATH.
+        of_debian = sorted(map(str, Path("/usr/lib/postgresql").glob("*/bin/postgres")))
+        self._program = programs.require("postgres", *of_debian).resolve()
+        self._data = folder / "data"
+        self._port = free_port()
+        self._options: dict[str, Any] = {"cwd": folder, "stdout": subprocess.DEVNULL}
+        (folder / "password").write_text(PASSWORD)
+        if os.geteuid() == 0:  # PostgreSQL refuses to run as root.
+            self._options["user"] = "nobody"
+            for path in (folder, folder / "password"):
+                shutil.chown(path, "nobody")
+        initdb = [str(self._program.with_name("initdb")), "data", "--no-sync", "--no-locale"]
+        options = ["--encoding=utf8", "--username=dpip", "--pwfile=password", "--auth=md5"]
+        subprocess.run([*initdb, *options], check=True, **self._options)
+        self.start()
+
+    def start(self) -> None:
+        # The machine does not crash, so nothing is lost without fsync (-F).
+        command = [str(self._program), "-D", "data", "-F", "-k", "", "-h", "127.0.0.1"]
+        self._process = subprocess.Popen(
+            [*command, "-p", str(self._port)], stderr=subprocess.DEVNULL, **self._options
+        )
+        until(self._answers)
+
+    def stop(self) -> None:
+        """End the server as a crash would."""
+        self._process.send_signal(signal.SIGQUIT)
+        self._process.wait()
+
+    @contextlib.contextmanager
+    def stopped(self) -> Iterator[None]:
+        self.stop()
+        try:
+            yield
+        finally:
+            self.start()
+
+    @contextlib.contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Let connections stay open, and get no answer."""
+        main = psutil.Process(self._process.pid)
+        with contextlib.ExitStack() as stack:
+            for process in (main, *main.children()):
+                with contextlib.suppress(psutil.NoSuchProcess):
+                    process.suspend()
+                    stack.callback(process.resume)
+            yield
+
+    def database(self, copy_of: str = "template1") -> str:
+        """Create a database and return its URL. `copy_of` is the URL of another."""
+        name, template = f"team_{secrets.token_hex(4)}", copy_of.rpartition("/")[2]
+        connections = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
+        sql(self._url("postgres"), f"{connections} WHERE datname='{template}'")
+        sql(self._url("postgres"), f"CREATE DATABASE {name} TEMPLATE {template}")
+        return self._url(name)
+
+    def replace(self, url: str, other: str) -> None:
+        """Put another database in the place of one, as a restore by its operator does."""
+        name, other_name = url.rpartition("/")[2], other.rpartition("/")[2]
+        sql(self._url("postgres"), f"DROP DATABASE {name} WITH (FORCE)")
+        sql(self._url("postgres"), f"ALTER DATABASE {other_name} RENAME TO {name}")
+
+    def _url(self, name: str) -> str:
+        return f"postgresql://dpip:{PASSWORD}@127.0.0.1:{self._port}/{name}"
+
+    def _answers(self) -> bool:
+        assert self._process.poll() is None, "PostgreSQL has not started"
+        with contextlib.suppress(psycopg.OperationalError):
+            sql(self._url("postgres"), "SELECT 1")
+            return True
+        return False
+
+
+def sql(url: str, statement: str) -> None:
+    with psycopg.connect(url, autocommit=True) as connection:
+        connection.execute(statement)
+
+
+@contextlib.contextmanager
+def postgres_server() -> Iterator[Postgres]:
+    # Not below pytest's folder, which another user cannot enter.
+    with tempfile.TemporaryDirectory(prefix="dpip-postgres-", dir="/tmp") as folder:
+        server = Postgres(Path(folder))
+        try:
+            yield server
+        finally:
+            server.stop()

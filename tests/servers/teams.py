@@ -1,0 +1,93 @@
+"""Servers of one team inside the test's process, on real PostgreSQL and a real S3 server."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import json
+import re
+import secrets
+import urllib.error
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+from tests.ipfs.s3 import S3Server
+from tests.node.nodes import AnyNode, Done, LocalNode, dpip, node
+from tests.node.uploading import upload
+from tests.servers.postgres import Postgres
+from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+
+ACME = wheel("acme", "1.0")
+LAMP, BAD_LAMP = wheel("lamp", "1.0"), wheel("lamp", "2.0")
+
+
+class Team(contextlib.ExitStack[bool | None]):
+    """Homes have names. Upstream has lamp, and a stranger's acme 99.0."""
+
+    def __init__(self, folder: Path, postgres: Postgres, s3: S3Server) -> None:
+        super().__init__()
+        self.folder = folder
+        self.index = self.enter_context(FixtureIndex())
+        self.index.add("lamp", LAMP, BAD_LAMP)
+        self.index.add("acme", wheel("acme", "99.0"))
+        self.database_url = postgres.database()
+        self.archive_url = s3.bucket(f"team-{secrets.token_hex(4)}")
+
+    def variables(self, home: str) -> dict[str, str]:
+        return {
+            "DPIP_HOME": str(self.folder / home),
+            "DPIP_INDEX_URL": self.index.url,
+            "DPIP_DATABASE_URL": self.database_url,
+            "DPIP_ARCHIVE_URL": self.archive_url,
+        }
+
+    def start(self, home: str, port: int = 0, **variables: str) -> LocalNode:
+        variables = self.variables(home) | variables
+        return self.enter_context(node(self.folder / home, port=port, **variables))
+
+    def attempt(self, home: str, *argv: str, **variables: str) -> Done:
+        return dpip(*argv, **self.variables(home) | variables)
+
+    def run(self, home: str, *argv: str, **variables: str) -> str:
+        done = self.attempt(home, *argv, **variables)
+        assert done.returncode == 0, done.stderr
+        return done.stdout.strip()
+
+    def json(self, home: str, *argv: str, **variables: str) -> Any:
+        return json.loads(self.run(home, *argv, "--json", **variables))
+
+    def publish(self, server: AnyNode, archive: Archive = ACME, **variables: str) -> str:
+        """Upload a file with a new token, and return that."""
+        argv = ("private", "token", "add", "ci", "--project=acme")
+        secret = self.run(server.home.name, *argv, **variables)
+        status, text = upload(server, secret, archive)
+        assert status == 200, text
+        return secret
+
+
+ALONE: dict[str, Any] = {"DPIP_DATABASE_URL": "", "DPIP_ARCHIVE_URL": ""}
+"""Variables for a home on SQLite and its own disk."""
+
+
+def get(server: AnyNode, path: str, secret: str = "") -> tuple[int, bytes]:
+    credentials = base64.b64encode(f"__token__:{secret}".encode()).decode()
+    headers = {"Authorization": f"Basic {credentials}"} if secret else {}
+    try:
+        with urllib.request.urlopen(
+            urllib.request.Request(server.url + path, None, headers)
+        ) as response:
+            return response.status, response.read()
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.code, error.read()
+
+
+def download(server: AnyNode, archive: Archive, secret: str = "") -> tuple[int, bytes]:
+    return get(server, f"/files/{archive.sha256}/{archive.filename}", secret)
+
+
+def versions(server: AnyNode, name: str, secret: str = "") -> list[str]:
+    status, page = get(server, f"/simple/{name}/", secret)
+    assert status == 200, page
+    return re.findall(rf">{name}-([\d.]+)-py", page.decode())

@@ -1,0 +1,142 @@
+"""`dpip node migrate`, and backups from one engine to the other."""
+
+from __future__ import annotations
+
+import secrets
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from tests.ipfs.s3 import S3Server
+from tests.node.uploading import upload
+from tests.ports import free_port
+from tests.servers.postgres import PASSWORD, Postgres, sql
+from tests.servers.teams import ACME, ALONE, BAD_LAMP, Team, download, versions
+
+from dpip.store.bucket import connect
+
+pytestmark = pytest.mark.process
+
+
+@pytest.mark.parametrize("uploads_were", ["on the disk", "in the bucket", "in another bucket"])
+def test_a_team_moves_and_its_members_go_on(blank: Team, s3: S3Server, uploads_were: str) -> None:
+    team, port = blank, free_port()
+    if "bucket" in uploads_were:
+        url = s3.bucket("earlier") if "another" in uploads_were else team.archive_url
+        team.run("old", "config", "set", "archive_url", url, **ALONE)
+    team.run("old", "config", "set", "cooldown", "1h", **ALONE)
+    old = team.start("old", port, **ALONE)
+    secret = team.publish(old, **ALONE)
+    as_member = ALONE | {"DPIP_TEAM": team.run("old", "invite", "alice", **ALONE)}
+    alice = team.start("alice", **as_member)
+    assert versions(alice, "acme") == ["1.0"]
+    assert "dpip node stop" in team.attempt("old", "node", "migrate").stderr
+    old.stop()
+
+    assert "Moved 1 upload, 2 tokens" in team.run("old", "node", "migrate")
+    assert "Nothing has changed" in team.run("old", "node", "migrate")
+    assert download(team.start("new", port), ACME, secret) == (200, ACME.content)
+    assert team.run("new", "config", "get", "cooldown") == "1h"
+    team.run("new", "block", "lamp==2.0", "--why", "steals keys")
+    assert team.json("alice", "status", **as_member)["team"]["problem"] is None
+    assert download(alice, BAD_LAMP)[0] == 403
+    assert team.json("new", "team")["recovery"] is None
+    # The old home has saved both settings.
+    assert download(team.start("old", **ALONE), BAD_LAMP)[0] == 403
+
+
+@pytest.mark.parametrize("engine", ["SQLite", "PostgreSQL"])
+def test_a_backup_outlasts_the_database_and_the_bucket(
+    team: Team, postgres: Postgres, s3: S3Server, engine: str
+) -> None:
+    port, backup = free_port(), team.folder / "nightly.tar"
+    server = team.start("first", port)
+    secret = team.publish(server)
+    invitation = team.run("first", "invite", "alice")
+    team.run("first", "config", "set", "cooldown", "1h")
+    for home in ("first", "empty-home-of-a-job"):
+        team.run(home, "node", "backup", str(backup))
+        assert PASSWORD.encode() not in backup.read_bytes()
+    assert "not empty" in team.attempt("restored", "node", "restore", str(backup)).stderr
+    server.stop()
+
+    team.database_url = team.archive_url = ""
+    if engine == "PostgreSQL":
+        team.database_url, team.archive_url = postgres.database(), s3.bucket("replacement")
+    team.run("restored", "node", "restore", str(backup))
+    home = "restored" if engine == "SQLite" else "another"
+    assert download(team.start(home, port), ACME, secret) == (200, ACME.content)
+    assert team.run(home, "config", "get", "cooldown") == "1h"
+    assert "Resumed" in team.run(home, "team", "resume")
+    assert versions(team.start("alice", DPIP_TEAM=invitation, **ALONE), "acme") == ["1.0"]
+
+
+def test_any_server_can_replace_a_lost_database(team: Team, postgres: Postgres) -> None:
+    one, two = team.start("one"), team.start("two")
+    team.publish(one)
+    assert versions(two, "acme") == ["1.0"]
+    postgres.replace(team.database_url, postgres.database())
+    assert "belongs to a team already" in team.attempt("empty", "node", "migrate").stderr
+    two.stop()
+    team.run("two", "node", "migrate")
+    team.run("two", "block", "lamp==2.0", "--why", "steals keys")
+    assert download(one, BAD_LAMP)[0] == 403
+    assert download(team.start("three"), ACME) == (200, ACME.content)
+
+
+def test_verify_finds_damage_in_the_bucket_from_any_home(team: Team) -> None:
+    server = team.start("one")
+    secret = team.publish(server)
+    team.run("laptop", "store", "verify")
+    connect(team.archive_url).put(f"uploads/{ACME.sha256}/archive", ACME.content[::-1])
+    for home in ("laptop", "empty"):
+        done = team.attempt(home, "store", "verify")
+        assert done.returncode
+        assert ACME.filename in done.stdout + done.stderr
+    assert upload(server, secret, ACME)[0] == 200
+    team.run("laptop", "store", "verify")
+
+
+def test_no_server_starts_on_a_wrong_database(team: Team, postgres: Postgres, s3: S3Server) -> None:
+    def refusal(home: str, **variables: str) -> str:
+        done = team.attempt(home, "node", "run", "--port", "0", **variables)
+        assert done.returncode
+        return done.stderr
+
+    other = {"DPIP_DATABASE_URL": postgres.database()}
+    assert "has no team" in refusal("new", **other)
+    assert "needs a bucket" in refusal("new", DPIP_ARCHIVE_URL="")
+    team.run("other", "node", "migrate", DPIP_ARCHIVE_URL=s3.bucket("other"), **other)
+    assert "another team" in refusal("first", **other)
+    assert "has its uploads in s3://other/" in refusal("new", **other)
+    team.run("used", "block", "lamp", "--why", "steals keys", **ALONE)
+    assert "rules of its own" in refusal("used")
+    assert "not empty" in team.attempt("used", "node", "migrate").stderr
+    (team.folder / "first" / "config.toml").unlink()
+    assert "database_url is not set" in refusal("first", **ALONE)
+
+
+def test_the_database_of_another_application_is_left_alone(blank: Team) -> None:
+    sql(blank.database_url, "CREATE TABLE invoices (number BIGINT)")
+    assert "not empty" in blank.attempt("first", "node", "migrate").stderr
+
+
+def test_no_error_shows_the_password(blank: Team) -> None:
+    word = secrets.token_hex(8)
+    with_word = blank.database_url.replace(PASSWORD, word)
+    urls = [with_word, f"{with_word}?no=1", with_word.replace("@", ""), f"password={word}"]
+    urls += [with_word.replace(word, f"{word}{odd}{word}") for odd in ("@", "/", "%z", "?", "#")]
+    for url in urls:
+        done = blank.attempt("first", "node", "migrate", DPIP_DATABASE_URL=url)
+        assert done.returncode
+        assert word not in done.stdout + done.stderr
+
+
+def test_a_laptop_imports_no_driver(tmp_path: Path) -> None:
+    code = (
+        "import sys, pathlib, dpip.compose, dpip.store.state as state;"
+        "state.State(pathlib.Path(sys.argv[1])).set_route('acme', 'private');"
+        "assert not {'psycopg', 'obstore'} & sys.modules.keys()"
+    )
+    subprocess.run([sys.executable, "-c", code, tmp_path], check=True)

@@ -1,0 +1,113 @@
+"""Without its database or its bucket, a server says so, and recovers by itself."""
+
+from __future__ import annotations
+
+import psutil
+import pytest
+from tests.ipfs.s3 import S3Server
+from tests.node.uploading import upload
+from tests.servers.postgres import PASSWORD, Postgres, sql
+from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get, versions
+from tests.simple.fixture_index import wheel
+from tests.timeouts import expiring
+from tests.waiting import until
+
+pytestmark = pytest.mark.process
+NEWER = wheel("acme", "1.1")
+
+
+def test_a_running_server_keeps_its_rules_and_refuses_changes(
+    team: Team, postgres: Postgres
+) -> None:
+    server = team.start("one")
+    secret = team.publish(server)
+    invitation = team.run("one", "invite", "runner")
+    team.run("one", "block", "lamp==2.0", "--why", "steals keys")
+    server.run_tasks("servers of the team")
+    with postgres.stopped():
+        assert versions(server, "acme", secret) == ["1.0"]
+        assert download(server, ACME, secret) == (200, ACME.content)
+        assert download(server, BAD_LAMP)[0] == 403
+        assert versions(team.start("runner", DPIP_TEAM=invitation, **ALONE), "acme") == ["1.0"]
+        assert upload(server, secret, NEWER)[0] == 503
+        refused = team.attempt("one", "block", "lamp", "--why", "steals keys")
+        assert refused.returncode
+        assert "database is unavailable" in refused.stderr
+        server.run_tasks()
+        status = team.run("one", "status")
+        assert "status: degraded" in status
+        assert "The rules in force are" in status
+        assert get(server, "/readyz")[0] == get(server, "/")[0] == 200
+        assert b"dpip_database_up 0.0" in get(server, "/metrics")[1]
+    assert upload(server, secret, NEWER)[0] == 200
+    assert team.json("one", "status")["status"] == "ok"
+    shown = status + refused.stderr + team.run("one", "config", "list")
+    assert PASSWORD not in shown + (server.home / "node.log").read_text()
+
+
+@pytest.mark.parametrize("home", ["new", "first"])
+def test_a_server_that_starts_without_the_database_serves_nothing(
+    team: Team, postgres: Postgres, home: str
+) -> None:
+    team.publish(team.start("one"))
+    with postgres.stopped():
+        server = team.start(home)
+        for path in ("/readyz", "/readyz/database", "/simple/acme/"):
+            assert get(server, path)[0] == 503
+        assert get(server, "/healthz")[0] == 200
+        assert team.json(home, "status")["status"] == "not-ready"
+    assert versions(server, "acme") == ["1.0"]
+    assert get(server, "/readyz")[0] == 200
+
+
+def test_a_database_that_hangs_is_waited_for_only_once(team: Team, postgres: Postgres) -> None:
+    secret = team.publish(team.start("one"))
+    # Any other wait for the database would last an hour.
+    server = team.start("two", **expiring(database_check=1))
+    server.schedule_tasks("changes of other servers")
+    until(lambda: get(server, "/simple/acme/")[0] == 200)
+    with postgres.frozen():
+        until(lambda: b"degraded" in get(server, "/readyz")[1])
+        assert download(server, ACME, secret) == (200, ACME.content)
+        assert upload(server, secret, NEWER)[0] == 503
+    until(lambda: upload(server, secret, NEWER)[0] == 200)
+
+
+def test_without_the_bucket_no_upload_is_acknowledged(team: Team, s3: S3Server) -> None:
+    secret = team.publish(team.start("one"))
+    server = team.start("two", **expiring(object_store=0.5))
+    bucket = psutil.Process(s3.process.pid)
+    bucket.suspend()
+    try:
+        server.run_tasks("check of the bucket")
+        assert upload(server, secret, NEWER)[0] == download(server, ACME)[0] == 503
+        assert versions(server, "acme") == ["1.0"]
+        assert download(server, LAMP) == (200, LAMP.content)
+        status = team.json("two", "status")
+        assert (status["status"], status["lost_uploads"]) == ("degraded", [])
+        assert b"dpip_bucket_up 0.0" in get(server, "/metrics")[1]
+    finally:
+        bucket.resume()
+    server.schedule_tasks("check of the bucket")
+    until(lambda: b"dpip_bucket_up 1.0" in get(server, "/metrics")[1])
+    until(lambda: download(server, ACME) == (200, ACME.content))
+
+
+@pytest.mark.parametrize("accident", ["gone back in time", "has no team", "has format 999"])
+def test_a_running_server_follows_no_database_that_would_lose_its_rules(
+    team: Team, postgres: Postgres, accident: str
+) -> None:
+    earlier = postgres.database(copy_of=team.database_url)
+    server = team.start("one")
+    secret = team.publish(server)
+    if "format" in accident:
+        sql(team.database_url, "UPDATE dpip_team SET format=999")
+    elif "no team" in accident:
+        postgres.replace(team.database_url, postgres.database())
+    else:
+        # Other changes have got the numbers of the lost ones.
+        sql(earlier, "INSERT INTO blocked_nodes SELECT generate_series(1, 20)")
+        postgres.replace(team.database_url, earlier)
+    assert upload(server, secret, NEWER)[0] == 503
+    assert versions(server, "acme", secret) == ["1.0"]
+    assert accident in team.run("one", "status")
