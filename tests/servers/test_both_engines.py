@@ -26,8 +26,9 @@ pytestmark = pytest.mark.process
 
 
 @pytest.fixture  # type: ignore[no-redef]
-def private(team: Team) -> Iterator[PrivatePackages]:
-    with closing(State(team.folder / "first")) as state:
+def private(blank: Team) -> Iterator[PrivatePackages]:
+    blank.run(".", "node", "migrate")
+    with closing(State(blank.folder)) as state:
         assert state.database is not None
         yield PrivatePackages(state)
 

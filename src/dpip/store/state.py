@@ -146,7 +146,7 @@ class State:
             if not paths.state_mark.exists():
                 paths.state_mark.write_text(_MARK)
         try:
-            self.is_shared = uses_database or bool(self.database_id())
+            self.is_shared = uses_database or paths.cache_mark.exists() or bool(self.database_id())
             """Whether PostgreSQL has the state, even if this process lacks its URL."""
             self._catch_up_at_start(for_node=for_node)
         except BaseException:

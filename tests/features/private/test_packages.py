@@ -2,7 +2,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -56,7 +55,7 @@ def test_token_expires(private: PrivatePackages) -> None:
 
 def test_secrets_are_not_stored(private: PrivatePackages, tmp_path: Path) -> None:
     _, secret = private.add_token("ci", None, NOW)
-    for path in tmp_path.iterdir():
+    for path in filter(Path.is_file, tmp_path.rglob("*")):
         assert secret.encode() not in path.read_bytes()
 
 
@@ -156,12 +155,11 @@ def test_yank_and_undo(private: PrivatePackages) -> None:
         page = private.project("tool")
         assert page is not None
         assert page.files[0].yanked == reason
-    for change in (
-        partial(private.delete, user="me"),
-        partial(private.yank, reason="x", user="me"),
-    ):
-        with pytest.raises(NoSuchFile):
-            change("never-1.tar.gz")
+    with pytest.raises(NoSuchFile):
+        private.yank("never-1.tar.gz", "x", "me")
+    with pytest.raises(NoSuchFile):
+        private.delete([upload().distribution.filename, "never-1.tar.gz"], "me")
+    assert private.files(), "a deletion is all or nothing"
 
 
 def test_read_only_home(tmp_path: Path) -> None:

@@ -86,9 +86,9 @@ def restore(source: Path, home: Path, progress: ShowProgress = lambda *_: None) 
 def _move_to_database(staging: Home, progress: ShowProgress) -> None:
     loaded = settings.load({"home": staging.root})
     require_postgres(loaded)
-    from dpip.store.postgres import migration  # noqa: PLC0415 - psycopg is optional
+    from dpip.store import move_to_postgres  # noqa: PLC0415 - psycopg is optional
 
-    migration.migrate(loaded, progress)
+    move_to_postgres.migrate(loaded, progress)
 
 
 def _require_empty(home: Home) -> None:

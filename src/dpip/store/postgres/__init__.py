@@ -1,4 +1,4 @@
-"""The state of a team with several servers, in PostgreSQL (decision 61).
+"""The state of a team with several servers, in PostgreSQL (decision 59).
 
 Every change is a transaction in PostgreSQL, with the same SQL that a single server runs on SQLite.
 One row is locked first, so that changes come one after the other, as they do in SQLite.
@@ -14,6 +14,5 @@ talk to each other, and a busy one sends only ten queries a second.
     connections.py   psycopg, with time limits and without the password in errors
     schema.py        the tables and triggers, made from the migrations of SQLite
     database.py      transactions, and the update of the cache
-    migration.py     moving a home there
     model.py         what other modules need even without psycopg
 """

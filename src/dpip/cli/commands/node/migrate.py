@@ -42,16 +42,16 @@ def run(args: argparse.Namespace) -> int:
             hint="set DPIP_DATABASE_URL=postgresql://USER:PASSWORD@HOST/NAME, and DPIP_ARCHIVE_URL",
         )
     require_postgres(loaded)
-    from dpip.store.postgres import migration  # noqa: PLC0415 - psycopg is optional
+    from dpip.store import move_to_postgres  # noqa: PLC0415 - psycopg is optional
 
-    if not migration.is_empty(loaded) and _is_server_of_team(loaded):
+    if not move_to_postgres.is_empty(loaded) and _is_server_of_team(loaded):
         text = "Nothing has changed: the database has a team, and this home is one of its servers"
         print_result({"migrated": None}, text, as_json=args.json)
         return 0
     if read_record(loaded.home) is not None:
         raise AlreadyRunning("the node of this home is running", hint="run `dpip node stop` first")
     with home_lock(loaded.home), Progress("copying uploads", unit="B") as progress:
-        migrated = migration.migrate(loaded, progress.show)
+        migrated = move_to_postgres.migrate(loaded, progress.show)
     uploads, tokens = counted(migrated.uploads, "upload"), counted(migrated.tokens, "token")
     moved = f"Moved {uploads}, {tokens}, the rules and the key to the database and the bucket."
     print_result(

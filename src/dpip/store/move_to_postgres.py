@@ -35,9 +35,12 @@ from koinode.errors import UnreadableKey
 from koinode.signing import PrivateKey
 
 if TYPE_CHECKING:
-    from dpip.store.backup.manifest import ShowProgress
+    from collections.abc import Callable
+
     from dpip.store.sql import Connection
     from dpip.store.team_bucket import TeamBucket
+
+    ShowProgress = Callable[[int, int, str], object]
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +83,11 @@ def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
     database_id = secrets.token_hex(16)
     bucket = open_team_bucket(settings)
     with closing(State(home.root, without_database=True)) as state, ipfs_errors():
+        if state.is_shared and not state.database_id():
+            raise StateLost(
+                "this server has lost its copy of the team's state",
+                hint="run this on another server, or run `dpip node restore FILE`",
+            )
         is_new_team = not (state.is_shared or state.has_decisions())
         key = team_config.read_file(state, Home.node_key) or _key_of(home)
         team_id = hashlib.sha256(key).hexdigest()
