@@ -75,6 +75,7 @@ def test_every_test_folder_mirrors_a_package() -> None:
         "parity",
         "repository",
         "release",
+        "servers",
     }
     others.add("__pycache__")
     folders = {path.name for path in (ROOT / "tests").iterdir() if path.is_dir()}

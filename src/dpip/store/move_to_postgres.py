@@ -37,7 +37,7 @@ from koinode.signing import PrivateKey
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from dpip.store.sql import Connection
+    from dpip.store.sql import SqlConnection
     from dpip.store.team_bucket import TeamBucket
 
     ShowProgress = Callable[[int, int, str], object]
@@ -203,7 +203,7 @@ def _fill(state: State, settings: Settings, identity: tuple[object, ...], key: b
         write_cached_position(local, position, position.change_number)
 
 
-def _store_config(database: Connection, settings: Settings, home: Home, key: bytes) -> None:
+def _store_config(database: SqlConnection, settings: Settings, home: Home, key: bytes) -> None:
     for name in OF_THE_TEAM:
         if getattr(settings, name) != Settings._field_defaults[name]:
             team_config.write_setting(database, name, getattr(settings, name))

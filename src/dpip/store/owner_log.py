@@ -12,7 +12,7 @@ import time
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from dpip.store.sql import Connection
+    from dpip.store.sql import SqlConnection
 
 
 class Step(enum.StrEnum):
@@ -47,7 +47,7 @@ class LoggedStep(NamedTuple):
     detail: str
 
 
-def add(database: Connection, step: Step, subject: str, author: str, detail: str = "") -> None:
+def add(database: SqlConnection, step: Step, subject: str, author: str, detail: str = "") -> None:
     """Log a step that is taken now."""
     add_entry(
         database,
@@ -55,7 +55,7 @@ def add(database: Connection, step: Step, subject: str, author: str, detail: str
     )
 
 
-def add_entry(database: Connection, entry: LoggedStep) -> None:
+def add_entry(database: SqlConnection, entry: LoggedStep) -> None:
     """Log a step, unless the log has it already."""
     database.execute(
         "INSERT INTO owner_log (at, step, subject, author, detail) VALUES (?,?,?,?,?)"

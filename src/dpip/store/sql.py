@@ -26,7 +26,7 @@ class Cursor(Protocol):
         """Return the remaining rows."""
 
 
-class Connection(Protocol):
+class SqlConnection(Protocol):
     """A connection inside a transaction."""
 
     def execute(self, sql: str, values: Sequence[Any] = (), /) -> Cursor:

@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.store.postgres.database import TeamDatabase
-    from dpip.store.sql import Connection
+    from dpip.store.sql import SqlConnection
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -252,7 +252,7 @@ class State:
                 raise from_sqlite(error, self._path) from None
 
     @contextlib.contextmanager
-    def transaction(self) -> Iterator[Connection]:
+    def transaction(self) -> Iterator[SqlConnection]:
         """Yield a transaction, beside which no other one runs. It is durable when the context ends.
 
         With PostgreSQL, `read` may be used inside, and shows the state from before.
@@ -273,7 +273,7 @@ class State:
             yield connection
 
     @contextlib.contextmanager
-    def transaction_for_all_machines(self) -> Iterator[Connection]:
+    def transaction_for_all_machines(self) -> Iterator[SqlConnection]:
         """Like `transaction`, for a change that the node of a secondary passes on to the others."""
         if self._home.is_secondary:
             with self.connection() as connection, self.passing_on(), connection:
@@ -283,7 +283,7 @@ class State:
             with self.transaction() as database:
                 yield database
 
-    def transaction_for_notes(self) -> contextlib.AbstractContextManager[Connection]:
+    def transaction_for_notes(self) -> contextlib.AbstractContextManager[SqlConnection]:
         """Return a transaction for the table `notes`: see `notes.py`."""
         if self.is_shared:
             return self._configured_database().for_notes()

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.store.databases import Databases
-    from dpip.store.sql import Connection
+    from dpip.store.sql import SqlConnection
     from dpip.store.state import State
 
 
@@ -38,7 +38,7 @@ def with_team_settings(settings: Settings, state: State) -> Settings:
     return settings._replace(**defaults | saved)
 
 
-def write_setting(database: Connection, name: str, value: Any) -> None:
+def write_setting(database: SqlConnection, name: str, value: Any) -> None:
     """Store a valid value of a setting; None stands for its default."""
     if value is None:
         database.execute("DELETE FROM team_settings WHERE name=?", (name,))
@@ -64,7 +64,7 @@ def file_digest(state: State, path: Path) -> str:
     return str(rows[0][0]) if rows else ""
 
 
-def write_file(database: Connection, path: Path, content: bytes) -> None:
+def write_file(database: SqlConnection, path: Path, content: bytes) -> None:
     """Store a file under its path in a home."""
     row = (path.as_posix(), hashlib.sha256(content).hexdigest(), content)
     database.execute(upsert_into("team_files", "path", "sha256", "content"), row)

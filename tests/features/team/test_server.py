@@ -30,7 +30,7 @@ from dpip.store.databases import Databases
 def test_a_token_may_upload_a_prefix_or_nothing(tmp_path: Path) -> None:
     prefix = command(tmp_path, "private", "token", "add", "ci", "--project", "Corp_*").strip()
     command(tmp_path, "private", "token", "add", "reader", "--read-only")
-    assert "reader  read-only\n" in command(tmp_path, "private", "token", "list")
+    assert "reader  read-only  last used never\n" in command(tmp_path, "private", "token", "list")
     with Databases(tmp_path) as databases:
         grant = PrivatePackages(databases.state).grant(prefix)
     assert grant is not None

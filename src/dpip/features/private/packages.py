@@ -34,7 +34,7 @@ from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, Routes, project_of, upl
 from dpip.simple.upload import FileExists, TokenPermissions, Upload
 from dpip.store import owner_log
 from dpip.store.owner_log import Step
-from dpip.store.sql import Connection, insert_into, upsert_into
+from dpip.store.sql import SqlConnection, insert_into, upsert_into
 from dpip.store.state import SET_ROUTE
 
 if TYPE_CHECKING:
@@ -119,7 +119,7 @@ def _parse_time(text: str) -> datetime:
     return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
 
 
-def _log(database: Connection, entry: LogEntry) -> None:
+def _log(database: SqlConnection, entry: LogEntry) -> None:
     database.execute(_ADD_LOG_ENTRY, astuple(entry))
 
 
@@ -139,7 +139,7 @@ def _pages(project: str) -> tuple[str, str]:
     return project, uploads_of(project)
 
 
-def _page_of(database: Connection, project: str) -> str:
+def _page_of(database: SqlConnection, project: str) -> str:
     """Return the name of the page on which new uploads of a project are listed."""
     query = "SELECT 1 FROM routes WHERE pattern=?"
     is_extended = database.execute(query, (uploads_of(project),)).fetchone()
@@ -147,7 +147,7 @@ def _page_of(database: Connection, project: str) -> str:
 
 
 def _insert(
-    database: Connection, upload: Upload, filename: str, at: str, yanked: str | None = None
+    database: SqlConnection, upload: Upload, filename: str, at: str, yanked: str | None = None
 ) -> None:
     made = upload.distribution
     row = (
@@ -443,7 +443,7 @@ class PrivatePackages:
 
 
 def _change_file(
-    database: Connection, statement: str, entry: LogEntry, *values: str | None
+    database: SqlConnection, statement: str, entry: LogEntry, *values: str | None
 ) -> None:
     if not database.execute(statement, (*values, entry.filename)).rowcount:
         raise NoSuchFile(f"private file {entry.filename!r} not found")
@@ -457,7 +457,7 @@ def _concerns(entry: owner_log.LoggedStep, project: str) -> bool:
     return Routes.from_patterns({entry.subject: PRIVATE}).source_of(project) == PRIVATE
 
 
-def _hand_over(database: Connection, project: str) -> None:
+def _hand_over(database: SqlConnection, project: str) -> None:
     """Make upstream the source of a name, even below a private prefix. The caller logs that."""
     database.execute("UPDATE uploads SET project=? WHERE project=?", (uploads_of(project), project))
     database.execute(SET_ROUTE, (project, DEFAULT_SOURCE))

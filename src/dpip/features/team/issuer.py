@@ -159,7 +159,8 @@ class RulesIssuer:
         policy = self._guard.policy
         # The rules must lack nothing that is stored, even if the node has not applied it yet.
         policy.reload()
-        self._core.defaults.reload_public_hosts()
+        if self._state.is_shared:
+            self._core.defaults.reload_public_hosts()
         sources = self._core.stored.routes().patterns().items()
         rule_entries = [
             # Members need not know the user name, nor why a block has ended.

@@ -47,7 +47,7 @@ class Contact(msgspec.Struct, frozen=True):
 
 
 @dataclass(eq=False)
-class Query:
+class CopiesQuery:
     """A question of `dpip rules who-has`, and the members that are still `waiting` to answer."""
 
     subject: str
@@ -78,7 +78,7 @@ class Members:
         self._catalog = catalog
         self._seen: dict[str, Contact] = {}
         """By label: the name of the invitation, a comma, and that of the machine."""
-        self._queries: list[Query] = []
+        self._queries: list[CopiesQuery] = []
         self._watching: asyncio.Task[None] | None = None
         self.waiting = 0
         """The number of members in `await_change`."""
@@ -165,7 +165,7 @@ class Members:
         """Return each member's copies of a subject, or a string that says why it did not answer."""
         await self.refresh()
         recent = time.time() - PATIENCE
-        query = Query(subject, {name for name, c in self._seen.items() if c.at > recent})
+        query = CopiesQuery(subject, {name for name, c in self._seen.items() if c.at > recent})
         self._queries.append(query)
         try:
             if query.waiting:
@@ -175,7 +175,7 @@ class Members:
         unanswered = {name: f"last seen {moment(c.at)}" for name, c in self._seen.items()}
         return {**unanswered, **query.answers}
 
-    async def _ask(self, query: Query) -> None:
+    async def _ask(self, query: CopiesQuery) -> None:
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(query.is_answered.wait(), PATIENCE)
 

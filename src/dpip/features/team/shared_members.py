@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.features.guard.watch import Holding
-from dpip.features.team.members import MAX_AGE, PATIENCE, Contact, Members, Query
+from dpip.features.team.members import MAX_AGE, PATIENCE, Contact, Members, CopiesQuery
 from dpip.features.team.protocol import MemberReport
 from dpip.store.notes import Note, Notes
 from dpip.store.postgres.model import DatabaseUnavailable
@@ -67,7 +67,7 @@ class SharedMembers(Members):
         with contextlib.suppress(DatabaseUnavailable):
             await asyncio.to_thread(self._forget_old_notes)
 
-    async def _ask(self, query: Query) -> None:
+    async def _ask(self, query: CopiesQuery) -> None:
         note = Note(query.id, time.time(), query.subject)
         # This may fail: half an answer must not pass for the whole team's.
         await asyncio.to_thread(self._query_notes.write, [note])
@@ -84,7 +84,7 @@ class SharedMembers(Members):
         subjects = {note.subject: note.body for note in notes if note.body}
         self._queries = [each for each in self._queries if each.is_own or each.id in subjects]
         for query_id in subjects.keys() - {each.id for each in self._queries}:
-            self._queries.append(Query(subjects[query_id], set(), id=query_id, is_own=False))
+            self._queries.append(CopiesQuery(subjects[query_id], set(), id=query_id, is_own=False))
 
     def _share(self, query_id: str, own: dict[str, list[Holding]]) -> dict[str, list[Holding]]:
         """Write the answers that have come here, and return those of the other servers."""

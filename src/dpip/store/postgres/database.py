@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from dpip.home import Home
     from dpip.settings import Settings
     from dpip.store.postgres.connections import Transaction
-    from dpip.store.sql import Connection
+    from dpip.store.sql import SqlConnection
 
 log = logging.getLogger(__name__)
 BATCH = 500
@@ -170,7 +170,7 @@ class TeamDatabase:
             [(format_,)] = transaction.execute("SELECT format FROM dpip_team FOR UPDATE").fetchall()
             schema.upgrade(transaction, format_)
 
-    def _fetch(self, database: Connection, table: str, after: int, into: IO[bytes]) -> None:
+    def _fetch(self, database: SqlConnection, table: str, after: int, into: IO[bytes]) -> None:
         """Write statements for the cache to a file: the rows after a change, or all for 0."""
         with self._cache() as cache:
             names = columns(cache, table)
@@ -209,7 +209,7 @@ class TeamDatabase:
         return True
 
 
-def read_position(database: Connection) -> Position:
+def read_position(database: SqlConnection) -> Position:
     """Return the position of a database. Raises WrongDatabase if it is empty or too new."""
     last_change = "SELECT * FROM dpip_changes ORDER BY change_number DESC LIMIT 1"
     with _missing_tables_as_empty():
@@ -227,20 +227,20 @@ def read_position(database: Connection) -> Position:
     return position
 
 
-def read_cached_position(cache: Connection) -> tuple[Position, int]:
+def read_cached_position(cache: SqlConnection) -> tuple[Position, int]:
     """Return the position of a cache, and the number of its last change other than of a serial."""
     row = cache.execute(f"SELECT {_POSITION}, rules_number FROM cached_database").fetchone()
     return (Position(*row[:-1]), row[-1]) if row else (Position(), 0)
 
 
-def write_cached_position(cache: Connection, position: Position, rules_number: int) -> None:
+def write_cached_position(cache: SqlConnection, position: Position, rules_number: int) -> None:
     """Record what a cache has. From the first call on, a `state.db` is only a cache."""
     cache.execute("DELETE FROM cached_database")
     statement = insert_into("cached_database", [*Position._fields, "rules_number"])
     cache.execute(statement, (*position, rules_number))
 
 
-def _changed_tables(database: Connection, cached: Position, current: Position) -> dict[str, int]:
+def _changed_tables(database: SqlConnection, cached: Position, current: Position) -> dict[str, int]:
     """Return the tables to fetch, each with the change after which its rows are new; 0 for all."""
     if cached == current:
         return {}
@@ -261,7 +261,7 @@ def _changed_tables(database: Connection, cached: Position, current: Position) -
     }
 
 
-def _require_change(database: Connection, cached: Position) -> None:
+def _require_change(database: SqlConnection, cached: Position) -> None:
     """Raise WrongDatabase if PostgreSQL was restored, or has failed over to a lagging replica."""
     query = "SELECT 1 FROM dpip_changes WHERE change_number=? AND change_id=?"
     if not database.execute(query, (cached.change_number, cached.change_id)).fetchone():

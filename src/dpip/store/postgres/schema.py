@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from dpip.store.state_schema import FORMAT, OF_EACH_SERVER, SQL_BY_FORMAT
 
 if TYPE_CHECKING:
-    from dpip.store.sql import Connection
+    from dpip.store.sql import SqlConnection
 
 CACHED_TABLES = tuple(name for name in FORMAT.tables if name not in {*OF_EACH_SERVER, "notes"})
 """The tables that each server has in its `state.db` too. Notes change too often for that."""
@@ -54,13 +54,13 @@ CREATE TRIGGER note_change BEFORE INSERT OR UPDATE OR DELETE ON {table}
 """
 
 
-def create(database: Connection) -> None:
+def create(database: SqlConnection) -> None:
     """Create all tables in an empty database. The caller adds the row of `dpip_team`."""
     database.execute(_BOOKKEEPING)
     upgrade(database, 0)
 
 
-def upgrade(database: Connection, from_format: int) -> None:
+def upgrade(database: SqlConnection, from_format: int) -> None:
     """Run the migrations after a format."""
     script = "".join(sql for number, sql in SQL_BY_FORMAT.items() if number > from_format)
     script = re.sub(rf"\b({'|'.join(_TRANSLATION)})\b", lambda word: _TRANSLATION[word[0]], script)

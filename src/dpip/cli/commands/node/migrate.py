@@ -7,6 +7,7 @@ the node stopped.
 
 from __future__ import annotations
 
+from dpip.home import check_format
 import sys
 from contextlib import closing
 from dataclasses import asdict
@@ -36,6 +37,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Move the home; returns the exit code. Raises WrongDatabase and AlreadyRunning."""
     loaded = settings.load()
+    check_format(loaded.home)
     if not loaded.database_url:
         raise UsageError(
             "the setting database_url is missing",

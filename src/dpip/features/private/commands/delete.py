@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dpip.cli.streams import print_summary
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
@@ -34,6 +35,9 @@ def run(home: Path, args: argparse.Namespace) -> int:
                 progress.show(len(names), done)
                 batch = names[done : done + BATCH]
                 changes.change(home, delete_uploads, filenames=batch, user=changes.user_name())
+    if set(names) == set(args.patterns) and not (args.dry_run or args.json):
+        print_summary(f"Deleted {', '.join(names)}")  # The user knows which files those are.
+        return 0
     size = sum(file.size for file in chosen)
     verb = "Would delete" if args.dry_run else "Deleted"
     print_result(
