@@ -59,6 +59,13 @@ groups:
           summary: "The bucket does not answer, so private files cannot be downloaded."
           description: "`dpip status` says why. Public files come from upstream meanwhile."
 
+      - alert: DpipCertificateExpiring
+        expr: dpip_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate for HTTPS expires within two weeks."
+          description: "Replace the files of the setting tls_files. If you have, node.log says why they are not used."
+
       - alert: DpipBackgroundTaskFailing
         expr: dpip_background_task_up == 0
         for: 5m

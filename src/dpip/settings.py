@@ -276,6 +276,8 @@ class Settings(NamedTuple):
     """Time without data after which a request to upstream fails."""
     max_file_size: PositiveSize = 16 * 2**30
     """Maximum size of a wheel, a source distribution or a page. Pages never exceed 256MiB."""
+    deduplicate: Flag = True
+    """Off keeps every new package as a complete file, even on a mirror. That is much faster."""
     deduplicate_beyond: OptionalSize = None
     """Store new packages as chunks that releases share, and keep only this much of them as complete
     files too. It takes processor time. Default: 2GiB on a mirror; other nodes do not do it."""
@@ -293,9 +295,13 @@ class Settings(NamedTuple):
     Credentials go into the URL: http://USER:PASSWORD@HOST:5001 or http://TOKEN@HOST:5001."""
     tls_files: PemFiles = ()
     """PEM files for serving HTTPS too: the certificate chain and its private key, separated by a
-    comma, or one file with both."""
+    comma, or one file with both. Renewed files are loaded without a restart."""
     tls_port: Port = 4748
     """Port for HTTPS, if `tls_files` is set."""
+    https_only: Flag = False
+    """With `tls_files`: serve plain HTTP only on 127.0.0.1, where dpip's commands need it."""
+    stop_timeout: Timeout = 10.0
+    """How long a stopping node lets running downloads and uploads finish."""
     timeouts: Timeouts = Timeouts()
     """No setting of users, so it is not among `names`. It is here to reach all parts of a node."""
 
@@ -304,6 +310,17 @@ class Settings(NamedTuple):
         """Base URL of the node, without a trailing slash."""
         host = f"[{self.host}]" if ":" in self.host else self.host
         return f"http://{host}:{self.port}"
+
+    @property
+    def http_host(self) -> str:
+        """The address on which the node listens for plain HTTP."""
+        return DEFAULT_HOST if self.https_only else self.host
+
+    @property
+    def https_url(self) -> str:
+        """Base URL at which the node listens for HTTPS; "" if it does not."""
+        url = self._replace(port=self.tls_port).url
+        return url.replace("http", "https", 1) if self.tls_files else ""
 
     @property
     def page_size_limit(self) -> int:

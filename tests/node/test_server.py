@@ -25,8 +25,8 @@ from tests.waiting import until_async
 from dpip.base.errors import PortTaken, UsageError
 from dpip.base.handlers.requests import BadRequest, resources
 from dpip.base.handlers.responses import StreamedResponse
-from dpip.node.http import server
 from dpip.node.http.asgi_adapter import application_of
+from dpip.node.http.certificate import ServerCertificate
 from dpip.node.http.limits import Limits
 from dpip.node.http.server import serve
 from dpip.simple.server.file_responses import file_chunks
@@ -51,7 +51,7 @@ async def running(
     application: Handler,
     limits: Limits | None = None,
     grace: float = 2.0,
-    tls: ssl.SSLContext | None = None,
+    tls: ServerCertificate | None = None,
 ) -> AsyncIterator[int]:
     """Serve on a free port; stop gracefully at the end."""
     stop = asyncio.Event()
@@ -646,7 +646,7 @@ def test_https_with_limits_on_the_handshake(tmp_path: Path, loop: str) -> None:
         await whole(send, scope["scheme"].encode())
 
     async def main() -> None:
-        tls = server.tls_context(certificate, key)
+        tls = ServerCertificate(certificate, key)
         async with running(scheme, tls=tls) as port, connected(port):
             reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trusting)
             with contextlib.closing(writer):
@@ -661,16 +661,16 @@ def test_https_with_limits_on_the_handshake(tmp_path: Path, loop: str) -> None:
 
 def test_a_missing_certificate_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="cannot load the certificate"):
-        server.tls_context(str(tmp_path / "chain.pem"), "")
+        ServerCertificate(str(tmp_path / "chain.pem")).load()
 
 
-def self_signed(folder: Path) -> tuple[str, str]:
+def self_signed(folder: Path, days: int = 1) -> tuple[str, str]:
     """Write a certificate for 127.0.0.1 and its key; return their paths."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "node")])
     now, day = datetime.now(UTC), timedelta(days=1)
     address = x509.SubjectAlternativeName([x509.IPAddress(IPv4Address("127.0.0.1"))])
-    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now - day, now + day)
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now - day, now + days * day)
     certificate = builder.add_extension(address, critical=False).sign(key, hashes.SHA256())
     pem = serialization.Encoding.PEM
     (folder / "chain.pem").write_bytes(certificate.public_bytes(pem))

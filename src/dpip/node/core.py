@@ -14,6 +14,7 @@ from dpip.ipfs.archive import SharedArchiveStore
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.team_sessions import owner_of
 from dpip.node.admin.operations import StateChanges
+from dpip.node.http.certificate import ServerCertificate
 from dpip.node.losses import LossWatch
 from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.node.pages import Pages
@@ -51,6 +52,7 @@ class NodeCore:
         self.restarts = False
         """Whether the node is to be built again once it has stopped."""
         self.owner = owner_of(settings.home, stored.state)
+        self.certificate = ServerCertificate(*settings.tls_files) if settings.tls_files else None
 
         # Where packages come from, and who may have them
         self.index = index

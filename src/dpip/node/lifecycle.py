@@ -48,6 +48,7 @@ class Node:
         self._services = extensions.services
         self._kept_pages = KeptPages(self.stored.state, self.stored.catalog)
         self._kept_at_commit = -1
+        self._serving_https = asyncio.Lock()
         self._http = NodeApplication(core, extensions, launch or Launch())
         self.routes, self.application = self._http.routes, self._http.asgi
 
@@ -59,8 +60,10 @@ class Node:
     def start_background(self, url: str) -> None:
         """Start all background tasks; `url` is the node's address."""
         start, stored = self.supervisor.start, self.stored
-        if self.settings.tls_files:
+        if (certificate := self.core.certificate) is not None:
             start("HTTPS", self._serve_https)
+            renew = partial(asyncio.to_thread, certificate.renew)
+            start("certificate", renew, every=RELOAD_INTERVAL)
         for service in self._services:
             service.start(url)
         start("catalog repair", lambda: compute_missing_cids(stored.catalog, stored.contents.files))
@@ -87,6 +90,10 @@ class Node:
 
     async def aclose(self) -> None:
         """Stop all tasks and transfers, then close connections and stores."""
+        if self.stop.is_set():
+            # Downloads over HTTPS get their time too, however soon those over HTTP have ended.
+            async with self._serving_https:
+                pass
         await self.supervisor.stop()
         if self._http.follower is not None:
             await self._http.follower.aclose()
@@ -101,14 +108,16 @@ class Node:
         await asyncio.to_thread(self.stored.close)
 
     async def _serve_https(self) -> None:
-        await server.serve(
-            self.application,
-            host=self.settings.host,
-            port=self.settings.tls_port,
-            ready=lambda url: log.info("ready at %s", url),
-            stop=self.stop,
-            tls=server.tls_context(*self.settings.tls_files),
-        )
+        async with self._serving_https:
+            await server.serve(
+                self.application,
+                host=self.settings.host,
+                port=self.settings.tls_port,
+                ready=lambda url: log.info("ready at %s", url),
+                stop=self.stop,
+                grace=self.settings.stop_timeout,
+                tls=self.core.certificate,
+            )
 
     async def _find_private_blocks(self) -> None:
         """Find those that another process has added to the store, such as its maintenance."""

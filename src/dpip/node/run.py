@@ -144,10 +144,11 @@ async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> No
         try:
             await serve(
                 node.application,
-                host=settings.host,
+                host=settings.http_host,
                 port=settings.port,
                 ready=ready,
                 stop=node.stop,
+                grace=settings.stop_timeout,
             )
         finally:
             await node.aclose()

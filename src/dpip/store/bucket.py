@@ -61,6 +61,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
+    from obstore import GetResult
     from obstore.store import ObjectStore
 
     from dpip.ipfs import CID
@@ -68,6 +69,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 OPTIONS = ("endpoint", "region", "account_name")
 """Query parameters of a bucket's URL. Credentials come from the environment."""
+PIECE = 2**16
+"""Bytes that a download takes from the bucket at once, at least."""
 BACKOFF = 30.0
 """Seconds after a failure in which downloads do not wait for the bucket."""
 READ_TIMEOUT = 5.0
@@ -98,6 +101,8 @@ class BucketArchives:
         self._pending = self._list / "pending"
         self._local = LocalArchives(root)
         self._backoff_until = 0.0
+        self._outage = ""
+        """Why the last `check` has failed."""
 
     @property
     def scratch(self) -> Path:
@@ -203,9 +208,14 @@ class BucketArchives:
     def check(self) -> None:
         """Raise RemoteStoreError unless the bucket answers. If it does, the back-off ends."""
         # Unlike a request for an object, a listing tells a missing bucket from an empty one.
-        with self._errors(may_be_missing=False):
+        try:
             self._bucket.list("check").collect()
+        except (BaseError, FileNotFoundError) as error:
+            self._backoff_until = time.monotonic() + BACKOFF
+            self._outage = f"{self._url}: {_summary(error)}"
+            raise RemoteStoreError(errno.EIO, self._outage) from None
         self._backoff_until = 0.0
+        self._outage = ""
 
     def catch_up(self, stop: Callable[[], bool]) -> None:
         """Upload the archives on the local disk, then do what is pending. Raises OSError."""
@@ -301,19 +311,30 @@ class BucketArchives:
             raise FileNotFoundError(errno.ENOENT, problem)
         return ListEntry(filename=filename, size=size, modified=time.time(), etag=etag)
 
-    def _read(self, sha256: str, start: int, stop: int) -> bytes:
-        """Return a range of an archive, from an object whose hash is known to be right."""
+    def _read(self, sha256: str, start: int, stop: int) -> Iterator[bytes]:
+        """Yield a range of an archive as it arrives, for `RangeReader`."""
+        pieces = map(bytes, self._request(sha256, start, stop).stream(PIECE))
+        with self._errors(may_be_missing=False):
+            piece = next(pieces, b"")
+        # The bucket may hang up on a client that has paused. `RangeReader` then asks for the rest.
+        with suppress(BaseError):
+            while piece:
+                yield piece
+                piece = next(pieces, b"")
+
+    def _request(self, sha256: str, start: int, stop: int) -> GetResult:
+        """Request a range of an archive, from an object whose hash is known to be right."""
         entry = self._entry(sha256)
         if entry is None:
             raise FileNotFoundError(errno.ENOENT, f"{self._url}: the archive was deleted")
         try:
-            data = self._read_unchanged(sha256, entry, start, stop)
-            if data is None:
+            response = self._request_unchanged(sha256, entry, start, stop)
+            if response is None:
                 # The object has been replaced. If another home has uploaded the same file, the hash
                 # is right and the new ETag is noted. Otherwise this raises FileNotFoundError.
                 entry = self._verify(sha256, entry.filename, entry.size)
                 self._add_entry(sha256, entry)
-                data = self._read_unchanged(sha256, entry, start, stop)
+                response = self._request_unchanged(sha256, entry, start, stop)
         except FileNotFoundError:
             # A missing bucket, a proxy or a server for credentials may answer 404, too. Then
             # listing fails as well.
@@ -323,13 +344,15 @@ class BucketArchives:
             if self._entry(sha256) == entry:
                 self._entry_path(sha256).unlink(missing_ok=True)
             raise
-        if data is None:
+        if response is None:
             # It has changed again since it was hashed. It may well be intact, so it stays listed.
             raise RemoteStoreError(errno.EIO, f"{self._url}: the archive is being replaced")
-        return data
+        return response
 
-    def _read_unchanged(self, sha256: str, entry: ListEntry, start: int, stop: int) -> bytes | None:
-        """Return a range of an object, or None if it has changed since `entry` was written."""
+    def _request_unchanged(
+        self, sha256: str, entry: ListEntry, start: int, stop: int
+    ) -> GetResult | None:
+        """Request a range of an object; return None if it has changed since `entry` was written."""
         with self._errors():
             try:
                 response = self._bucket.get(f"{sha256}/archive", options={"range": (start, stop)})
@@ -339,7 +362,7 @@ class BucketArchives:
                     return None
                 raise
             is_same = (response.meta["size"], response.meta["e_tag"]) == (entry.size, entry.etag)
-            return bytes(response.bytes()) if is_same else None
+            return response if is_same else None
 
     def _entry_path(self, sha256: str) -> Path:
         return self._list / sha256[:2] / sha256
@@ -385,6 +408,9 @@ class BucketArchives:
         Pass `may_be_missing=False` for a request that needs no existing object, such as an upload.
         There, "not found" means that the bucket itself is missing, which counts as an outage.
         """
+        if self._outage and self._is_backing_off():
+            # Each request would hold a thread until its time-out. A node repeats the check.
+            raise RemoteStoreError(errno.EIO, self._outage)
         try:
             yield
         except (BaseError, FileNotFoundError) as error:

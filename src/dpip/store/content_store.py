@@ -279,7 +279,8 @@ def rebuild_archive(archives: Archives, sha256: str) -> StoredArchive | None:
 
 def splits_archives(config: settings.Settings) -> bool:
     """Return whether new archives are split into chunks: only mirrors do that by default."""
-    return config.deduplicate_beyond is not None or Home(config.home).mirror_config.is_file()
+    is_mirror = Home(config.home).mirror_config.is_file()
+    return config.deduplicate and (is_mirror or config.deduplicate_beyond is not None)
 
 
 def hot_size_of(config: settings.Settings) -> int:

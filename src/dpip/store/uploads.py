@@ -238,8 +238,11 @@ class _CacheAndUploadsInBucket(CacheAndUploads):
         return self._cache.adopt(*args, **options)
 
     def check(self) -> None:
-        self._cache.check()
-        self._uploads.check()
+        # Both have to learn of an outage.
+        try:
+            self._uploads.check()
+        finally:
+            self._cache.check()
 
     def catch_up(self, stop: Callable[[], bool]) -> None:
         self._uploads.catch_up(stop)

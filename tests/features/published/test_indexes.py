@@ -164,10 +164,10 @@ def test_garbage_collection_keeps_an_unfinished_publication(
     monkeypatch.setattr(publish, "STEP", 10)
     monkeypatch.setattr(own_index, "CHANGES_AT_ONCE", 5)
 
-    def dying(*given: Any) -> ProjectChange:
+    def dying(*given: Any, **options: Any) -> ProjectChange:
         if pending(tmp_path) == 20:
             raise KeyboardInterrupt
-        return project_change(*given)
+        return project_change(*given, **options)
 
     with monkeypatch.context() as patched:
         patched.setattr(own_index, "project_change", dying)

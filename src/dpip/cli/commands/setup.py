@@ -274,7 +274,7 @@ def _is_free(host: str, port: int) -> bool:
 
 def _url(config: Settings, scope: str) -> str:
     """Return the URL by which tools reach the home's node, with a token if reading needs one."""
-    host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(config.host, config.host)
+    host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(config.http_host, config.http_host)
     url = config._replace(host=host).url
     if scope == "global":
         return url
@@ -288,9 +288,9 @@ def _url(config: Settings, scope: str) -> str:
 
 def port_problem(config: Settings) -> str:
     """Return a message if another process than the home's node listens on its port; else ""."""
-    if _has_port(config) or _is_free(config.host, config.port):
+    if _has_port(config) or _is_free(config.http_host, config.port):
         return ""
-    return f"another process listens on {config.host}:{config.port}"
+    return f"another process listens on {config.http_host}:{config.port}"
 
 
 def _has_port(config: Settings) -> bool:

@@ -102,7 +102,9 @@ def _described(
     for describe_transfers in command_table.status_of_transfers():
         lines += describe_transfers(facts, loaded)
     lines += [
-        f"{key}: {facts[key]}" for key in ("url", "upstream", "state", "home") if facts.get(key)
+        f"{key}: {facts[key]}"
+        for key in ("url", "https", "upstream", "state", "home")
+        if facts.get(key)
     ]
     if secondary := facts.get("guest"):
         lines.append(

@@ -27,10 +27,10 @@ def own_provider(settings: Settings, port: int) -> RoutingPeer | None:
     if settings.public_url:
         candidates = [multiaddr(settings.public_url)]
     else:
-        candidates = [multiaddr(f"http://{_bracketed(settings.host)}:{port}")]
+        plain = f"http://{_bracketed(settings.host)}:{port}"
+        candidates = [] if settings.https_only else [multiaddr(plain)]
         if settings.tls_files:
-            secure = f"https://{_bracketed(settings.host)}:{settings.tls_port}"
-            candidates.insert(0, multiaddr(secure))
+            candidates.insert(0, multiaddr(settings.https_url))
     addresses = tuple(address for address in candidates if address is not None)
     if not addresses:
         return None

@@ -89,7 +89,11 @@ def update_daemon(settings: Settings, done: str) -> None:
             error.message = f"{done}, but {error.message}"
             if read_record(settings.home) is None:
                 raise
-            sys.stderr.write(f"warning: {error.message}; the node keeps trying\n")
+            # `dpip mirror sync` may have started this node, and stop it again in a moment.
+            sys.stderr.write(
+                f"warning: {error.message}\nhint: start the daemon. It is updated while a node"
+                " runs (`dpip node start`), or when you repeat this command\n"
+            )
 
 
 class KuboConnection:

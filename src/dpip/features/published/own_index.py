@@ -88,7 +88,7 @@ def publish(
         with contextlib.suppress(NotFound):
             known = records.get(key.name).sequence
         head = publisher.publish(
-            _changes(databases, archives, publisher.cursor(), progress),
+            _changes(databases, archives, publisher.cursor(), progress, split=settings.deduplicate),
             now,
             above=known,
             only_changed=only_changed,
@@ -121,7 +121,7 @@ def _publisher(
 
 
 def _changes(
-    databases: Databases, archives: Archives, cursor: str, progress: ShowProgress
+    databases: Databases, archives: Archives, cursor: str, progress: ShowProgress, *, split: bool
 ) -> Iterator[ProjectChange]:
     """Yield the catalog's changes after a cursor, which contains the catalog's epoch."""
     catalog, is_private = databases.catalog, PrivateFiles.of(databases, archives).is_private
@@ -131,7 +131,7 @@ def _changes(
     while rows := catalog.changed_since(last, CHANGES_AT_ONCE):
         for seq, name in rows:
             progress(max(total, done), done, name)
-            yield project_change(catalog, archives, name, is_private, f"{prefix}{seq}")
+            yield project_change(catalog, archives, name, is_private, f"{prefix}{seq}", split=split)
             last, done = seq, done + 1
 
 

@@ -272,28 +272,43 @@ def _slots(name: str) -> bytes:
 
 
 def project_change(
-    catalog: Catalog, archives: Archives, name: str, is_private: Callable[[str], bool], cursor: str
+    catalog: Catalog,
+    archives: Archives,
+    name: str,
+    is_private: Callable[[str], bool],
+    cursor: str,
+    *,
+    split: bool = True,
 ) -> ProjectChange:
     """Return the current state of a project. A private, routed or empty one is unpublished.
 
     Archives are added to the block store first if necessary, to get their CID. Hashes that the
     index does not give are taken from the catalog. Archives whose hash `is_private` are left out,
-    because a public page can list the hash of any file.
+    because a public page can list the hash of any file. `split` is that of `Archives.add`.
     """
     record, page = catalog.page_record(name), catalog.page(name)
     is_removed = record is None or record.absent or record.source != DEFAULT_SOURCE or page is None
     project = None if is_removed else catalog.project(name)
-    files = {} if project is None else _published_files(project, catalog, archives, is_private)
+    files = (
+        {}
+        if project is None
+        else _published_files(project, catalog, archives, is_private, split=split)
+    )
     state = _identity(page.etag if page else "", files)
     return ProjectChange(name, state, project if files else None, files, cursor)
 
 
 def _published_files(
-    project: Project, catalog: Catalog, archives: Archives, is_private: Callable[[str], bool]
+    project: Project,
+    catalog: Catalog,
+    archives: Archives,
+    is_private: Callable[[str], bool],
+    *,
+    split: bool,
 ) -> dict[str, PublishedFile]:
     files: dict[str, PublishedFile] = {}
     for file in project.files:
-        archive = _archive(file.sha256, file.filename, catalog, archives)
+        archive = _archive(file.sha256, file.filename, catalog, archives, split=split)
         # In this order, because a private file is marked before it is stored.
         if archive is not None and not is_private(archive.sha256):
             metadata = _metadata(file, archive, catalog, archives) if file.is_wheel else None
@@ -315,14 +330,14 @@ def _metadata(file: File, archive: Archive, catalog: Catalog, archives: Archives
 
 
 def _archive(
-    sha256: str | None, filename: str, catalog: Catalog, archives: Archives
+    sha256: str | None, filename: str, catalog: Catalog, archives: Archives, *, split: bool
 ) -> Archive | None:
     if sha256 is None or not archives.has(sha256):
         return None
     known = archives.find(sha256)
     if known is not None or catalog.archive(sha256) is None:
         return known
-    return archives.add(sha256) if archives.files.find(sha256, filename) else None
+    return archives.add(sha256, split=split) if archives.files.find(sha256, filename) else None
 
 
 def tsize(archives: Archives, archive: Archive) -> int:

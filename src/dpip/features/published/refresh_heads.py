@@ -153,10 +153,14 @@ def _search_name(settings: Settings, followed: Subscription, peers: Remote | Non
     if best is not None and (verified or not remotes):
         return best
     why = "; ".join(reasons) or ("dpip is offline" if settings.offline else "it has no gateway")
-    raise NoHead(
-        f"cannot get the record of the index {followed.label}: {why}",
-        hint=f"name a running gateway that has the index: `dpip index use {followed.label}@URL`",
-    )
+    hint = f"name a running gateway that has the index: `dpip index use {followed.label}@URL`"
+    if settings.kubo:
+        # The daemon does not hand out an expired record, so the last root is not known here.
+        hint += (
+            ". If the publisher is gone, ask a follower for the root's CID, which `dpip index list`"
+            " shows, and run `dpip index use CID`"
+        )
+    raise NoHead(f"cannot get the record of the index {followed.label}: {why}", hint=hint)
 
 
 def _expired(followed: Subscription, head: ipns.Record, *, is_in_use: bool) -> IndexExpired:

@@ -111,7 +111,7 @@ def own_url(loaded: Settings, listening: str) -> str:
     host = socket.gethostname().partition(".")[0] if is_everywhere else loaded.host
     named = loaded._replace(host=next(iter(loaded.allowed_hosts), host))
     if loaded.tls_files:
-        return named._replace(port=loaded.tls_port).url.replace("http", "https", 1)
+        return named.https_url
     return named._replace(port=urlsplit(listening).port or 80).url
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.features.guard.watch import Holding
-from dpip.features.team.members import MAX_AGE, PATIENCE, Contact, Members, CopiesQuery
+from dpip.features.team.members import MAX_AGE, PATIENCE, Contact, CopiesQuery, Members
 from dpip.features.team.protocol import MemberReport
 from dpip.store.notes import Note, Notes
 from dpip.store.postgres.model import DatabaseUnavailable

@@ -8,28 +8,36 @@ import os
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable, Iterator
 
-MIN_READ, MAX_READ = 2**18, 2**23
-"""The smallest and the largest range that is requested, in bytes."""
+MIN_READ = 2**18
+"""The smallest range that is requested, in bytes."""
 
 
 class RangeReader(io.RawIOBase):
-    """A file made of range requests, which grow while it is read sequentially.
+    """A file made of range requests, of which it holds only one piece in memory.
 
-    Reading a wheel's metadata takes a few small ranges, but sending the wheel takes all of it.
+    Reading a wheel's metadata takes a few small ranges. Sending the wheel takes one small range,
+    and then one for all the rest.
 
     Args:
-        read: Returns the bytes from a start offset up to a stop offset.
+        read: Yields the bytes from a start offset up to a stop offset, in pieces. It may end
+            early after the first piece, and is then called again.
         size: The length of the file in bytes.
     """
 
-    def __init__(self, read: Callable[[int, int], bytes], size: int) -> None:
+    def __init__(self, read: Callable[[int, int], Iterable[bytes]], size: int) -> None:
         self._read = read
         self._size = size
         self._position = self._start = 0
         self._data = memoryview(b"")
-        """The last range, which begins at `_start`."""
+        """The last piece, which begins at `_start`."""
+        self._following: Iterator[bytes] = iter(())
+
+    def close(self) -> None:
+        """Give up the current range."""
+        self._following = iter(())
+        super().close()
 
     def readable(self) -> bool:
         """Return True."""
@@ -54,14 +62,20 @@ class RangeReader(io.RawIOBase):
             return 0
         offset = self._position - self._start
         if not 0 <= offset < len(self._data):
-            # A reader that has used up the last range will probably go on, so it gets four times as
-            # much. After a jump, the ranges start small again.
-            is_sequential = offset == len(self._data)
-            ahead = 4 * len(self._data) if is_sequential else 0
-            stop = self._position + min(MAX_READ, max(MIN_READ, len(buffer), ahead))
-            self._data = memoryview(self._read(self._position, min(stop, self._size)))
+            is_sequential = offset == len(self._data) > 0
+            self._data = memoryview(self._next_piece(len(buffer), is_sequential=is_sequential))
             self._start, offset = self._position, 0
         piece = self._data[offset : offset + len(buffer)]
         buffer[: len(piece)] = piece
         self._position += len(piece)
         return len(piece)
+
+    def _next_piece(self, wanted: int, *, is_sequential: bool) -> bytes:
+        if is_sequential and (piece := next(self._following, b"")):
+            return piece
+        # A reader that has used up the last range will probably go on to the end.
+        stop = self._size if is_sequential else self._position + max(MIN_READ, wanted)
+        pieces = filter(None, self._read(self._position, min(stop, self._size)))
+        piece = next(pieces, b"")
+        self._following = pieces
+        return piece

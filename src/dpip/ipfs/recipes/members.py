@@ -98,7 +98,7 @@ def _split(path: str) -> tuple[str, ...]:
 
 def _members(store: Blockstore, archive: CID) -> Iterator[_Member]:
     size = files.size(store, archive)
-    raw = RangeReader(lambda start, stop: b"".join(files.read(store, archive, start, stop)), size)
+    raw = RangeReader(lambda start, stop: files.read(store, archive, start, stop), size)
     file, budget = io.BufferedReader(raw), Budget.of_archive(size)
     is_zip = file.peek(4)[:4] in {zips.LOCAL_MAGIC, zips.END_MAGIC}
     members = _zip_members(file, budget) if is_zip else _tar_members(file, budget)

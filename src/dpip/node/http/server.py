@@ -6,7 +6,6 @@ import asyncio
 import errno
 import logging
 import socket
-import ssl
 import sys
 from math import inf
 from typing import TYPE_CHECKING, Any
@@ -20,6 +19,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
     from starlette.types import ASGIApp
+
+    from dpip.node.http.certificate import ServerCertificate
 
 
 log = logging.getLogger(__name__)
@@ -43,13 +44,15 @@ async def serve(
     stop: asyncio.Event,
     limits: Limits | None = None,
     grace: float = GRACE,
-    tls: ssl.SSLContext | None = None,
+    tls: ServerCertificate | None = None,
 ) -> None:
     """Answer requests until `stop` is set; call `ready` with the base URL once listening.
 
-    Port 0 picks a free one. With `tls` (see `tls_context`), the server speaks HTTPS only. Raises
-    PortTaken, and UsageError for an address of another machine.
+    Port 0 picks a free one. With `tls`, the server speaks HTTPS only. Raises
+    PortTaken, and UsageError for an address of another machine or an unusable certificate.
     """
+    if tls is not None:
+        await asyncio.to_thread(tls.load)
     chosen = limits or Limits()
     max_connections = raise_file_limit(chosen.connections)
     if max_connections < chosen.connections:
@@ -58,7 +61,9 @@ async def serve(
     server = aiohttp_server(application)
 
     async def connect(client: socket.socket, address: str) -> None:
-        await Connection(server, address, chosen, clients).open(client, tls)
+        await Connection(server, address, chosen, clients).open(
+            client, tls.context if tls else None
+        )
 
     listeners = await _listen(host, port)
     tasks = [asyncio.create_task(_accept(listener, clients, connect)) for listener in listeners]
@@ -201,18 +206,3 @@ async def _finish(clients: ClientConnections, grace: float) -> None:
         connection.abort()
     # The transports close in the next iteration of the loop.
     await asyncio.sleep(0)
-
-
-def tls_context(certificate: str, key: str = "") -> ssl.SSLContext:
-    """Return the context for serving HTTPS with these PEM files. Raises UsageError."""
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    context.set_alpn_protocols(["http/1.1"])
-    try:
-        # The empty password keeps OpenSSL from asking for one on a terminal.
-        context.load_cert_chain(certificate, key or None, password="")
-    except OSError as error:
-        raise UsageError(
-            f"cannot load the certificate {certificate!r} with the key {key!r}: {error}",
-            hint="set tls_files to CERTIFICATE,KEY in PEM format; the key must have no password",
-        ) from None
-    return context

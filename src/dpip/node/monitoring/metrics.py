@@ -141,6 +141,9 @@ def _health(core: NodeCore) -> Iterator[Metric]:
     parts = {one.part for one in current}
     is_ready = status_of(current) != "not-ready"
     yield GaugeMetricFamily("dpip_ready", "1 if the node is ready, else 0; see /readyz.", is_ready)
+    if core.certificate is not None and (expiry := core.certificate.expires_at) is not None:
+        text = "When the certificate for HTTPS expires, in seconds since 1970."
+        yield GaugeMetricFamily("dpip_certificate_expiry_timestamp_seconds", text, expiry)
     if core.settings.archive_url:
         text = "1 if the bucket answered the last check, else 0."
         yield GaugeMetricFamily("dpip_bucket_up", text, "bucket" not in parts)

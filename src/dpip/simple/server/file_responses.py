@@ -21,6 +21,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, BinaryIO
 
@@ -69,6 +70,8 @@ REVALIDATE = {"cache-control": "no-cache"}
 BRIEFLY = {"cache-control": "max-age=600"}
 READ_SIZE = 2**18
 """Bytes of a file that each client being served holds in memory."""
+_REMOTE_READS = ThreadPoolExecutor(16, "remote-file")
+"""Threads of their own, so that a bucket that hangs does not delay pages."""
 MAX_PART = 8 * 2**20
 """Bytes of a range that are held in memory. Whoever wants more is downloading the file."""
 
@@ -232,7 +235,7 @@ async def _whole_file(request: Request, whole: WholeFile, key: str) -> Response:
         file = resources(request).enter_context(whole.archive.open())
         if not is_local:
             # A remote store fails at the first read, which must come before the status line.
-            await asyncio.to_thread(file.read, 1)
+            await _read_remote(file, 1)
     except OSError as error:
         # Not a 404, which installers do not retry.
         raise FileUnreadable(f"the stored file cannot be opened: {error.strerror}") from None
@@ -333,6 +336,16 @@ async def _cut(chunks: AsyncIterator[bytes], span: Span) -> AsyncGenerator[bytes
             yield chunk[start:end]
 
 
+async def _read_remote(file: BinaryIO, length: int) -> bytes:
+    reading = asyncio.get_running_loop().run_in_executor(_REMOTE_READS, file.read, length)
+    try:
+        return await asyncio.shield(reading)
+    except asyncio.CancelledError:
+        # The file is closed next, which would make the event loop wait for this read.
+        await asyncio.gather(reading, return_exceptions=True)
+        raise
+
+
 async def file_chunks(
     file: BinaryIO, offset: int, count: int, *, is_local: bool
 ) -> AsyncGenerator[bytes]:
@@ -349,7 +362,7 @@ async def file_chunks(
     file.seek(offset)
     while count:
         length = min(READ_SIZE, count)
-        data = file.read(length) if is_local else await asyncio.to_thread(file.read, length)
+        data = file.read(length) if is_local else await _read_remote(file, length)
         if not data:
             raise FileNotFound("the stored file was truncated while it was being sent")
         count -= len(data)

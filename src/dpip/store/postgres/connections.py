@@ -22,7 +22,7 @@ MAX_IDLE = 4
 
 
 class Transaction:
-    """An open transaction, as a `SqlConnection` of `store/sql.py`. `timeout` is for one statement."""
+    """An open transaction, as a `SqlConnection`. `timeout` is for one statement."""
 
     def __init__(self, connection: psycopg.Connection[Any], timeout: float) -> None:
         self.connection = connection

@@ -7,7 +7,6 @@ the node stopped.
 
 from __future__ import annotations
 
-from dpip.home import check_format
 import sys
 from contextlib import closing
 from dataclasses import asdict
@@ -18,6 +17,7 @@ from dpip.base.errors import AlreadyRunning, UsageError
 from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
+from dpip.home import check_format
 from dpip.ipc.process import home_lock, read_record
 from dpip.store.home_check import REPAIR_HINT
 from dpip.store.postgres.model import WrongDatabase

@@ -73,6 +73,8 @@ def run(args: argparse.Namespace) -> int:
         return (run_backup if args.action == "backup" else run_restore)(config.home, args)
     node = _start(config, flags) if args.action == "start" else _restart(config)
     print_result({"url": node.url, "pid": node.pid}, f"ready {node.url}", as_json=args.json)
+    if config.https_url:
+        sys.stderr.write(f"HTTPS is served at {config.https_url}\n")
     return 0
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
 from itertools import islice, starmap
 from typing import TYPE_CHECKING
 
@@ -25,7 +25,7 @@ from dpip.store.catalog.records import PageRecord
 from dpip.store.catalog.tombstones import Reason
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import AsyncIterator, Callable, Iterator
 
     from dpip.cache.protocols import PageFetcher
     from dpip.features.mirror.rules.scope import MirrorScope
@@ -45,6 +45,7 @@ async def apply_changed_rules(catalog: Catalog, scope: MirrorScope, now: float) 
         return
     for entry in stored_projects(catalog):
         await _filter_again(catalog, scope, entry.name, now)
+        await asyncio.sleep(0)  # An unchanged page waits for nothing, and requests need their turn.
     await asyncio.wrap_future(catalog.expire_all_pages())
     await asyncio.wrap_future(SyncQueue(catalog).add_all(now))
     await asyncio.wrap_future(catalog.set_mark(RULES, scope.fingerprint))
@@ -85,19 +86,52 @@ async def queue_changes(
 ) -> None:
     """Make the projects due that a list shows to have changed. For `recheck` see `SyncLimits`."""
     queue = SyncQueue(catalog)
-    # Indexes send the list in any order, and it may be too long to be sorted in memory. An empty
-    # name opens a temporary database on disk, which is deleted when it is closed.
-    with closing(sqlite3.connect("")) as listed:
-        listed.execute("CREATE TABLE listed (name TEXT PRIMARY KEY, serial INTEGER)")
+    loop = asyncio.get_running_loop()
+    # PyPI lists 800,000 projects, and the node must answer meanwhile. With a single thread, the
+    # steps stay in order even if the sync is cancelled, so the database is closed last.
+    thread = ThreadPoolExecutor(1, "project-list")
+    listed = await loop.run_in_executor(thread, _ListedProjects)
+    try:
+        entries = []
         async for entry in projects:
-            listed.execute("REPLACE INTO listed VALUES (?,?)", (entry.key, entry.last_serial))
-        count, newest = listed.execute("SELECT count(*), max(serial) FROM listed").fetchone()
-        if not count and queue.counts()["followed"]:
+            entries.append(entry)
+            if len(entries) == CHUNK:
+                await loop.run_in_executor(thread, listed.add, entries)
+                entries = []
+        await loop.run_in_executor(thread, listed.add, entries)
+        count, newest = await loop.run_in_executor(thread, listed.count_and_newest_serial)
+        if not count and next(queue.all(), None):
             raise UpstreamInvalid("upstream's project list has no project of this mirror")
 
-        in_order = starmap(ProjectEntry, listed.execute("SELECT * FROM listed ORDER BY name"))
-        due = compare(queue.all(), in_order, recheck_before=now - recheck)
-        while batch := list(islice(due, CHUNK)):
+        due = compare(queue.all(), listed.in_order(), recheck_before=now - recheck)
+        while batch := await loop.run_in_executor(thread, lambda: list(islice(due, CHUNK))):
             await asyncio.wrap_future(queue.add(batch, now))
+    finally:
+        thread.submit(listed.close)
+        thread.shutdown(wait=False)
     if newest is not None:
         await asyncio.wrap_future(catalog.set_mark(SERIAL, str(newest)))
+
+
+class _ListedProjects:
+    """Upstream's list, which comes in any order, and may be too long to be sorted in memory."""
+
+    def __init__(self) -> None:
+        # An empty name opens a temporary database on disk, which is deleted when it is closed.
+        self._database = sqlite3.connect("", check_same_thread=False)
+        self._database.execute("CREATE TABLE listed (name TEXT PRIMARY KEY, serial INTEGER)")
+
+    def add(self, entries: list[ProjectEntry]) -> None:
+        rows = [(entry.key, entry.last_serial) for entry in entries]
+        self._database.executemany("REPLACE INTO listed VALUES (?,?)", rows)
+
+    def count_and_newest_serial(self) -> tuple[int, int | None]:
+        [(count, newest)] = self._database.execute("SELECT count(*), max(serial) FROM listed")
+        return count, newest
+
+    def in_order(self) -> Iterator[ProjectEntry]:
+        rows = self._database.execute("SELECT * FROM listed ORDER BY name")
+        yield from starmap(ProjectEntry, rows)
+
+    def close(self) -> None:
+        self._database.close()

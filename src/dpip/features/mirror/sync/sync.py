@@ -132,7 +132,7 @@ class Sync:
         await apply_changed_rules(self._catalog, self._scope, self._now())
         projects = mirrored_projects(self._unfiltered, self._scope, self._is_own)
         await queue_changes(self._catalog, projects, now=self._now(), recheck=self._limits.recheck)
-        self.round.planned = self._queue.counts()["due"]
+        self.round.planned = (await asyncio.to_thread(self._queue.counts))["due"]
 
     # Working
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from dpip.cli.streams import print_summary
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.units import counted, format_size
 from dpip.cli.output import Progress, print_result
+from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client import changes
 from dpip.features.private.changes import delete_uploads

@@ -1,0 +1,60 @@
+"""The certificate for HTTPS, which is loaded again when it has been renewed."""
+
+from __future__ import annotations
+
+import logging
+import ssl
+from pathlib import Path
+
+from dpip.base.errors import UsageError
+
+log = logging.getLogger(__name__)
+
+
+class ServerCertificate:
+    """The PEM files of the setting `tls_files`. Nothing is read before `load`."""
+
+    def __init__(self, chain: str, key: str = "") -> None:
+        self._chain = chain
+        self._key = key or chain
+        self._contents: list[bytes] = []
+        self._problem = ""
+        self.context: ssl.SSLContext | None = None
+        """For new connections. Open ones keep theirs."""
+        self.expires_at: float | None = None
+        """In seconds since the epoch."""
+
+    def load(self) -> None:
+        """Use the files if they have changed. Blocks. Raises UsageError."""
+        from cryptography import x509  # noqa: PLC0415 - slow, and most nodes have no certificate
+
+        try:
+            # Not their times: certbot and Kubernetes switch symbolic links, and `cp -p` keeps them.
+            contents = [Path(name).read_bytes() for name in (self._chain, self._key)]
+            if contents == self._contents:
+                return
+            context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+            context.set_alpn_protocols(["http/1.1"])
+            # The empty password keeps OpenSSL from asking for one on a terminal.
+            context.load_cert_chain(self._chain, self._key, password="")
+            expiry = x509.load_pem_x509_certificates(contents[0])[0].not_valid_after_utc
+        except (OSError, ValueError) as error:
+            raise UsageError(
+                f"cannot load the certificate {self._chain!r} with the key {self._key!r}: {error}",
+                hint="set tls_files to CERTIFICATE,KEY in PEM format, with an unencrypted key",
+            ) from None
+        self.context = context
+        self.expires_at = expiry.timestamp()
+        self._contents = contents
+        log.info("loaded the certificate %s, which expires on %s", self._chain, expiry.date())
+
+    def renew(self) -> None:
+        """Like `load`, but keep the earlier certificate if the files are not usable. Blocks."""
+        try:
+            self.load()
+            self._problem = ""
+        except UsageError as error:
+            # For a moment, the certificate may be the new one and the key still the old one.
+            if self.context is not None and error.message != self._problem:
+                log.warning("%s; the earlier one stays in use", error.message)
+            self._problem = error.message
