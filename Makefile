@@ -12,7 +12,7 @@ STAMP := $(VENV)/.installed
 # Tests and benchmarks start many processes, which must not compile dpip each time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help environment demo docs test fix lint types types-dpip types-koinode imports
+.PHONY: help environment demo demo-servers docs test fix lint types types-dpip types-koinode imports
 .PHONY: bytecode unit unit-dpip unit-koinode
 .PHONY: test-processes test-full test-outside soak fuzz simulate clean lock newest test-newest
 
@@ -35,6 +35,9 @@ environment: $(STAMP) ## Create .venv, with dpip and the tools for development
 
 demo: $(STAMP) ## Show the whole system, in under a minute
 	@$(BIN)/python -m demo
+
+demo-servers: $(STAMP) ## Show a team on two servers, with PostgreSQL, S3 and nginx
+	@$(BIN)/python -m demo.servers
 
 test: $(STAMP) ## Run the linters, the type checks and the fast tests
 	@$(MAKE) --no-print-directory -j 2 lint unit-koinode types-dpip bytecode types-koinode imports
@@ -147,7 +150,8 @@ test-koinode-alone: ## Install koinode without dpip, and test it
 test-outside: $(STAMP) ## Run the tests that need PyPI
 	$(BIN)/python -m pytest -q -m outside
 
-# Networks of twenty processes; then one node under load and faults: see docs/reliability.md.
+# Networks of twenty processes, and ten minutes of a team's servers being killed;
+# then one node under load and faults: see docs/reliability.md.
 MINUTES ?= 60
 CLIENTS ?= 4
 SEED ?= 1

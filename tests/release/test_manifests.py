@@ -19,6 +19,7 @@ from dpip import settings
 KUBERNETES = ROOT / "deploy" / "kubernetes.yaml"
 SCHEMAS = {
     "compose.yaml": "compose-spec",
+    "deploy/team/compose.yaml": "compose-spec",
     "deploy/ci/github.yml": "github-workflows",
     "deploy/ci/github-uv.yml": "github-workflows",
     "deploy/ci/gitlab.yml": "gitlab-ci",
@@ -43,7 +44,9 @@ def test_actionlint_accepts_the_workflows() -> None:
 @pytest.mark.full
 def test_kubernetes_schemas(tmp_path: Path) -> None:
     check = require("schemas", "schemas/bin/kubernetes-validate")
-    subprocess.run([check, "--strict", KUBERNETES], check=True)
+    subprocess.run(
+        [check, "--strict", KUBERNETES, ROOT / "deploy/team/kubernetes.yaml"], check=True
+    )
     misspelt = tmp_path / "misspelt.yaml"
     misspelt.write_text(KUBERNETES.read_text().replace("livenessProbe", "lifenessProbe"))
     assert subprocess.run([check, "--strict", misspelt], check=False).returncode != 0
@@ -64,7 +67,16 @@ def test_a_node_answers_with_the_settings_for_kubernetes(tmp_path: Path) -> None
                 assert response.status == 200
 
 
-@pytest.mark.parametrize("name", ["Containerfile", "compose.yaml", "deploy/kubernetes.yaml"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "Containerfile",
+        "compose.yaml",
+        "deploy/kubernetes.yaml",
+        "deploy/team/compose.yaml",
+        "deploy/team/kubernetes.yaml",
+    ],
+)
 def test_variables_are_settings(name: str) -> None:
     named = {word.lower() for word in re.findall(r"DPIP_(\w+)", (ROOT / name).read_text())}
     assert named

@@ -22,11 +22,15 @@ from tests.waiting import until
 PASSWORD = "s3cret-of-the-database"
 
 
+def postgres_program() -> Path:
+    # Debian keeps the server's programs off the PATH.
+    of_debian = sorted(map(str, Path("/usr/lib/postgresql").glob("*/bin/postgres")))
+    return programs.require("postgres", *of_debian).resolve()
+
+
 class Postgres:
     def __init__(self, folder: Path) -> None:
-        # Debian keeps the server's programs off the PATH.
-        of_debian = sorted(map(str, Path("/usr/lib/postgresql").glob("*/bin/postgres")))
-        self._program = programs.require("postgres", *of_debian).resolve()
+        self._program = postgres_program()
         self._data = folder / "data"
         self._port = free_port()
         self._options: dict[str, Any] = {"cwd": folder, "stdout": subprocess.DEVNULL}

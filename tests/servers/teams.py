@@ -90,4 +90,4 @@ def download(server: AnyNode, archive: Archive, secret: str = "") -> tuple[int, 
 def versions(server: AnyNode, name: str, secret: str = "") -> list[str]:
     status, page = get(server, f"/simple/{name}/", secret)
     assert status == 200, page
-    return re.findall(rf">{name}-([\d.]+)-py", page.decode())
+    return re.findall(r">\w+-([\d.]+)-py", page.decode())
