@@ -63,7 +63,10 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "join": ("features.team.commands", "Use the cache, packages and rules of a team"),
     "leave": ("features.team.commands", "Leave the team, and undo what `join` has changed"),
     "team": ("features.team.show", "Show the members, the savings and the rules of the team"),
-    "block": ("features.guard.commands.block", "Stop serving a package, here and in the team"),
+    "block": (
+        "features.guard.commands.block",
+        "Stop serving a package; on a team's node, for all members",
+    ),
     "rules": (
         "features.guard.commands.listing",
         "List and explain rules; make exceptions and routes",
@@ -115,6 +118,12 @@ NEED_PRIMARY: frozenset[str] = frozenset(
     | {"store pin", "store unpin", "store pins", "node backup", "node restore", "node recover"}
 )
 """Commands that a secondary of a shared home refuses: it has no lasting place for their data."""
+
+CHANGE_RULES: frozenset[str] = frozenset(
+    {"setup", "join", "leave", "block", "rules route", "config set", "config unset"}
+    | {"private", "mirror", "index", "node restore", "node recover"}
+)
+"""Commands after which `Home.no_rules_mark` is updated, because no node may be running."""
 
 OTHER_NAMES: dict[str, str] = {
     "add": "install",
@@ -241,6 +250,13 @@ def doctor_of_home() -> list[Callable[[Settings], DoctorReport]]:
 
     # The team comes first, as for `dpip status`.
     return [examine_team, examine_rules]
+
+
+def doctor_gaps() -> DoctorReport:
+    """Return the answer of `dpip doctor --gaps`."""
+    from dpip.features.guard.doctor import list_gaps
+
+    return list_gaps()
 
 
 def doctor_of_folder() -> list[Callable[[Settings], DoctorReport]]:

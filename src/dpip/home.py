@@ -72,6 +72,8 @@ class Home:
     owner_key = _SharedEntry("owner.key")
     setup_record = _SharedEntry("setup.json")
     """What `dpip setup` has changed."""
+    no_rules_mark = _SharedEntry("setup.no-rules")
+    """Exists while a home that is set up has no rules, see `dpip.client.shell_check`."""
     keys = _Entry("keys")
     """Private keys of IPNS names."""
     state = _Entry("state.db")

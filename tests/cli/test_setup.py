@@ -315,7 +315,7 @@ def test_a_setup_outlasts_a_membership(user: Path, tmp_path: Path, way: str) -> 
         before = files(user / ".config")
         joined = dpip("join", invitation).stdout
         left = dpip("leave").stdout
-    assert f"changed: {user}/.config/uv/uv.toml" in joined
+    assert "set up:  pip, uv" in joined
     assert "dpip config set index_url" in joined
     assert files(user / ".config") == before
     for said in (joined, left):
@@ -369,7 +369,7 @@ def test_the_key_that_stops_an_older_uv_needs_consent(user: Path) -> None:
     assert dpip("setup").returncode == 0
     assert "stops every uv older than 0.13.13" in dpip("setup", "--uv", "file").stdout
     assert json.loads(dpip("setup", "--json").stdout)["uv"]["way"] == "file"
-    assert not (user / ".profile").exists()
+    assert "UV_PROXY_INDEX" not in in_new_shell("env").stdout
     assert dpip("doctor").returncode == 0
     assert "unknown field" in run(str(old), "cache", "dir").stderr
 
@@ -404,3 +404,14 @@ def test_doctor_fails_if_pip_names_a_node_that_does_not_run(user: Path) -> None:
     doctor = dpip("doctor", DPIP_PORT="9", PIP_INDEX_URL="http://127.0.0.1:9/simple/")
     assert doctor.returncode == 1
     assert "the node does not answer at http://127.0.0.1:9" in doctor.stdout
+
+
+@pytest.mark.usefixtures("user")
+def test_doctor_shows_the_python_of_an_environment_without_pip() -> None:
+    venv.create(".venv", symlinks=True)
+    assert f"python:  {Path.cwd()}/.venv/bin/python" in dpip("doctor").stdout
+
+
+@pytest.mark.full
+def test_the_command_cache_says_whose_cache_it_is() -> None:
+    assert "this is pip's cache" in dpip("cache", "dir").stderr

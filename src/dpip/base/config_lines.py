@@ -60,7 +60,12 @@ def add_more(text: str, section: str, values: Mapping[str, str]) -> str:
 
 def add_line(text: str, *lines: str) -> str:
     """Return the text with a line, or several, added at the beginning."""
-    return _marked([*lines]) + restore(text)
+    return prepend(restore(text), [*lines])
+
+
+def prepend(text: str, lines: list[str]) -> str:
+    """Return the text with lines added at its beginning. What was added before is kept."""
+    return _marked(lines) + text
 
 
 def append(text: str, lines: list[str]) -> str:

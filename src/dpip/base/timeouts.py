@@ -9,7 +9,6 @@ change them with the variable DPIP_TIMEOUTS.
 """
 
 import os
-import sys
 from collections.abc import Mapping
 from typing import Annotated, NamedTuple
 
@@ -116,9 +115,11 @@ class Timeouts(NamedTuple):
     """For another new file, because installs come in bursts. Then store maintenance begins."""
 
     # Commands
-    node_start: float = 60.0 if sys.platform == "win32" else 15.0
-    """For a node to start; on Windows, a virus scanner reads each module first. Then it is killed,
-    and the command fails."""
+    silent_node_start: float = 3.0
+    """For a node to start before the command says that it is waiting."""
+    node_start: float = 120.0
+    """For a node to start, which may have to compile its modules on a busy machine. Then the
+    command fails, and the node goes on starting."""
     node_stop: float = 15.0
     """For a node to stop, which gives its clients ten seconds. Then it is killed."""
     node_settling: float = 15.0

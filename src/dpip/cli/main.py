@@ -195,13 +195,21 @@ def _run(name: str, argv: list[str], table: CommandTable) -> int:
     if home := getattr(args, "home", None):
         # For all that reads settings, also in child processes.
         os.environ["DPIP_HOME"] = str(home)
+    names = {name, f"{name} {getattr(args, 'action', '')}"}
     try:
-        for command in table.NEED_PRIMARY & {name, f"{name} {getattr(args, 'action', '')}"}:
+        for command in table.NEED_PRIMARY & names:
             from dpip.home import Home
             from dpip.settings import find_home
 
             Home(find_home()).require_primary(f"`dpip {command}`")
-        return int(args.run(args))
+        try:
+            return int(args.run(args))
+        finally:
+            if table.CHANGE_RULES & names:
+                from dpip.client.without_node import update_no_rules_mark
+                from dpip.settings import find_home
+
+                update_no_rules_mark(find_home(), table)
     finally:
         if before is not None:
             os.environ["DPIP_HOME"] = before

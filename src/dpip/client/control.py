@@ -182,6 +182,12 @@ def ensure_running(settings: Settings) -> RunningNode:
         return _start_on_any_port(settings, user_environment(os.environ))
 
 
+def start_if_missing(settings: Settings) -> RunningNode:
+    """Return the running node as it is, or start one with the variables of this process."""
+    with _as_user(settings.home):
+        return _settled(settings.home) or _start_on_any_port(settings, os.environ)
+
+
 def _caught_up(home: Path, node: RunningNode, *, with_pages: bool) -> RunningNode | None:
     """Return the node of a shared home once it has what other machines have changed."""
     record = str(Home(home).node_record)
@@ -299,7 +305,8 @@ def _as_user(home: Path) -> Iterator[bool]:
             folder.mkdir(exist_ok=True)
             # The process that has the lock may have to stop one node and start another.
             seconds = timeouts.node_start + timeouts.node_stop
-            stack.callback(wait_for_lock(folder / "users.lock", seconds))
+            with _announcing_slow_start():
+                stack.callback(wait_for_lock(folder / "users.lock", seconds))
             for path in folder.glob("*.pid"):
                 # That command has ended. The start time tells it from a later process with its ID.
                 if path.read_text() != start_time(int(path.stem)):
@@ -414,12 +421,28 @@ def serves_others(home: Path) -> bool:
     return False
 
 
-def wait_for(home: Path) -> RunningNode | None:
+def wait_for(home: Path, seconds: float | None = None) -> RunningNode | None:
     """Return the node of a home that another process is starting; None if it does not answer."""
-    for _ in attempts(Timeouts.from_environment().node_start, 0.05):
-        if (node := _answering(home)) is not None:
-            return node
+    with _announcing_slow_start():
+        for _ in attempts(seconds or Timeouts.from_environment().node_start, 0.05):
+            if (node := _answering(home)) is not None:
+                return node
     return None
+
+
+@contextlib.contextmanager
+def _announcing_slow_start() -> Iterator[None]:
+    """Tell the user what the command is waiting for, if the block takes more than a moment."""
+    message = "dpip: starting the node; this takes longer than usual, please wait\n"
+    seconds = Timeouts.from_environment().silent_node_start
+    timer = threading.Timer(seconds, sys.stderr.write, [message])
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+        # The command may fork its proxy next, which is safe only without other threads.
+        timer.join()
 
 
 def start(
@@ -445,7 +468,15 @@ def start(
             **DETACHED,
         )
         # The node prints "ready URL" once it listens, or else an error as JSON, and ends.
-        ready = _line(child, Timeouts.from_environment().node_start)
+        with _announcing_slow_start():
+            ready = _line(child, Timeouts.from_environment().node_start)
+        if ready is None:
+            # It is not killed: plain pip and uv may need it, and a new one would be no faster.
+            child.returncode = 0
+            raise StartFailed(
+                f"the node (process {child.pid}) is still starting",
+                hint="try again in a moment, or see `dpip node logs`",
+            )
         if not ready.startswith("ready "):
             # A node that has failed is about to end, and may still be writing its error.
             with contextlib.suppress(subprocess.TimeoutExpired):
@@ -631,9 +662,9 @@ def _settled(home: Path) -> RunningNode | None:
     raise NotRunning(f"the node (process {pid}) does not answer", hint=RESTART_HINT)
 
 
-def _line(child: subprocess.Popen[bytes], timeout: float) -> str:
-    """Return the first line of a child's output; empty if it ends or does not write in time."""
-    lines = [b""]
+def _line(child: subprocess.Popen[bytes], timeout: float) -> str | None:
+    """Return the first line of a child's output; empty if it ends, and None after the time-out."""
+    lines: list[bytes] = []
 
     def read() -> None:
         assert child.stdout is not None
@@ -644,7 +675,7 @@ def _line(child: subprocess.Popen[bytes], timeout: float) -> str:
     reading = threading.Thread(target=read, daemon=True)
     reading.start()
     reading.join(timeout)
-    return lines[-1].decode("utf-8", "replace").strip()
+    return lines[0].decode("utf-8", "replace").strip() if lines else None
 
 
 def _failure(output: str) -> DpipError:
@@ -657,4 +688,4 @@ def _failure(output: str) -> DpipError:
         return kind(reported["message"], hint=reported["hint"])
     except (IndexError, KeyError, TypeError, ValueError):
         # After a crash, the last line is that of the traceback, which names the exception.
-        return StartFailed(lines[-1] if lines else "the node did not answer in time")
+        return StartFailed(lines[-1] if lines else "the node ended before it was ready")

@@ -36,6 +36,7 @@ from dpip.base.system.programs import as_in_shell, find_program
 from dpip.client.proxy_process import serving
 from dpip.home import disk_errors
 from dpip.ipc.certificates import DAY, ProxyCertificates, trusted
+from dpip.ipc.relay_protocol import own_index_urls
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -231,7 +232,7 @@ def without_setup(node_url: str, upstream: str, environ: Mapping[str, str]) -> d
     pipenv and pip-compile copy settings into their files, even those that a variable overrides.
     """
     pip = settings_on(["index-url"], environ)
-    if index_root(pip.get("index-url") or "") != f"{node_url}/simple/":
+    if index_root(pip.get("index-url") or "") not in own_index_urls(node_url):
         return {}
     # pip's files are turned off altogether, so their other settings become variables.
     values = {**pip.values.get("global", {}), **pip.values.get("install", {})}

@@ -15,7 +15,7 @@ from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.pip_config import with_absolute_paths
 from dpip.base.system import services
 from dpip.base.system.places import PIP_FILE, default_home
-from dpip.client.control import stop
+from dpip.client.control import is_outdated, stop
 from dpip.client.uv_caches import caches_of_user, default_cache, known_caches
 from dpip.home import Home, prepare
 from dpip.ipc.process import read_record
@@ -53,8 +53,9 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
     if not home.is_dir():
         prepare(home)
     writable = _caches_to_sweep(home, environ)
-    text = services.describe(path, command, _variables(environ), shared.resolve(), writable)
-    if path.is_file() and path.read_text("utf-8") == text and read_record(home):
+    text = services.describe(path, command, node_variables(environ), shared.resolve(), writable)
+    node = read_record(home)
+    if path.is_file() and path.read_text("utf-8") == text and node and not is_outdated(node):
         return path
     with contextlib.suppress(NotRunning):
         stop(home)
@@ -75,7 +76,7 @@ def _caches_to_sweep(home: Path, environ: Mapping[str, str]) -> list[Path]:
     return [usual if folder.parent == usual else folder for folder in folders]
 
 
-def _variables(environ: Mapping[str, str]) -> dict[str, str]:
+def node_variables(environ: Mapping[str, str]) -> dict[str, str]:
     """Return the variables with which a service has the same index as `dpip node run`."""
     kept = {name: value for name, value in sorted(environ.items()) if _KEPT.fullmatch(name)}
     for name in ("VIRTUAL_ENV", "CONDA_PREFIX"):
@@ -83,6 +84,22 @@ def _variables(environ: Mapping[str, str]) -> dict[str, str]:
         if environ.get(name) and Path(environ[name], PIP_FILE).is_file():
             kept[name] = environ[name]
     return with_absolute_paths(kept)
+
+
+def is_installed(home: Path) -> bool:
+    """Return whether a home has a service."""
+    return _file(home).is_file()
+
+
+def start(home: Path) -> bool:
+    """Ask the service manager to start the node of a home; return whether it has agreed."""
+    if not is_installed(home):
+        return False
+    try:
+        services.start(_file(home))
+    except OSError:
+        return False
+    return True
 
 
 def uninstall(home: Path) -> Path | None:
@@ -100,7 +117,7 @@ def uninstall(home: Path) -> Path | None:
 
 def advice(home: Path) -> str:
     """Return what the user may have to allow the service of a home; "" if nothing."""
-    return services.network_advice() if _file(home).is_file() else ""
+    return services.network_advice() if is_installed(home) else ""
 
 
 def _file(home: Path) -> Path:

@@ -22,13 +22,14 @@ import json
 import os
 import re
 import subprocess
+import sys
 import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
 from dpip.base import output
-from dpip.base.config_lines import add, add_line, add_more, is_changed, restore
+from dpip.base.config_lines import add, add_line, add_more, prepend, restore
 from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import (
     in_file,
@@ -60,17 +61,30 @@ from dpip.client.plain_tools import (
     proxy_variable,
 )
 from dpip.client.project_indexes import PROXIED_INDEX, read_toml, uv_documents
+from dpip.client.service import node_variables
+from dpip.client.shell_check import ShellCheck
 from dpip.client.target_environment import is_ours
+from dpip.home import Home
 from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.settings import PUBLIC_HOSTS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from dpip.settings import Settings
 
 FILE_STOPS = f"stops every uv older than {FIRST_UV_TEXT}, also one that a project pins"
 """What the user agrees to with `UvWay.FILE`."""
 _NAME_IN_VARIABLES = "dpip"
 _SITE_PACKAGES = ("lib/python*/site-packages", "Lib/site-packages")
+_NOTE_FOR_PIP = """\
+# pip gets its packages from dpip's node. If pip cannot connect, run `dpip doctor`.
+# If you have uninstalled dpip, delete the two lines `index-url` with /dpip/ and the line
+# `trusted-host` below. Then remove the words that mark your own lines as replaced, if any.
+# The rules of dpip and of your team, such as private names and blocks, then no longer apply.
+"""
+SHELLS = "shells"
+"""The `ConfigChange.tool` of the files that new shells run."""
 
 
 class UvWay(enum.StrEnum):
@@ -117,12 +131,14 @@ def changes(
     if scope == "user":
         # poetry is set up in the configuration of the user, so only for that scope.
         planned += _for_poetry(environ, url)
-    for each in planned:
-        # Such as /dev/null or a folder, which can be neither edited nor restored.
-        if each.path is not None and each.path.exists() and not each.path.is_file():
-            yield ConfigChange(each.tool, reason=f"{each.path} is not a regular file")
-        else:
-            yield each
+    yield from map(_if_regular_file, planned)
+
+
+def _if_regular_file(change: ConfigChange) -> ConfigChange:
+    # Such as /dev/null or a folder, which can be neither edited nor restored.
+    if change.path is not None and change.path.exists() and not change.path.is_file():
+        return ConfigChange(change.tool, reason=f"{change.path} is not a regular file")
+    return change
 
 
 def _for_pip(scope: str, environ: Mapping[str, str], url: str) -> ConfigChange:
@@ -148,7 +164,7 @@ def _for_pip(scope: str, environ: Mapping[str, str], url: str) -> ConfigChange:
     # `pip lock` writes down the links of its index, and reads the section [lock]. The index there
     # has upstream's links, so that the lock file works on other machines.
     text = add_more(add(read(path), "global", values), "lock", {"index-url": url + INDEX_FOR_LOCKS})
-    return ConfigChange(tool="pip", path=path, text=text)
+    return ConfigChange(tool="pip", path=path, text=prepend(text, _NOTE_FOR_PIP.splitlines()))
 
 
 def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None:
@@ -182,21 +198,41 @@ def _for_uv(
     values = uv_values(url, scope, indexes)
     # The variables need `index`, which an older uv can read.
     text = add(read(path), "", values if way is UvWay.FILE else {"index": values["index"]})
-    change = toml_change("uv", path, text, f"{path} names indexes itself; use `dpip run -- uv`")
-    yield change
-    if change.path is None:
+    yield toml_change("uv", path, text, f"{path} names indexes itself; use `dpip run -- uv`")
+
+
+def shell_changes(
+    scope: str,
+    environ: Mapping[str, str],
+    settings: Settings,
+    variables: Mapping[str, str],
+    tool_files: Sequence[Path],
+) -> Iterator[ConfigChange]:
+    """Yield the changes with which new shells set uv's `variables`, and check the node.
+
+    `tool_files` are the configuration files that send tools to the node.
+    """
+    startup_files = shell_files.startup_files(scope, environ)
+    if not (startup_files and tool_files):
         return
-    # Shells set the variables. With `FILE`, what an earlier setup has added for that is undone.
     script = shell_files.script_path(scope, environ)
-    added = {script: shell_files.script_lines(uv_variables(url, indexes))}
-    for path in shell_files.startup_files(scope, environ):
-        added[path] = [shell_files.startup_line(path, script)]
+    check_path = script.with_name(shell_files.CHECK_NAME)
+    check = ShellCheck(
+        home=Home(settings.home.absolute()),
+        python=sys.executable,
+        module=Path(__file__),
+        # They may have passwords, and all users read the script of the scope "global".
+        variables=node_variables(environ) if scope == "user" else {},
+        is_member=bool(settings.team),
+        uv_toml=uv_configuration(scope, environ).resolve(),
+        files=tool_files,
+        scripts=[script, check_path],
+    )
+    run_check = shell_files.check_line(check_path, has_variables=bool(variables))
+    added = {check_path: check.lines(), script: [*shell_files.script_lines(variables), run_check]}
+    added |= {path: [shell_files.startup_line(path, script)] for path in startup_files}
     for path, lines in added.items():
-        text = read(path)
-        if way is UvWay.VARIABLES:
-            yield ConfigChange(tool="uv", path=path, text=add_line(text, *lines))
-        elif is_changed(text):
-            yield ConfigChange(tool="uv", path=path, text=restore(text))
+        yield _if_regular_file(ConfigChange(SHELLS, path, add_line(read(path), *lines)))
 
 
 def _against_uv_way(scope: str, environ: Mapping[str, str], way: UvWay) -> str:
@@ -386,7 +422,8 @@ def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Itera
         yield broken
         return
     scripts = (shell_files.script_path(scope, environ) for scope in ("user", "global"))
-    script = next((shell_files.command_for(path) for path in scripts if path.is_file()), "")
+    with_variables = (path for path in scripts if PROXY_VARIABLE in read(path))
+    script = next(map(shell_files.command_for, with_variables), "")
     plain = plain_uv(documents, environ, node_url, program=next(iter(on_path), None), script=script)
     yield plain
     if plain.uses_node:

@@ -1,4 +1,4 @@
-"""The files by which shells get the variables that send uv to a node.
+"""The files by which shells get the variables that send uv to a node, and check that node.
 
 The variables are in one script beside uv's own settings. The startup files of shells get one line
 that runs it, and nothing else: they are often public, and the URL of a node may have a token.
@@ -11,12 +11,15 @@ import shlex
 from typing import TYPE_CHECKING
 
 from dpip.base.system.places import shell_startup_files, uv_configuration
+from dpip.client.plain_tools import PROXY_VARIABLE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
     from pathlib import Path
 
 SCRIPT_NAME = "dpip.sh"
+CHECK_NAME = "dpip-check.sh"
+"""The script of `shell_check.py`, which is beside the other one."""
 
 
 def script_path(scope: str, environ: Mapping[str, str]) -> Path:
@@ -27,6 +30,13 @@ def script_path(scope: str, environ: Mapping[str, str]) -> Path:
 def script_lines(variables: Mapping[str, str]) -> list[str]:
     """Return the lines that set variables. fish reads them too."""
     return [f"export {name}={shlex.quote(value)}" for name, value in variables.items()]
+
+
+def check_line(check: Path, *, has_variables: bool) -> str:
+    """Return the line that runs the check, and takes the variables back if that succeeds."""
+    # sh and fish have no common way to unset a variable, but uv ignores an empty one.
+    release = f" && export {PROXY_VARIABLE}=" if has_variables else ""
+    return f"/bin/sh {shlex.quote(str(check))}{release} || true"
 
 
 def startup_files(scope: str, environ: Mapping[str, str]) -> list[Path]:

@@ -36,7 +36,7 @@ from dpip.client.tool_additions import ToolAdditions, ToolRun
 from dpip.client.tool_settings import fewer_downloads, has_own_certificates, tool_settings
 from dpip.client.without_node import check_bypasses, go_without_node_or_raise, may_go_without_node
 from dpip.home import Home
-from dpip.ipc.relay_protocol import plan_headers
+from dpip.ipc.relay_protocol import own_index_urls, plan_headers
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -168,7 +168,7 @@ def _indexes_of_node(node_url: str, answered: Sequence[str], loaded: Settings) -
     """Return the URLs of the node's own index, and of the indexes that it always answers for."""
     # A project may name the node by any of its names, as in `http://localhost:4747/simple/`.
     aliases = [node_url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
-    own_indexes = [f"{url}/simple/" for url in (node_url, *aliases)]
+    own_indexes = [index for url in (node_url, *aliases) for index in own_index_urls(url)]
     return set(map(index_root, (*answered, *own_indexes)))
 
 

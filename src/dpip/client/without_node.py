@@ -9,6 +9,7 @@ refuses. The option `--no-node` runs a command without the node in any case.
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from typing import TYPE_CHECKING
 
@@ -19,8 +20,12 @@ from dpip.client.tool_settings import (
     ToolSettings,
     own_proxy,
 )
+from dpip.home import Home
+from dpip.settings import saved
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from dpip.client.command_files import ToolCommand
     from dpip.client.tool_additions import ToolAdditions
     from dpip.settings import Settings
@@ -101,6 +106,9 @@ def may_go_without_node(loaded: Settings, additions: ToolAdditions, error: DpipE
     # tool alone would ignore.
     if isinstance(error, PortTaken | control.SettingsDiffer):
         return False
+    # After `dpip setup`, the user's own settings lead to the very node that has not started.
+    if isinstance(error, control.StartFailed) and control.needs_port(loaded.home):
+        return False
     # The tool knows nothing of these two settings, and would ask its own index.
     if isinstance(error, control.NodeInUse) and (loaded.index_url or loaded.offline):
         return False
@@ -113,3 +121,16 @@ def home_has_rules(loaded: Settings, additions: ToolAdditions) -> bool:
     from dpip.store.routing_table import has_rules  # noqa: PLC0415
 
     return has_rules(loaded.home) or any(check(loaded) for check in additions.rule_checks())
+
+
+def update_no_rules_mark(home: Path, additions: ToolAdditions) -> None:
+    """Record for new shells whether uv may bypass the node once dpip has been uninstalled."""
+    may_bypass = False
+    # A home that cannot be read may have rules.
+    with contextlib.suppress(DpipError):
+        may_bypass = control.needs_port(home) and not home_has_rules(saved(home), additions)
+    with contextlib.suppress(OSError):
+        if may_bypass:
+            Home(home).no_rules_mark.touch(0o600)
+        else:
+            Home(home).no_rules_mark.unlink()

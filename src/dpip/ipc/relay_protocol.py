@@ -28,6 +28,8 @@ PUBLIC_ONLY = "dpip-public-only"
 """Header of a node that will pass a file on to others. It gets no private one, even as a reader."""
 PASS_THROUGH = 421
 """The status with which the node tells the proxy to ask the host itself."""
+SETUP_PREFIX = "/dpip"
+"""What `dpip setup` puts before the node's paths, so that the errors of tools mention dpip."""
 INDEX_FOR_LOCKS = "/upstream/lock/simple/"
 """Path of a node's index whose links are those of upstream, for plain `pip lock`."""
 
@@ -75,3 +77,8 @@ def plan_headers(indexes: Iterable[str]) -> dict[str, str]:
     That is `has_rules`, and `file_origins`: where each of the extra `indexes` has had its files.
     """
     return {RELAY: json.dumps(RelayContext("http", indexes=tuple(set(indexes))))}
+
+
+def own_index_urls(node_url: str) -> tuple[str, str]:
+    """Return both URLs of a node's own index: the usual one, and that of `dpip setup`."""
+    return f"{node_url}/simple/", f"{node_url}{SETUP_PREFIX}/simple/"

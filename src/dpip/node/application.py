@@ -21,7 +21,7 @@ from dpip.node.relay.assembly import build_own_index, build_relay
 from dpip.node.repositories import find_repository, store_repository
 from dpip.node.routing import AND_BELOW, router
 from dpip.node.shared_home import SharedHome
-from dpip.simple.server import JsonResponses, redirect_to_root
+from dpip.simple.server import redirect_to_root
 from dpip.store.route_changes import remove_route, set_route
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ class NodeApplication:
         built = self._packages
 
         def json_api(view: View) -> Endpoint:
-            return JsonResponses(view.pages).answer
+            return build_own_index(self._core, view, self._serve_file).json.answer
 
         def upstream(view: View) -> Endpoint:
             # Only the owner has a proxy, and the owner is a reader.
@@ -122,6 +122,7 @@ class NodeApplication:
             "missing": refusals.missing,
             "withheld": refusals.withheld,
             "last_withheld": refusals.last_withheld,
+            "refused_hosts": self._stats.refused_hosts.latest,
             "store": partial(asyncio.to_thread, core.maintenance.use),
             "losses": core.losses.check,
             **extensions.queries,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import time
 from functools import partial
@@ -17,6 +18,7 @@ from dpip.node.losses import HOME_CHECK_INTERVAL
 from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL
 from dpip.node.monitoring.logs import write_repeats
 from dpip.node.readiness import CHECK_INTERVAL
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.content_store import ipfs_errors
 from dpip.store.kept_pages import KeptPages
 from dpip.store.rebuild import compute_missing_cids
@@ -47,6 +49,7 @@ class Node:
         self._services = extensions.services
         self._kept_pages = KeptPages(self.stored.state, self.stored.catalog)
         self._kept_at_commit = -1
+        core.changes.after_reloading(self._remove_no_rules_mark)
         self._http = NodeApplication(core, extensions, launch or Launch())
         self.routes, self.application = self._http.routes, self._http.asgi
 
@@ -72,6 +75,7 @@ class Node:
             every=MAINTENANCE_INTERVAL,
             longest_backoff=60.0,
         )
+        start("mark for shells", self._remove_no_rules_mark, every=RELOAD_INTERVAL)
         start("check of the home", self.core.losses.run_round, every=HOME_CHECK_INTERVAL)
         start("usage records", self._save_uses, every=SAVE_INTERVAL)
         start("traffic statistics", self._save_traffic, every=SAVE_INTERVAL)
@@ -107,6 +111,22 @@ class Node:
         """Find those that another process has added to the store, such as its maintenance."""
         with ipfs_errors():
             await asyncio.to_thread(self.index.private_files.scan_blocks)
+
+    async def _remove_no_rules_mark(self) -> None:
+        """Tell new shells of rules that no command has made, as by an upload or a trusted peer."""
+        home = self.stored.home
+
+        def remove() -> None:
+            with contextlib.suppress(OSError):
+                if home.no_rules_mark.exists() and (
+                    self.core.rules.has_any
+                    or self.index.routes().sources != {DEFAULT_SOURCE}
+                    or self.index.closed_since
+                    or home.mirror_config.exists()
+                ):
+                    home.no_rules_mark.unlink()
+
+        await asyncio.to_thread(remove)
 
     async def _check_self(self) -> None:
         write_repeats(time.time())

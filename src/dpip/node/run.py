@@ -121,8 +121,10 @@ async def _run_as_process(build: Callable[[], Node], on_ready: Callable[[str], N
 
 
 def _print_ready(url: str) -> None:
-    sys.stdout.write(f"ready {url}\n")
-    sys.stdout.flush()
+    # The command that has started the node may have stopped waiting for it.
+    with contextlib.suppress(OSError):
+        sys.stdout.write(f"ready {url}\n")
+        sys.stdout.flush()
 
 
 async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> None:

@@ -52,11 +52,12 @@ _UNIT = """\
 [Unit]
 Description=dpip node, a Python package index
 After=network.target
+ConditionFileIsExecutable={program}
 
 [Service]
 ExecStart={command}
 {environment}Restart=on-failure
-RestartSec=30
+RestartSec=5
 {sandbox}
 [Install]
 WantedBy={target}
@@ -132,6 +133,14 @@ def enable(path: Path) -> None:
         _run(*_systemctl(), "enable", "--now", path.name)
 
 
+def start(path: Path) -> None:
+    """Start an enabled service of systemd or launchd, unless it is running. Raises OSError."""
+    if path.suffix == ".plist":
+        _run("launchctl", "start", path.stem)
+    else:
+        _run(*_systemctl(), "start", path.name)
+
+
 def disable(path: Path) -> None:
     """Do not start a service at login, and stop it except on Windows. Raises OSError."""
     if sys.platform == "win32":
@@ -180,6 +189,8 @@ def describe(
     lines = (f"Environment={_quoted(f'{name}={value}')}\n" for name, value in environ.items())
     return _UNIT.format(
         command=" ".join(_quoted(arg).replace("$", "$$") for arg in command),
+        # Without this condition, systemd would try for ever to start a dpip that was uninstalled.
+        program=command[0].replace("%", "%%"),
         environment="".join(lines),
         sandbox=_sandbox(home, Path(command[0]), writable),
         target="multi-user.target" if _is_root() else "default.target",

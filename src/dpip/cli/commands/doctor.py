@@ -10,8 +10,6 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import DpipError, NotRunning
-from dpip.base.http.pip_config import environment_python
-from dpip.base.system.places import PYTHON
 from dpip.cli.additions import CommandTable, DoctorReport
 from dpip.cli.arguments import add_json
 from dpip.cli.commands.setup import SetupRecord, port_problem
@@ -19,7 +17,8 @@ from dpip.cli.output import print_result
 from dpip.cli.text import printable_lines
 from dpip.client import control, service
 from dpip.client.losses import as_problems, find_losses
-from dpip.client.setup import plain_tools, project_environment
+from dpip.client.setup import plain_tools
+from dpip.client.target_environment import NoEnvironment, target_python
 from dpip.home import check_format
 from dpip.ipc.process import read_record
 
@@ -29,17 +28,21 @@ if TYPE_CHECKING:
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
+    text = "Only list the ways to install to which blocks and other rules do not apply"
+    parser.add_argument("--gaps", action="store_true", help=text)
     add_json(parser)
 
 
 def run(args: argparse.Namespace) -> int:
     """Print the findings; returns 1 for a problem, such as a tool that is set up in vain."""
     command_table: CommandTable = args.command_table
+    if args.gaps:
+        gaps = command_table.doctor_gaps()
+        print_result(gaps.facts, *gaps.lines, as_json=args.json, is_prose=True)
+        return 0
     config = settings.load()
     check_format(config.home)
-    is_active = os.environ.get("VIRTUAL_ENV")
-    environment = None if is_active else project_environment(Path.cwd(), os.environ)
-    python = environment.joinpath(*PYTHON) if environment else environment_python()
+    python, no_python = _python()
     of_home = [examine(config) for examine in command_table.doctor_of_home()]
     node_url, problem = _node(config.home)
     of_home.insert(0, _losses(config.home, asks_node=bool(node_url and not problem)))
@@ -61,7 +64,7 @@ def run(args: argparse.Namespace) -> int:
         "node": node_url,
         "node_problem": problem,
         **{key: value for each in of_home for key, value in each.facts.items()},
-        "python": str(python),
+        "python": python,
         "home": str(config.home),
         "default_index": list(settings.default_index()),
         "tools": [tool._asdict() for tool in tools],
@@ -69,7 +72,7 @@ def run(args: argparse.Namespace) -> int:
     }
     start = "run `dpip node start`" if record.port else "it starts with the first install"
     node = node_url or problem or f"not running ({start})"
-    lines = [f"node:    {node}", f"python:  {python}", f"home:    {config.home}"]
+    lines = [f"node:    {node}", f"python:  {python or no_python}", f"home:    {config.home}"]
     if node_url and problem:
         lines.append(f"warning: {problem}")
     if advice := service.advice(config.home):
@@ -84,6 +87,15 @@ def run(args: argparse.Namespace) -> int:
     # Files of a repository could otherwise rewrite the terminal.
     print_result(report, *map(printable_lines, lines), as_json=args.json, is_prose=True)
     return int(failed)
+
+
+def _python() -> tuple[str | None, str]:
+    """Return the Python for which `dpip install` would install here, or why there is none."""
+    try:
+        python = target_python(os.environ)
+    except NoEnvironment as error:
+        return None, error.message
+    return (str(python), "") if python else (None, "no virtual environment here")
 
 
 def _losses(home: Path, *, asks_node: bool) -> DoctorReport:

@@ -8,6 +8,7 @@ that uses an index is run by `client/tool_run.py`.
 from __future__ import annotations
 
 import os
+import sys
 from typing import TYPE_CHECKING
 
 from dpip.client.environment import run
@@ -36,6 +37,10 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     asks_help = argv[-1] in {"-h", "--help"} and not has_other_options
     command = pip_command(name, arguments, os.environ, only_help=asks_help)
     uses_no_index = not name or name in LOCAL or asks_help
+    if name == "cache":
+        sys.stderr.write(
+            "dpip: this is pip's cache; for dpip's, see `dpip status` and `dpip store gc`\n"
+        )
     if NO_NODE in argv or uses_no_index:
         return run(*pip_process(command, os.environ))
 

@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base import output
-from dpip.base.config_lines import is_changed, restore
+from dpip.base.config_lines import restore
 from dpip.base.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
 from dpip.base.http.addresses import is_reader_address
 from dpip.base.http.credentials import Credentials
@@ -36,8 +36,10 @@ from dpip.client import control, service, setup, shell_files, team_credentials, 
 from dpip.client.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
 from dpip.client.setup import FILE_STOPS, UvWay, read, write
 from dpip.home import Home, prepare
+from dpip.ipc.admin import RESTART_HINT
 from dpip.ipc.owner import Owner, with_token
 from dpip.ipc.process import read_record
+from dpip.ipc.relay_protocol import SETUP_PREFIX
 
 if TYPE_CHECKING:
     import argparse
@@ -47,6 +49,7 @@ if TYPE_CHECKING:
 
 FIRST_PORT, PORTS = 20000, 10000
 """Where the home's port is chosen: below the ports of outgoing connections."""
+NO_SERVICE_HELP = "Install no service; new shells start the node instead"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -66,9 +69,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="Tell uv by variables of your shells (default), or by its file uv.toml, which needs no"
         f" shell but {FILE_STOPS}",
     )
-    parser.add_argument(
-        "--no-service", action="store_true", help="Do not start the node at each login"
-    )
+    parser.add_argument("--no-service", action="store_true", help=NO_SERVICE_HELP)
     add_json(parser)
 
 
@@ -124,11 +125,17 @@ def set_up(
     team = Invitation.parse(config.team) if config.team and scope == "user" else None
     if team is not None:
         indexes = {**indexes, **team_credentials.proxied_index(team)}
-    planned = list(setup.changes(scope, os.environ, node, indexes=indexes, uv_way=uv_way))
+    url = node + SETUP_PREFIX
+    planned = list(setup.changes(scope, os.environ, url, indexes=indexes, uv_way=uv_way))
     if team is not None:
         planned = team_credentials.with_credentials(planned, team, os.environ)
+    changed = {each.tool for each in planned if each.path}
+    has_variables = "uv" in changed and uv_way is UvWay.VARIABLES
+    variables = setup.uv_variables(url, indexes) if has_variables else {}
+    tool_files = [each.path for each in planned if each.path]
+    if "uv" in changed or not _has_uv_variables(scope):
+        planned += setup.shell_changes(scope, os.environ, config, variables, tool_files)
     files = {each.path: each for each in planned if each.path}
-    changed = {each.tool for each in files.values()}
     answer: dict[str, Any] = {
         "node": without_credentials(node),
         "upstream": without_credentials(own["index_url"]) if own.get("index_url") else None,
@@ -141,24 +148,21 @@ def set_up(
     with record.saved():
         _create_folders(files, record)
         record.node = answer["node"]
-        _change_settings(config.home, own, record)
+        change_settings(config.home, own, record)
         for_all_machines = Home(config.home).shared.root
         uv_caches.remember_caches(for_all_machines, uv_caches.caches_of_user(os.environ))
         answer["service"] = _start(config, as_service=as_service)
         record.port = config.port
         for path, each in files.items():
-            if not is_changed(each.text):
-                # The variables are no longer needed.
-                _restore(record, str(path))
-                continue
             if not path.exists():
                 record.created.append(str(path))
             record.files[str(path)] = scope
             has_token = team is not None and team.token in each.text
             has_credentials = "@" in node and node in each.text
-            setup.write(path, each.text, private=has_credentials or has_token)
+            # The check has the user's proxies, with their passwords.
+            is_own_check = scope == "user" and path.name == shell_files.CHECK_NAME
+            setup.write(path, each.text, private=has_credentials or has_token or is_own_check)
     # Another file or a variable may have priority.
-    variables = setup.uv_variables(node, indexes) if uv_way is UvWay.VARIABLES else {}
     tools = setup.plain_tools(Path.cwd(), {**os.environ, **variables}, record.node)
     answer["warnings"] = [
         f"plain {tool.tool} does not use the node: {tool.reason}"
@@ -169,19 +173,29 @@ def set_up(
     return answer
 
 
+def _has_uv_variables(scope: str) -> bool:
+    """Return whether an earlier run has set up uv by variables, which a refusal must not undo."""
+    return PROXY_VARIABLE in read(shell_files.script_path(scope, os.environ))
+
+
 def _default_uv_way(scope: str, *, may_ask: bool) -> UvWay:
     """Return the way that the user has agreed to. Where only the file can serve, ask a person."""
     way = setup.current_uv_way(scope, os.environ)
     if way is UvWay.FILE or shell_files.startup_files(scope, os.environ):
         return way
-    if not (
-        may_ask and sys.stdin and sys.stdin.isatty() and sys.stderr.isatty() and find_program("uv")
-    ):
+    if not (may_ask and find_program("uv")):
         return way
-    sys.stderr.write(f"note: here, uv needs a key in uv.toml to use the node. It {FILE_STOPS}.\n")
-    sys.stderr.write("Write that key? [y/N] ")
+    note = f"here, uv needs a key in uv.toml to use the node. It {FILE_STOPS}."
+    return UvWay.FILE if confirm(note, "Write that key?") else way
+
+
+def confirm(note: str, question: str) -> bool:
+    """Return whether a person at a terminal agrees. Without a terminal, nothing is printed."""
+    if not (sys.stdin and sys.stdin.isatty() and sys.stderr.isatty()):
+        return False
+    sys.stderr.write(f"note: {note}\n{question} [y/N] ")
     sys.stderr.flush()
-    return UvWay.FILE if sys.stdin.readline().strip().lower() in {"y", "yes"} else way
+    return sys.stdin.readline().strip().lower() in {"y", "yes"}
 
 
 def _about_uv(scope: str, way: UvWay, indexes: Mapping[str, str]) -> dict[str, Any]:
@@ -232,11 +246,18 @@ def describe(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:
     if answer["upstream"]:
         yield f"index:   {answer['upstream']}"
     if "service" in answer:
-        yield f"started: {answer['service'] or 'now; after a restart, run `dpip node start`'}"
+        has_check = any(each["tool"] == setup.SHELLS for each in answer["changed"])
+        later = "the next shell starts it" if has_check else "run `dpip node start`"
+        yield f"started: {answer['service'] or f'now; after a restart, {later}'}"
     for each in answer["changed"]:
         yield f"{'would change' if dry_run else 'changed'}: {each['path']} ({each['tool']})"
     if answer["uv"]:
         yield from (f"note:    {note}" for note in answer["uv"]["notes"])
+    yield from describe_problems(answer)
+
+
+def describe_problems(answer: dict[str, Any]) -> Iterator[str]:
+    """Yield a line for each tool that does not use the node after `set_up`."""
     for each in answer["not_changed"]:
         yield f"not set up: {each['tool']}: {each['reason']}"
     yield from answer.get("warnings", ())
@@ -301,6 +322,8 @@ def _has_port(config: Settings) -> bool:
 
 def _start(config: Settings, *, as_service: bool) -> str | None:
     """Run the node on its port, if possible at each login; returns the file of the service."""
+    # The node of an earlier dpip may not know the paths that the tools are about to get.
+    as_service = as_service or (_is_outdated(config.home) and service.is_installed(config.home))
     # A service has its own temporary files, where a secondary's commands would not find its node.
     if as_service and not Home(config.home).is_secondary:
         with contextlib.suppress(service.NoServiceManager):
@@ -315,7 +338,15 @@ def _start(config: Settings, *, as_service: bool) -> str | None:
         own = {settings.ENVIRONMENT_PREFIX + name.upper() for name in settings.SELECT_PACKAGES}
         environ = {k: v for k, v in os.environ.items() if k not in own}
         control.start(config, ["--port", str(config.port)], environ)
+    control.restart_if_outdated(config.home)
+    if _is_outdated(config.home):
+        raise control.NotRestartable("an outdated node cannot be set up", hint=RESTART_HINT)
     return None
+
+
+def _is_outdated(home: Path) -> bool:
+    node = read_record(home)
+    return node is not None and control.is_outdated(node)
 
 
 # The files.
@@ -360,7 +391,8 @@ class SetupRecord:
                 self.path.unlink(missing_ok=True)
 
 
-def _change_settings(home: Path, own: dict[str, Any], record: SetupRecord) -> None:
+def change_settings(home: Path, own: dict[str, Any], record: SetupRecord) -> None:
+    """Change settings of a home, so that `undo` restores them."""
     configured = settings.from_file(Home(home).config)
     for name, value in own.items():
         if configured.get(name) != value:

@@ -61,6 +61,7 @@ def run(args: argparse.Namespace) -> int:
             facts |= ask(control.admin(home))
         facts["store"] = control.admin(home).get("store")
         facts["withheld"] = control.admin(home).get("last_withheld")
+        facts["refused_hosts"] = control.admin(home).get("refused_hosts")
     lines = _described(facts, loaded, command_table)
     table = Table.of_fields(lines, {facts["status"]: _STYLES.get(facts["status"], "bold yellow")})
     print_result(facts, *lines, as_json=args.json, table=table)
@@ -81,6 +82,12 @@ def _described(
     for problem in facts.get("problems", ()):
         lines.append(f"  {problem['part']}: {problem['message']} {problem.get('detail', '')}")
         lines.append(f"    hint: {problem['hint']}")
+    if refused := facts.get("refused_hosts"):
+        names = ", ".join(
+            f"{each['host']!a} ({format_duration(each['age'])} ago)" for each in refused
+        )
+        lines.append(f"refused: requests for the host name {names}")
+        lines.append("  hint: if that is a name of this node, add it to the setting allowed_hosts")
     for describe_rules in command_table.status_of_rules():
         lines += describe_rules(facts)
     if facts.get("readers_only"):

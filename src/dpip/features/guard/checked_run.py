@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import DpipError
 from dpip.features.guard.copies import Fault, NodeJudge
 from dpip.features.guard.environments import remember_environments, used_environments
 from dpip.features.guard.installs import (
@@ -38,6 +39,10 @@ class CheckedRun:
         uv_caches = list(map(UvCache, caches))
         for cache in uv_caches:
             cache.remove(cache.forbidden(NodeJudge(admin)))
+        # pip has a variable that makes it ask for each page again, but uv has none.
+        if uv_caches and not _is_offline(command) and (seconds := _cooldown(admin)):
+            for cache in uv_caches:
+                cache.remove_recent_pages(seconds)
         self._before = Installs(command, os.environ, uv_caches)
 
     def judge_result(
@@ -78,6 +83,19 @@ class CheckedRun:
                     f" `uv cache clean {name}` or `pip cache purge`",
                 )
         return None
+
+
+def _is_offline(command: Sequence[str]) -> bool:
+    """Return whether uv is told to use only its cache, so that it could not get a page again."""
+    return "--offline" in command or os.environ.get("UV_OFFLINE", "").lower() in {"1", "true"}
+
+
+def _cooldown(admin: Admin) -> float:
+    """Return the seconds of the longest cooldown that applies; 0 without one."""
+    try:
+        return float(admin.get("cooldown"))
+    except DpipError:
+        return 0.0  # The node of an earlier dpip, about which the user has been warned.
 
 
 def _own_environment() -> str:

@@ -13,7 +13,7 @@ from dpip.client.command_files import ToolCommand
 from dpip.client.uv_caches import caches_of_command, known_caches, remember_caches
 from dpip.features.guard.copies import Fault, NodeJudge
 from dpip.features.guard.environments import remember_environments, used_environments
-from dpip.features.guard.guarantees import gap_lines, gaps
+from dpip.features.guard.guarantees import GAPS_HINT, gap_lines, gaps
 from dpip.features.guard.in_force import is_guarded
 from dpip.features.guard.installs import copies_in
 from dpip.features.guard.uv_cache import UvCache, urls_in
@@ -50,9 +50,15 @@ def examine_rules(settings: Settings) -> DoctorReport:
         lines += [f"{'problem' if fails else 'warning'}: {message}", f"    hint: {hint}"]
     facts = {
         "forbidden": [breach._asdict() for breach in breaches],
-        "not_guarded": [cell._asdict() for cell in gaps()],
+        **list_gaps().facts,
     }
-    return DoctorReport(facts, [*lines, *gap_lines()], failed=any(each.fails for each in breaches))
+    lines.append(f"note:    {GAPS_HINT}")
+    return DoctorReport(facts, lines, failed=any(each.fails for each in breaches))
+
+
+def list_gaps() -> DoctorReport:
+    """Return the cases in which a release may be installed in spite of a rule."""
+    return DoctorReport({"not_guarded": [cell._asdict() for cell in gaps()]}, list(gap_lines()))
 
 
 def _breaches(settings: Settings) -> Iterator[Breach]:

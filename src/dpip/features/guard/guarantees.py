@@ -1,8 +1,7 @@
 """What each rule guarantees, by who installs and by where the file comes from. Pure.
 
-This is the one table: `docs/reference/guarantees.md` is written from it, `dpip join` and
-`dpip doctor` name its gaps, and `tests/features/guard/test_guarantees.py` tries each of its cells
-with real tools.
+This is the one table: `docs/reference/guarantees.md` is written from it, `dpip doctor --gaps`
+lists its gaps, and `tests/features/guard/test_guarantees.py` tries each cell with real tools.
 """
 
 from __future__ import annotations
@@ -14,6 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
 
 PAGE = "docs/reference/guarantees.md"
+GAPS_HINT = "`dpip doctor --gaps` lists where the rules do not apply"
 
 
 class RuleKind(enum.StrEnum):

@@ -22,14 +22,22 @@ from dpip.features.guard.events import SignedRuleEvents
 from dpip.features.guard.feeds import local_place
 from dpip.features.guard.judge import RulesJudge
 from dpip.features.guard.policy import ClientActivity
-from dpip.features.guard.rules import WITHHELD, Subject, version_of
+from dpip.features.guard.rules import (
+    WITHHELD,
+    Action,
+    NoticeKind,
+    Subject,
+    issuer_name,
+    short_line,
+    version_of,
+)
 from dpip.features.guard.store import add_ruling
 from dpip.features.guard.uv_sweeper import UvSweeper
 from dpip.features.guard.watch import Holding, Watch
 from dpip.node.explainer import Explainer, Refusal
 from dpip.node.service import Service
 from dpip.simple.page import Freshness, PageRequest
-from dpip.simple.routing import uploads_of
+from dpip.simple.routing import TEAM, uploads_of
 from koinode.errors import UnreadableState
 
 if TYPE_CHECKING:
@@ -71,6 +79,7 @@ class GuardService(Service, Explainer):
         self._sweeper = UvSweeper(self.guards, core)
         self.queries: Operations = {
             "guard_status": self.status,
+            "cooldown": self._cooldown,
             "explain": self._explain,
             "is_private": self._ask_is_private,
             "warnings": self._warnings,
@@ -250,6 +259,9 @@ class GuardService(Service, Explainer):
         judge, given = await self.judge(), [Copy(*each) for each in copies]
         return await asyncio.to_thread(judge.examine, given, seen_at, are_new=are_new)
 
+    async def _cooldown(self) -> float:
+        return self.policy.longest_cooldown
+
     def left_out(self, names: list[str]) -> Refusal | None:
         """Return why releases are withheld, for the first of these projects that has any."""
         for name in names:
@@ -259,7 +271,23 @@ class GuardService(Service, Explainer):
                     newest, *others = reversed(withheld.values())
                     message = "; ".join(notice.message for notice in (*others[:2], newest))
                     return Refusal(newest.project, newest.kind, message, newest.hint)
+            if refusal := self._left_out_by_team(name):
+                return refusal
         return None
+
+    def _left_out_by_team(self, name: str) -> Refusal | None:
+        """Return the blocks of a team's package, whose pages come without the blocked files."""
+        if self.guard.source_of(name) != TEAM:
+            return None
+        messages = [
+            f"{entry.subject} is blocked by {issuer_name(entry)}: {short_line(entry.why)}"
+            for entry in self.guard.rules(name).rule_entries
+            if entry.action is Action.BLOCK
+        ]
+        hint = "use another version; see `dpip rules`"
+        return (
+            Refusal(name, NoticeKind.BLOCKED, "; ".join(messages[-3:]), hint) if messages else None
+        )
 
     async def metrics(self) -> list[Metric]:
         """Return the numbers of blocks and alarms."""

@@ -23,6 +23,7 @@ import os
 import re
 import shutil
 import subprocess
+import time
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -215,6 +216,24 @@ class UvCache:
                 yield Judgement(
                     Copy(project=name, version="", place=path), Fault.FOREIGN, short_line(message)
                 )
+
+    def remove_recent_pages(self, seconds: float) -> None:
+        """Remove the pages that uv has cached in the last seconds, so that it asks for them again.
+
+        An older page cannot list a release that is younger than that. Raises UvCacheNotCleaned.
+        """
+        since = time.time() - seconds
+        for page in (Path(path) for path in self.notes if path.endswith(".rkyv")):
+            try:
+                if page.stat().st_mtime >= since:
+                    page.unlink()
+            except FileNotFoundError:
+                continue
+            except OSError:
+                raise UvCacheNotCleaned(
+                    "uv could choose a release in cooldown from a page in its cache",
+                    hint=short_line(f"delete {page}, or run `uv cache clean`"),
+                ) from None
 
     def remove(self, forbidden: Sequence[Judgement]) -> None:
         """Remove copies, and all else of the same releases. Raises UvCacheNotCleaned."""

@@ -97,6 +97,19 @@ class LogEntry:
     reason: str
 
 
+def file_row(name: str, file: File, uploader: str) -> dict[str, Any]:
+    """Return what `dpip private list --json` says about a file on the page `name`."""
+    return {
+        "project": project_of(name),
+        "filename": file.filename,
+        "size": file.size,
+        "sha256": file.sha256,
+        "uploaded": file.upload_time,
+        "uploader": uploader,
+        "yanked": file.yanked,
+    }
+
+
 def format_time(moment: datetime) -> str:
     """Return a time in UTC as pages have it (PEP 700)."""
     return moment.replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shlex
 import socket
 import sys
 import time
@@ -20,17 +21,18 @@ from dpip import settings
 from dpip.base.config_lines import restore
 from dpip.base.errors import DpipError, HomeTooOld, UsageError
 from dpip.base.http.addresses import is_loopback
+from dpip.base.http.pip_config import PipMissing, public_index_url
+from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.invitation import Invitation
-from dpip.base.system.places import uv_configuration
 from dpip.base.units import format_days
 from dpip.cache.upstream_index import upstream_of
 from dpip.cli.arguments import add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
 from dpip.client import changes, control
-from dpip.client.setup import current_uv_way, read, write
-from dpip.features.guard.guarantees import gap_lines
+from dpip.client.setup import SHELLS, current_uv_way, read, write
+from dpip.features.guard.guarantees import GAPS_HINT
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.private.commands import add_token, period
 from dpip.features.team.client import TeamClient, TeamError, TeamRestored, TeamUnreachable
@@ -65,7 +67,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         text = f"The line that `dpip invite` has printed (default: ${VARIABLE})"
         add("invitation", nargs="?", help=text)
         add("--no-setup", action="store_true", help="Do not make plain pip and uv use the node")
-        add("--no-service", action="store_true", help="Do not start the node at each login")
+        add("--no-service", action="store_true", help=setup.NO_SERVICE_HELP)
     add_json(parser)
 
 
@@ -127,64 +129,81 @@ def _join(args: argparse.Namespace) -> Result:
     if wants_setup:
         setup.set_up(loaded, record, dry_run=True)
     own_index = upstream_of(loaded).index_url
+    has_other_index = answer.index not in {"", index_id(index_root(own_index) or "")}
+    team_index = _index_with_id(answer.index, loaded) if has_other_index else None
+    switches_index = team_index is not None and _agrees_to_switch(own_index, team_index)
     with Databases(loaded.home) as databases:
         rules = keep_rules(Teams(databases.state), invitation, answer, confirmed_at)
         overridden = databases.state.overridden()
     sys.stderr.writelines(f"warning: {line}\n" for line in overridden_lines(overridden))
     changes.change(loaded.home, log_joining, url=invitation.url, user=changes.user_name())
-    config.apply(loaded.home, "team", config.change(loaded.home, "team", invitation.text))
+    before = config.change(loaded.home, "team", invitation.text)
+    if switches_index:
+        with record.saved():
+            setup.change_settings(loaded.home, {"index_url": team_index}, record)
+    config.apply(loaded.home, "team", before)
     lines = [
         f"joined:  {short_line(rules.name)} at {invitation.url}",
-        f"rules:   {_summary(rules)}",
+        f"rules:   {_summary(rules)}; {GAPS_HINT}",
     ]
     if hosts := [entry for entry in rules.public_hosts if entry not in loaded.public_hosts]:
         lines.append(f"public:  {', '.join(hosts)} (files from there are shared with peers too)")
-    lines.append(f"changed: {Home(loaded.home).config} (the setting team)")
     done = None
-    if wants_setup:
-        record.is_for_team = True
-        done = setup.set_up(settings.load(), record, as_service=not args.no_service)
-        lines += setup.describe(done, dry_run=False)
-    elif not args.no_setup:
-        # The tools were set up before. They still need the credentials, or those of a new
-        # invitation.
-        done = setup.set_up(settings.load(), record, as_service=False)
-        # How the node is started has not changed.
-        lines += setup.describe({k: v for k, v in done.items() if k != "service"}, dry_run=False)
-    if done and invitation.token in read(uv_configuration("user", os.environ)):
-        lines.append(
-            "The settings of uv, and of poetry if it is installed, now have the token of the"
-            " invitation: do not share those files."
-        )
-    lines.append(f"For private packages in a project, name this index: {invitation.private_url}")
-    lines.append(
-        "`dpip doctor` shows how in the project's folder. Do not give it to pip or pdm as an extra"
-        " index: they would also ask PyPI for your private names."
-    )
-    lines += gap_lines()
-    if answer.index and answer.index != index_id(index_root(own_index) or ""):
-        lines.append(
-            "The team's node uses another index, so public packages still come from"
-            f" {without_credentials(own_index)}. Before that is switched off, name the team's"
-            " upstream: dpip config set index_url URL"
-        )
-    lines.append(
-        "The team's node sees this machine's name and address, and which packages you ask for. It"
-        " can also ask in which folders a package is installed."
-    )
-    lines.append(
-        "It can change what you install: it can block packages, set a cooldown, exempt releases"
-        " from yours, add public hosts, and make any name its own. Public pages come from it too."
-        " So you trust it as you trust your index. It cannot change your settings or lift your own"
-        " blocks."
-    )
+    if not args.no_setup:
+        # Tools that were set up before still need the credentials, or those of a new invitation.
+        record.is_for_team = record.is_for_team or wants_setup
+        done = setup.set_up(settings.load(), record, as_service=wants_setup and not args.no_service)
+        lines += _about_tools(done)
+    lines.append("trust:   the team's node sees what you install and where, and can change it")
     lines.append("To undo this: dpip leave")
+    if has_other_index and not switches_index:
+        # It comes last, where it is seen.
+        lines.append(_about_other_index(own_index, team_index))
     return {
         "url": invitation.url,
         "name": rules.name,
         "setup": done,
         "overridden": overridden,
+        "has_other_index": has_other_index and not switches_index,
     }, lines
+
+
+def _index_with_id(wanted: str, loaded: Settings) -> str | None:
+    """Return the public index that has an `index_id`; None if it is none that this home knows."""
+    urls = list(PublicHosts(loaded.public_hosts).indexes)
+    with suppress(PipMissing):
+        urls.append(public_index_url())
+    return next((url for url in urls if index_id(index_root(url) or "") == wanted), None)
+
+
+def _agrees_to_switch(own_index: str, team_index: str) -> bool:
+    # Only a person can decide this: a stranger may own the old index's private names on PyPI.
+    return setup.confirm(
+        f"this machine gets packages from {without_credentials(own_index)}, but the team from"
+        f" {team_index}. Keep yours only if it has private packages that the team's node lacks.",
+        "Switch to the team's index?",
+    )
+
+
+def _about_other_index(own_index: str, team_index: str | None) -> str:
+    command = f"`dpip config set index_url {shlex.quote(team_index or 'URL')}`"
+    where = "" if team_index else " with the upstream that `dpip status` shows on the team's node"
+    return (
+        f"warning: public packages still come from {without_credentials(own_index)}, which is not"
+        f" the team's index, so `uv add` may fail. To switch, run {command}{where}"
+    )
+
+
+def _about_tools(done: dict[str, Any]) -> list[str]:
+    """Return the result of `set_up` as one line, and one more for each tool that needs the user."""
+    # Each name is that of a tool, or such as "uv's login".
+    tools = dict.fromkeys(each["tool"] for each in done["changed"] if each["tool"] != SHELLS)
+    line = f"set up:  {', '.join(tools) or 'nothing'}"
+    if tools.keys() - {"pip"}:
+        line += " (keep their settings secret)"
+    if done["uv"] and (command := done["uv"]["command"]):
+        line += f"; for uv, open a new shell or run `{command}`"
+    return [line, *setup.describe_problems(done)]
 
 
 def _check_new_member(loaded: Settings, invitation: Invitation) -> None:

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from dpip.base.errors import DiskFull
+from dpip.base.errors import DiskFull, DpipError
 from dpip.base.handlers.requests import POST
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.invitation import Invitation
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.guard.rules import Subject, short_line
 from dpip.features.guard.summary import RuleSummary
-from dpip.features.private.packages import PrivatePackages, format_time
+from dpip.features.private.packages import PrivatePackages, file_row, format_time
 from dpip.features.team import protocol, recovery
 from dpip.features.team.client import TeamClient
 from dpip.features.team.issuer import RulesIssuer
@@ -40,7 +40,9 @@ from dpip.node.explainer import Explainer
 from dpip.node.index import NamedSource
 from dpip.node.relay.errors import NotOnThisIndex
 from dpip.node.service import Service
-from dpip.simple.routing import TEAM
+from dpip.simple.page import PageRequest
+from dpip.simple.repository import ProjectNotFound
+from dpip.simple.routing import TEAM, project_of
 from dpip.store.catalog.senders import TEAM_SENDER, forget_senders
 
 if TYPE_CHECKING:
@@ -59,6 +61,8 @@ if TYPE_CHECKING:
 
 PAGE_POLICY = FreshnessPolicy(max_age=1.0, max_absent_age=0, first_delay=0, max_delay=0)
 """For the team's names. While its node is away, asking for them fails at once."""
+PARALLEL_PAGES = 8
+"""Pages that `dpip private list` requests from the team's node at once."""
 
 
 def choose_team(settings: Settings, databases: Databases) -> None:
@@ -142,6 +146,7 @@ class TeamService(Service, Explainer):
             "who_has": self.who_has,
             "members": self.about_members,
             "team_attention": self._attention,
+            "team_packages": self._packages,
             "team_overview": self.current_overview,
         }
         self.commands: Operations = {
@@ -204,6 +209,31 @@ class TeamService(Service, Explainer):
         if self.membership is not None:
             await self.membership.refresh()
         return await self._member_of()
+
+    async def _packages(self) -> dict[str, list[Any]]:
+        """Return the team's `files` as rows, and the projects whose pages are `unavailable`."""
+        if self.membership is not None:
+            await self.membership.refresh()
+        sources = self._core.index.routes().names
+        names = sorted(name for name in sources if sources[name] == TEAM)
+        slots = asyncio.Semaphore(PARALLEL_PAGES)
+        unavailable = []
+
+        async def rows_of(name: str) -> list[dict[str, Any]]:
+            try:
+                async with slots:
+                    page = await self._core.pages.of_source(TEAM).get(PageRequest(name))
+                    return [
+                        file_row(name, file, "the team") for file in (await page.decode()).files
+                    ]
+            except ProjectNotFound:
+                return []  # The name is only reserved.
+            except DpipError:
+                unavailable.append(project_of(name))
+                return []
+
+        files = [row for rows in await asyncio.gather(*map(rows_of, names)) for row in rows]
+        return {"files": files, "unavailable": sorted(unavailable)}
 
     async def _attention(self) -> dict[str, Any]:
         core = self._core

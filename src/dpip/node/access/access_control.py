@@ -50,6 +50,7 @@ class HostNotAllowed(DpipError):
     slug = "host-not-allowed"
     http_status = 421
     default_hint = "list the names of this node in the setting allowed_hosts"
+    hostname = ""
 
 
 class CrossSiteRequest(DpipError):
@@ -76,7 +77,9 @@ class AccessControl:
             self._name_client(request)
         host = header(request, b"host")
         if host is not None and not self._is_ours(host, request):
-            raise HostNotAllowed(f"this node is not {host[:200]!r}")
+            error = HostNotAllowed(f"this node is not {host[:200]!r}")
+            error.hostname = _hostname(host[:200])
+            raise error
         cross_site = self._is_cross_site(request, host or "")
         if cross_site and request.method not in _SAFE_METHODS:
             raise CrossSiteRequest("another web site may not change anything here")

@@ -17,7 +17,7 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.responses import uncached
 from dpip.cache.files.traffic import SOURCES, MissReason, Traffic
 from dpip.node.monitoring import logs
-from dpip.node.monitoring.refusals import RecentRequests
+from dpip.node.monitoring.refusals import RecentRequests, RefusedHosts
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -46,6 +46,7 @@ class RequestStats:
     def __init__(self, traffic: Traffic | None = None) -> None:
         self._traffic = traffic or Traffic()
         self.recent = RecentRequests()
+        self.refused_hosts = RefusedHosts()
         self.registry = registry = CollectorRegistry()
         self._durations = Histogram(
             "dpip_request_duration_seconds",

@@ -12,6 +12,7 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import open_resources
 from dpip.base.handlers.responses import ErrorResponse
 from dpip.ipc.relay_protocol import PASS_THROUGH
+from dpip.node.access.access_control import HostNotAllowed
 from dpip.node.access.error_answers import error_response, stopping_poetry
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 
@@ -109,6 +110,11 @@ class RequestMonitor:
         """Count an error response, and log it unless it is the client's fault."""
         error, status = response.error, response.status_code
         self._stats.errors.labels(error.slug).inc()
+        if isinstance(error, HostNotAllowed):
+            # This is mostly a missing setting. All names share a cause, so none can flood the log.
+            self._stats.refused_hosts.add(error.hostname)
+            text = "refused a request for the host name %r, which is not in allowed_hosts"
+            log.warning(text, error.hostname, extra={"cause": error.slug})
         if status < 500 and not isinstance(error, UpstreamInvalid | UpstreamUnavailable):
             return
         log.warning(

@@ -37,9 +37,11 @@ if TYPE_CHECKING:
     from dpip.base.errors import DpipError
     from dpip.node.core import NodeCore
 
-PATHS = ("/simple/", "/files/", "/upstream/", "/packages/", "/pypi/")
+PATHS = ("/simple/", "/private/", "/files/", "/upstream/", "/packages/", "/pypi/")
 """Beginnings of the paths of pages and files."""
 MAX_REQUESTS = 2000
+MAX_HOSTS = 5
+MAX_HOST_AGE = 86400.0
 LONGEST_TEXT = 500
 MAX_LOOKUPS = 3
 """Projects for which `Explainer.excluded` is asked, which may ask upstream."""
@@ -49,7 +51,7 @@ MAX_PROJECTS = 50
 """Projects whose pages are read again for that."""
 MAX_CHECKED = 256 * 2**20
 """Bytes of a failed command's files that are hashed again: about a second."""
-_PAGE = re.compile(r"/(?:simple|pypi)/([^/]+)/")
+_PAGE = re.compile(r"/(?:simple|private|pypi)/([^/]+)/")
 _PAGE_ON_HOST = re.compile(r"/upstream/.+/([^/]+)/")
 """Other indexes have their pages below any path, such as /whl/cpu/."""
 
@@ -109,6 +111,25 @@ class RecentRequests:
             if request.began >= began and request.client == client:
                 latest.setdefault(request.path, request)
         return list(latest.values())
+
+
+class RefusedHosts:
+    """The last few host names that clients have used for the node in vain, for `dpip status`."""
+
+    def __init__(self) -> None:
+        self._times: dict[str, float] = {}
+
+    def add(self, name: str) -> None:
+        """Remember a name. Anybody can send one, so only the latest are kept."""
+        self._times.pop(name, None)
+        self._times[name] = time.monotonic()
+        if len(self._times) > MAX_HOSTS:
+            del self._times[next(iter(self._times))]
+
+    async def latest(self) -> list[dict[str, object]]:
+        """Return each `host` of the last day with its `age` in seconds, newest first."""
+        ages = {name: time.monotonic() - at for name, at in reversed(self._times.items())}
+        return [{"host": name, "age": age} for name, age in ages.items() if age < MAX_HOST_AGE]
 
 
 def refused(requests: Sequence[PackageRequest]) -> list[Refusal]:

@@ -37,7 +37,10 @@ class NoPublicUrls(DpipError):
     slug = "no-public-urls"
     # For 403 and 404, uv shows its own message in place of ours.
     http_status = 409
-    default_hint = "name upstream as uv's default index, or run `dpip setup --undo`"
+    default_hint = (
+        "if you no longer need that index, replace it with `dpip config set index_url URL`;"
+        " otherwise name upstream as uv's default index"
+    )
 
 
 class NotFollowed(FileNotFound):

@@ -98,7 +98,7 @@ class HostPaths:
         self.is_reader = view.is_reader
         self.serve_file = serve_file
         self._links = HostLinks(defaults, self._catalog)
-        self._json = JsonResponses(view.pages, self._metadata)
+        self.json = JsonResponses(view.pages, self._metadata)
 
     async def answer(
         self, http: Request, location: str, fallback: FallbackFiles | None = None
@@ -131,9 +131,9 @@ class HostPaths:
             return await self.respond(request, page)
         if in_api := JSON_API.fullmatch(location):
             version = in_api["version"] or ""
-            page = await self._json.read(http, in_api["name"], version)
+            page = await self.json.read(http, in_api["name"], version)
             links = await self._links_of(self.request(http, "", fallback), page)
-            return with_notes(await self._json.respond(http, page, links.urls, version), page)
+            return with_notes(await self.json.respond(http, page, links.urls, version), page)
         key = await self.key_of(self.request(http, location, fallback))
         return await self.serve_file(http, key, location.rpartition("/")[2])
 

@@ -33,7 +33,7 @@ from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamInvali
 from dpip.simple.server.lock_writers import locks_all_files
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from starlette.requests import Request
 
@@ -72,7 +72,7 @@ class JsonResponses:
         self._read_metadata = read_metadata
 
     async def answer(self, request: Request, name: str, version: str = "") -> Response:
-        """Describe a project, or one version. Raises the errors of `PageSource.get`.
+        """Describe a project with its links, or one version. Raises as `PageSource.get` does.
 
         Args:
             request: The client's HTTP request, whose User-Agent says whether it writes lock files.
@@ -81,7 +81,22 @@ class JsonResponses:
         """
         page = await self.read(request, name, version)
         files = (await page.decode()).files
-        return await self.respond(request, page, served_urls(files), version)
+        # A mirror asks about all projects, and would make the node read metadata for each.
+        is_mirror = (header(request, b"user-agent") or "").startswith("bandersnatch")
+        links = {} if version or is_mirror else await self._project_links(files)
+        return await self.respond(request, page, served_urls(files), version, links)
+
+    async def _project_links(self, files: Sequence[File]) -> dict[str, Any]:
+        """Return the URLs in the newest release's metadata, where Renovate finds release notes."""
+        if self._read_metadata is None or not files:
+            return {}
+        file = await asyncio.to_thread(_newest_file, files)
+        try:
+            body = await self._read_metadata(file_key(file), file.filename)
+        except DpipError:
+            return {}  # The versions matter more.
+        raw = await asyncio.to_thread(parse_metadata, body)
+        return {"home_page": raw.get("home_page"), "project_urls": raw.get("project_urls")}
 
     async def read(self, request: Request, name: str, version: str) -> Page:
         """Return the page that an answer is made from.
@@ -107,7 +122,12 @@ class JsonResponses:
         )
 
     async def respond(
-        self, request: Request, page: Page, urls: Sequence[str], version: str
+        self,
+        request: Request,
+        page: Page,
+        urls: Sequence[str],
+        version: str,
+        info: Mapping[str, Any] | None = None,
     ) -> Response:
         """Describe a page with a URL for each of its files, or one version on it.
 
@@ -116,6 +136,7 @@ class JsonResponses:
             page: The result of `read`.
             urls: One URL for each file of the page, in order.
             version: The version to describe; empty for the whole project.
+            info: More fields for the key "info".
         """
         project = await page.decode()
         if project.status == "quarantined":
@@ -123,6 +144,7 @@ class JsonResponses:
         pairs = zip(project.files, urls, strict=True)
         files = tuple(msgspec.structs.replace(file, url=url) for file, url in pairs)
         content = legacy(replace(project, files=files), _origin(request))
+        content["info"] |= info or {}
         if version:
             content = await self._release(content, version, project, await self._available(page))
         headers = {"content-type": "application/json", "cache-control": "max-age=10"}
@@ -216,6 +238,12 @@ def _url(file: File, origin: str) -> str:
         return file.url
     is_linked = file.url.startswith("/")
     return origin + (file.url if is_linked else f"/packages/{file.sha256}/{quote(file.filename)}")
+
+
+def _newest_file(files: Sequence[File]) -> File:
+    """Return a file of the newest release; a wheel if possible, whose metadata is cheap to get."""
+    newest = _newest({version_in(file.filename) or "" for file in files})
+    return max(files, key=lambda file: (version_in(file.filename) == newest, file.is_wheel))
 
 
 def _newest(versions: Iterable[str]) -> str:

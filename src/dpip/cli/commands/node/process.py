@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import argparse
+import os
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base.errors import AlreadyRunning, NotRunning
+from dpip.base.errors import AlreadyRunning, DpipError, NotRunning
 from dpip.base.http.urls import without_credentials
 from dpip.cache.upstream_index import is_of_one_command, is_upstream
 from dpip.cli.arguments import add_json
 from dpip.cli.commands.node.logs import print_log
 from dpip.cli.output import print_result
 from dpip.client import control
+from dpip.home import Home
 from dpip.ipc.admin import Admin, NodeUnreachable
 from dpip.ipc.process import RunningNode, is_locked, read_record
 
@@ -30,6 +32,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     run = commands.add_parser("run", help="Run the node in the foreground")
     start = commands.add_parser("start", help="Start the node in the background")
     run.add_argument("--background", action="store_true", help=argparse.SUPPRESS)
+    start.add_argument("--for-shell", action="store_true", help=argparse.SUPPRESS)
     restart = commands.add_parser(
         "restart", help="Restart the node with the same options, to apply changed settings"
     )
@@ -59,6 +62,9 @@ def run(args: argparse.Namespace) -> int:
         return print_log(settings.find_home(), args.lines, follow=args.follow)
     if args.action == "stop":  # also if the settings are invalid
         return _stop(settings.find_home(), args.json)
+    if args.action == "start" and args.for_shell:
+        _start_for_shell(settings.find_home())
+        return 0
     flags = settings_in(args)
     config = settings.load(flags, for_node=args.action in {"run", "start"})
     if args.action == "run":
@@ -112,6 +118,33 @@ def _start(config: settings.Settings, flags: dict[str, object]) -> RunningNode:
     if record is not None:
         raise AlreadyRunning(f"a node already runs at {record.url} (process {record.pid})")
     return control.start(config, control.as_arguments(flags))
+
+
+def _start_for_shell(home: Path) -> None:
+    """Bring back the node of `dpip setup`, for `client/shell_check.py`. Raises DpipError."""
+    from dpip.client import service  # noqa: PLC0415 - slow
+
+    if not control.needs_port(home):
+        # A new home would have another port, and none of the rules.
+        raise NotRunning(
+            f"pip and uv are set up for dpip's home {home}, which was moved or replaced",
+            hint="put it back, or run `dpip setup` again",
+        )
+    # The node serves all shells, so it has only the saved settings.
+    for name in settings.names():
+        if name != "home":
+            os.environ.pop(settings.ENVIRONMENT_PREFIX + name.upper(), None)
+    try:
+        config = settings.load(for_node=True)
+        # At login, a node of our own would take the home from the service that is starting.
+        if not service.start(home):
+            control.start_if_missing(config)
+        # The commands of a secondary cannot find the node of a service.
+        elif not (Home(home).is_secondary or control.wait_for(home, config.timeouts.node_settling)):
+            raise control.StartFailed("its service does not answer yet")
+    except DpipError as error:
+        error.message = f"pip and uv need dpip's node, but {error.message}"
+        raise
 
 
 def _restart(config: settings.Settings) -> RunningNode:

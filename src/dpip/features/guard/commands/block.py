@@ -16,6 +16,7 @@ from packaging.version import InvalidVersion, Version
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.invitation import Invitation
 from dpip.base.popular_names import PROJECTS
 from dpip.base.quantities import parse_duration
 from dpip.cli.arguments import PACKAGE_HELP, add_json
@@ -64,9 +65,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Add a rule entry about each subject, after checking all of them. Raises UsageError."""
-    home = settings.load().home
+    loaded = settings.load()
+    home = loaded.home
     rule_entries = [_rule_entry(args.rule_action, text, args, home) for text in args.subjects]
-    lines = [line for entry in rule_entries for line in _add(entry, home)]
+    lines = [
+        line for entry in rule_entries for line in _add(entry, home, is_member=bool(loaded.team))
+    ]
+    if loaded.team:
+        url = Invitation.parse(loaded.team).url
+        note = f"This applies on this machine only. For the whole team, run it on its node, {url}."
+        lines.insert(1, note)
     print_result(msgspec.to_builtins(rule_entries), *lines, as_json=args.json, is_prose=True)
     return 0
 
@@ -102,11 +110,12 @@ def _check_blocked(subject: Subject, home: Path) -> None:
     raise UsageError(f"this home has not blocked {subject}", hint=hint)
 
 
-def _add(entry: RuleEntry, home: Path) -> list[str]:
+def _add(entry: RuleEntry, home: Path, *, is_member: bool) -> list[str]:
     action, subject, until = entry.action, entry.subject, entry.until
     changes.change(home, add_ruling, ruling=msgspec.to_builtins(entry))
     lines = [f"{action.capitalize()}ed {subject}" + (f" until {moment(until)}" if until else "")]
-    if action is not Action.ALLOW:
+    # On a member, a line about members would read as if the team got the rule.
+    if action is not Action.ALLOW and not is_member:
         with Databases(home) as databases:
             is_restored = restores.is_waiting(databases.state)
         if is_restored:

@@ -24,11 +24,10 @@ from dpip.cli.arguments import add_json, duration
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
-from dpip.client import changes
+from dpip.client import changes, control
 from dpip.features.private import changes as private_changes
-from dpip.features.private.packages import PrivatePackages
+from dpip.features.private.packages import PrivatePackages, file_row
 from dpip.simple.names import normalize
-from dpip.simple.routing import project_of
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -204,14 +203,14 @@ def _list_tokens(private: PrivatePackages, args: argparse.Namespace) -> None:
 def _list(private: PrivatePackages, args: argparse.Namespace) -> None:
     uploaders = private.uploaders()
     rows: list[dict[str, Any]] = [
-        {"project": project_of(name), "filename": file.filename, "size": file.size,
-         "sha256": file.sha256, "uploaded": file.upload_time,
-         "uploader": uploaders.get(file.filename, ""), "yanked": file.yanked}
+        file_row(name, file, uploaders.get(file.filename, ""))
         for name in private.projects()
         for page in [private.project(name)]
         if page is not None
         for file in page.files
-    ]  # fmt: skip
+    ]
+    of_team = _packages_of_team()
+    rows += of_team["files"]
     lines = [
         f"{row['filename']}  {row['size']}  {row['sha256']}  by {row['uploader'] or 'unknown'}"
         + _mark(row["yanked"])
@@ -228,8 +227,19 @@ def _list(private: PrivatePackages, args: argparse.Namespace) -> None:
     ]
     table = Table(("file", "size", "uploaded", "by"), cells)
     print_result(rows, *lines, as_json=args.json, table=table)
-    if not rows:
+    if names := printable(", ".join(of_team["unavailable"])):
+        sys.stderr.write(f"warning: the team also has {names}, but its node sends no files now\n")
+    elif not rows:
         print_summary("No private packages")
+
+
+def _packages_of_team() -> Any:
+    """Return the node's answer about the team's packages; an empty one if this is no member."""
+    loaded = settings.load()
+    if not loaded.team:
+        return {"files": [], "unavailable": []}
+    control.ensure_running(loaded)
+    return control.admin(loaded.home).get("team_packages")
 
 
 def _log(private: PrivatePackages, args: argparse.Namespace) -> None:

@@ -1,0 +1,112 @@
+"""The script with which each new shell checks that the node of `dpip setup` is there. Pure.
+
+After `dpip setup`, pip and uv fail without the node. The script has to work when dpip itself is
+gone, so it is written for sh, and `shell_files.py` has the line that runs it (decision 59).
+
+    the node runs                        nothing happens, and no Python is started
+    it does not                          it is started
+    dpip is gone, and had no rules       uv is released from the node, and a note says so
+    dpip is gone, and may have had some  the tools keep failing, and a note says how to undo that
+
+Only the third case exits with 0. So a script that is missing or fails lets no tool bypass a rule.
+"""
+
+from __future__ import annotations
+
+import shlex
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+    from pathlib import Path
+
+    from dpip.home import Home
+
+_SCRIPT = r"""
+say() { printf 'dpip: %s\n' "$@" >&2; }
+
+node_runs() {
+    test -f "$node_record" && read -r record < "$node_record" || return 1
+    pid=${record#*'"pid": '}; pid=${pid%%,*}
+    kill -0 "$pid" 2> /dev/null || return 1
+    test -r "/proc/$pid/stat" || return 0
+    # After a reboot, another process may have this ID. Its start time tells.
+    started=${record#*'"started": "'}; started=${started%%'"'*}
+    read -r stat < "/proc/$pid/stat"
+    set -- ${stat##*') '}
+    test "$1" != Z && test "${20}" = "$started"
+}
+
+has_no_rules() {
+    # A home that was deleted has taken its rules with it, but not those of its team.
+    test -z "$team" && { test -f "$no_rules_mark" || ! test -e "$dpip_home"; }
+}
+
+remove_proxy_key() {
+    # No variable overrides the key that `dpip setup --uv file` has written.
+    key='^proxy-index = \[{name = "dpip-.*'
+    grep -qs "$key" "$uv_toml" && cp -p "$uv_toml" "$uv_toml.$$" &&
+        sed "s/$key//" "$uv_toml" > "$uv_toml.$$" && mv "$uv_toml.$$" "$uv_toml"
+}
+
+# Other users can neither start the node nor see its rules.
+test -O "$0" || exit 1
+test -x "$python" && test -f "$module" && node_runs && exit 1
+
+if "$python" -P -m dpip --version > /dev/null 2>&1; then
+    "$python" -P -m dpip node start --for-shell --home "$dpip_home" < /dev/null > /dev/null
+    exit 1
+fi
+
+if has_no_rules; then
+    remove_proxy_key
+    say "dpip was uninstalled, but pip is still set up to use its node. uv works without it."
+    result=0
+else
+    say "dpip was uninstalled. pip and uv fail without its node, rather than bypass your rules."
+    result=1
+fi
+say "To undo the set-up, install dpip again and run \`$undo\`. Or do it by hand:" \
+    "  in $files, delete the lines that are marked as added by \`dpip setup\`;" \
+    "  then delete $scripts, and run \`unset UV_PROXY_INDEX\`."
+exit $result
+"""
+
+
+class ShellCheck(NamedTuple):
+    """What the script knows about a set-up."""
+
+    home: Home
+    python: str
+    module: Path
+    """A file of dpip, which is gone after an uninstall."""
+    variables: Mapping[str, str]
+    """What the node needs to reach its index. Startup files set these only after the check."""
+    is_member: bool
+    uv_toml: Path
+    files: Sequence[Path]
+    """The configuration files of the tools."""
+    scripts: Sequence[Path]
+    """This script, and the one that runs it."""
+
+    def lines(self) -> list[str]:
+        """Return the lines of the script."""
+        values = {
+            "python": self.python,
+            "module": self.module,
+            "dpip_home": self.home.shared.root,
+            "node_record": self.home.node_record,
+            "no_rules_mark": self.home.no_rules_mark,
+            "team": "yes" if self.is_member else "",
+            "undo": "dpip leave; dpip setup --undo" if self.is_member else "dpip setup --undo",
+            "uv_toml": self.uv_toml,
+            "files": " and ".join(map(str, self.files)),
+            "scripts": " and ".join(map(str, self.scripts)),
+            **{f"export {name}": text for name, text in self.variables.items() if _is_name(name)},
+        }
+        head = "".join(f"{name}={shlex.quote(str(value))}\n" for name, value in values.items())
+        return (head + _SCRIPT).removesuffix("\n").split("\n")
+
+
+def _is_name(text: str) -> bool:
+    return text.isascii() and text.isidentifier()

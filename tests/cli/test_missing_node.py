@@ -1,0 +1,160 @@
+"""After `dpip setup`, a missing node comes back or explains itself."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from tests.cli.test_setup import DPIP, in_new_shell, index, pip, run, user
+from tests.node.nodes import dpip, node
+from tests.node.uploading import token, upload
+from tests.simple.fixture_index import wheel
+from tests.timeouts import expiring
+from tests.waiting import until
+
+from dpip.base.system import services
+from dpip.home import Home
+from dpip.ipc.process import is_locked, read_record
+from dpip.settings import find_home
+
+__all__ = ["index", "user"]
+pytestmark = [pytest.mark.process, pytest.mark.usefixtures("user")]
+UV_INSTALL = ("uv", "pip", "install", "--dry-run", "--target", "there", "demo")
+
+
+@pytest.fixture
+def installation(tmp_path: Path) -> Path:
+    """A link to dpip's environment. Removing it uninstalls the dpip that `installed` runs."""
+    link = tmp_path / "dpip's tool"
+    link.symlink_to(sys.prefix)
+    return link
+
+
+def installed(installation: Path, *argv: str) -> None:
+    done = run(str(installation / "bin" / "python"), "-m", "dpip", *argv)
+    assert done.returncode == 0, done.stderr
+
+
+def kill_node() -> None:
+    record = read_record(find_home())
+    assert record is not None
+    os.kill(record.pid, signal.SIGKILL)
+    until(lambda: read_record(find_home()) is None and not is_locked(find_home()))
+
+
+def test_a_slow_node_is_announced_and_outlives_the_command_that_gives_up(tmp_path: Path) -> None:
+    gate = tmp_path / "gate"
+    os.mkfifo(gate)
+    code = f"import sys\nif '--background' in sys.orig_argv: open({str(gate)!r}).read()"
+    (tmp_path / "sitecustomize.py").write_text(code)
+    slow = os.environ | {"PYTHONPATH": str(tmp_path), "DPIP_PORT": "0"}
+    start = [*DPIP, "node", "start"]
+    environ = slow | expiring(silent_node_start=0)
+    with subprocess.Popen(start, env=environ, stderr=subprocess.PIPE, text=True) as waiting:
+        assert waiting.stderr is not None
+        assert "starting the node" in waiting.stderr.readline()
+        gate.write_text("")
+        assert waiting.wait() == 0
+    kill_node()
+
+    environ = slow | expiring(node_start=0)
+    done = subprocess.run(start, env=environ, capture_output=True, text=True, check=False)
+    assert "is still starting" in done.stderr
+    gate.write_text("")
+    until(lambda: dpip("status").returncode == 0)
+
+
+@pytest.mark.full_except("variables")
+@pytest.mark.parametrize("way", ["variables", "file"])
+def test_tools_name_dpip_until_the_next_shell_starts_the_node(user: Path, way: str) -> None:
+    assert dpip("setup", "--uv", way).returncode == 0
+    variables = in_new_shell("env", "-0").stdout.split("\0")
+    kill_node()
+    assert "/dpip/simple/demo/" in pip("download", "--retries", "1", "demo").stderr
+    of_uv = [each for each in variables if each.startswith("UV_PROXY")]
+    assert "/dpip/upstream/" in run("env", *of_uv, *UV_INSTALL).stderr
+
+    # After a reboot, another process may have the node's ID.
+    record = Home(find_home()).node_record
+    record.write_text(json.dumps(json.loads(record.read_text()) | {"pid": os.getpid()}) + "\n")
+    # This shell lacks the proxy that leads to the index, and has a setting of its own.
+    bare = ("env", "-i", f"HOME={user}", "DPIP_OFFLINE=1")
+    shell = run(*bare, "/bin/sh", "-euc", ". ~/.profile")
+    assert (shell.returncode, shell.stdout) == (0, "")
+    assert "+ demo==1.0" in run("env", *of_uv, *UV_INSTALL).stderr
+    assert "-m dpip" not in run("sh", "-x", str(user / ".config/uv/dpip-check.sh")).stderr
+
+
+def test_a_shell_leaves_the_start_to_the_service_manager(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (unit := tmp_path / "dpip.service").touch()
+    monkeypatch.setattr(services, "file_of", lambda _: unit)
+    (tmp_path / "bin" / "systemctl").write_text(f'#!/bin/sh\necho "$@" > {tmp_path}/asked\n')
+    assert "moved or replaced" in dpip("node", "start", "--for-shell").stderr
+    assert dpip("config", "set", "port", "9").returncode == 0
+    Home(find_home()).setup_record.write_text('{"port": 9}')
+    done = dpip("node", "start", "--for-shell", **expiring(node_settling=0.01))
+    assert "pip and uv need dpip's node, but its service" in done.stderr
+    assert "start dpip.service" in (tmp_path / "asked").read_text()
+    assert read_record(find_home()) is None
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("shell", "way"), [("bash", "file"), ("zsh", "variables"), ("fish", "variables")]
+)
+def test_after_an_uninstall_uv_works_and_pip_conf_says_what_to_delete(
+    user: Path, installation: Path, shell: str, way: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if (path := shutil.which(shell)) is None:
+        pytest.skip(f"{shell} is not installed")
+    monkeypatch.setenv("SHELL", path)
+    installed(installation, "setup", "--uv", way)
+    assert dpip("block", "six", "--why", "a trial").returncode == 0
+    assert dpip("block", "--undo", "six").returncode == 0
+    kill_node()
+    installation.unlink()
+    done = run(path, "-ic" if shell == "bash" else "-c", " ".join(UV_INSTALL))
+    config = user / ".config" / "pip" / "pip.conf"
+    assert "+ demo==1.0" in done.stderr
+    assert str(config) in done.stderr
+    assert "delete the two lines `index-url` with /dpip/" in config.read_text()
+    lines = config.read_text().splitlines(keepends=True)
+    config.write_text("".join(x for x in lines if not x.startswith(("index-url", "trusted-host"))))
+    assert pip("download", "demo").returncode == 0
+
+
+@pytest.mark.full_except("block")
+@pytest.mark.parametrize("rule", ["block", "cooldown", "route", "upload", "team"])
+def test_with_rules_no_tool_bypasses_an_uninstalled_node(
+    tmp_path: Path, installation: Path, rule: str
+) -> None:
+    installed(installation, "setup")
+    kill_node()
+    if rule == "upload":
+        with node(find_home(), port=0) as running:
+            assert upload(running, token(running), wheel("acme", "1.0"))[0] == 200
+    elif rule == "team":
+        with node(tmp_path / "server", port=0) as server:
+            installed(installation, "join", dpip("invite", "--home", str(server.home)).stdout)
+        kill_node()
+        shutil.rmtree(find_home())
+    else:
+        commands = {
+            "block": "block six --why steals",
+            "cooldown": "config set cooldown 7d",
+            "route": "rules route set acme private",
+        }
+        assert dpip(*commands[rule].split()).returncode == 0
+    installation.unlink()
+    done = in_new_shell(*UV_INSTALL)
+    assert done.returncode != 0
+    assert "/dpip/upstream/" in done.stderr
+    assert "dpip setup --undo" in done.stderr

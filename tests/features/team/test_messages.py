@@ -1,0 +1,134 @@
+"""Commands on a member say what has happened, briefly."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.cli.test_setup import DPIP, PIP, PROJECT, in_new_shell, index, run, user
+from tests.features.guard.records import command
+from tests.features.team.test_story import TEAM, code_in
+from tests.node.nodes import LocalNode, dpip, node
+from tests.node.uploading import token, upload
+from tests.programs import require
+from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.simple.public_index import PublicIndex
+
+from dpip.settings import find_home
+
+__all__ = ["index", "user"]
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture
+def server(tmp_path: Path, user: Path) -> Iterator[LocalNode]:
+    """A team's node with two releases of a private package, which needs a token."""
+    with node(tmp_path / "server", port=0, DPIP_PRIVATE_READERS="192.0.2.0/24") as running:
+        secret = token(running)
+        for version in ("1.0", "2.0"):
+            assert upload(running, secret, wheel("acme-tool", version))[0] == 200
+        yield running
+
+
+def invitation(server: LocalNode) -> str:
+    return str(command(server.home, "invite", "--json")["invitation"])
+
+
+def test_join_is_brief_and_points_to_the_gaps(server: LocalNode) -> None:
+    joined = dpip("join", invitation(server))
+    assert len((joined.stdout + joined.stderr).splitlines()) == 5, joined
+    for said in (joined.stdout, dpip("doctor").stdout):
+        assert "`dpip doctor --gaps`" in said
+        assert "an earlier install" not in said
+    assert "an earlier install" in dpip("doctor", "--gaps").stdout
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("has_terminal", [True, False])
+def test_join_offers_the_teams_index_in_place_of_the_old_one(
+    server: LocalNode, user: Path, has_terminal: bool
+) -> None:
+    config = user / ".config" / "pip" / "pip.conf"
+    config.parent.mkdir(parents=True)
+    with FixtureIndex() as old:
+        config.write_text(before := PIP.format(url=old.url))
+        if has_terminal:
+            keyboard, terminal = os.openpty()
+            with os.fdopen(keyboard, "r+b", 0) as person, os.fdopen(terminal, "r+b", 0) as tty:
+                person.write(b"y\n")
+                subprocess.run(
+                    [*DPIP, "join", invitation(server)], stdin=tty, stderr=tty, check=True
+                )
+        else:
+            last = dpip("join", invitation(server)).stdout.splitlines()[-1]
+            assert f"still come from {old.url}" in last
+            assert dpip(*last.split("`")[-2].split()[1:]).returncode == 0
+    Path("pyproject.toml").write_text(PROJECT)
+    locked = in_new_shell("uv", "lock")
+    assert locked.returncode == 0, locked.stderr
+    assert dpip("leave").returncode == 0
+    assert config.read_text() == before
+    assert bool(dpip("config", "get", "index_url").stdout.strip()) != has_terminal
+
+
+def test_a_member_lists_the_teams_packages_and_blocks_only_for_itself(server: LocalNode) -> None:
+    command(server.home, "rules", "route", "set", "acme-later", "private")
+    assert dpip("join", "--no-setup", invitation(server)).returncode == 0
+    with node(find_home(), "--offline", port=0):
+        assert "acme-tool, but its node" in dpip("private", "list").stderr
+    with node(find_home(), port=0):
+        listed = dpip("private", "list", "--json")
+    names = [row["filename"] for row in json.loads(listed.stdout)]
+    assert names == [f"acme_tool-{version}-py3-none-any.whl" for version in ("1.0", "2.0")]
+    assert listed.stderr == ""
+    block = ("block", "demo", "--why", "steals")
+    assert (
+        f"machine only. For the whole team, run it on its node, {server.url}" in dpip(*block).stdout
+    )
+    assert "machine only" not in dpip(*block, "--home", str(server.home)).stdout
+
+
+@pytest.mark.full
+def test_poetry_gets_the_reason_for_a_blocked_private_release(server: LocalNode) -> None:
+    assert dpip("join", "--no-setup", invitation(server)).returncode == 0
+    Path("pyproject.toml").write_text(
+        PROJECT.replace("demo", "acme-tool")
+        + "[tool.poetry]\npackage-mode = false\n"
+        + f'source = [{{name = "team", url = "{server.url}/private/"}}]\n'
+    )
+    poetry = ("run", "--", str(require("poetry")), "--no-cache")
+    variables = {"POETRY_KEYRING_ENABLED": "false", "DPIP_PORT": "0"}
+    assert dpip(*poetry, "lock", **variables).returncode == 0
+    command(server.home, "block", "acme-tool==2.0", "--why", "leaks a key")
+    done = dpip(*poetry, "install", **variables)
+    assert done.returncode != 0
+    assert "dpip: acme-tool==2.0 is blocked by the team's node: leaks a key" in done.stderr
+
+
+@pytest.mark.full
+def test_blocks_apply_to_a_job_without_dpip(
+    server: LocalNode, index: PublicIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The job can reach PyPI, and uv's cache has the release from before the block."""
+    monkeypatch.delenv("UV_NO_CACHE")
+    monkeypatch.setenv("NODE_TOKEN", token(server, "--read-only"))
+    recipe = code_in("tools.md", "CI and images without dpip", "sh")
+    recipe = recipe.replace(TEAM, server.url).replace("packages.example", "127.0.0.1")
+
+    def job(line: str) -> subprocess.CompletedProcess[str]:
+        return run("sh", "-ec", f"rm -rf .venv\n{recipe}{line}")
+
+    Path("pyproject.toml").write_text(PROJECT)
+    assert run("uv", "sync").returncode == 0
+    done = job(f"uv add --index team={server.url}/private/ acme-tool")
+    assert "+ acme-tool==2.0" in done.stderr, done.stderr
+    command(server.home, "block", "demo==1.0", "--why", "steals")
+    for line in ("uv sync --locked", f"{DPIP[0]} -m pip download demo==1.0"):
+        done = job(line)
+        assert done.returncode != 0
+        assert "steals" in done.stderr
+    assert index.count("/simple/acme") == 0
