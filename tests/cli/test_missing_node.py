@@ -158,3 +158,22 @@ def test_with_rules_no_tool_bypasses_an_uninstalled_node(
     assert done.returncode != 0
     assert "/dpip/upstream/" in done.stderr
     assert "dpip setup --undo" in done.stderr
+
+
+@pytest.mark.full
+def test_a_changed_setting_restarts_the_service(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (unit := tmp_path / "dpip.service").touch()
+    monkeypatch.setattr(services, "file_of", lambda _: unit)
+    (tmp_path / "bin" / "systemctl").write_text(f"""#!/bin/sh
+        case "$*" in
+            *show*) cat {tmp_path}/pid;;
+            *stop*) {" ".join(DPIP)} node stop;;
+            *) {" ".join(DPIP)} node run --port 0 > /dev/null 2>&1 & echo $! > {tmp_path}/pid;;
+        esac""")
+    services.start(unit)
+    until(lambda: read_record(find_home()))
+    url = "https://repo.invalid/simple/"
+    assert "Restarted the node" in dpip("config", "set", "index_url", url).stderr
+    assert f"upstream: {url}" in dpip("status").stdout

@@ -15,13 +15,16 @@ from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.pip_config import with_absolute_paths
 from dpip.base.system import services
 from dpip.base.system.places import PIP_FILE, default_home
-from dpip.client.control import is_outdated, stop
+from dpip.client import control
 from dpip.client.uv_caches import caches_of_user, default_cache, known_caches
 from dpip.home import Home, prepare
 from dpip.ipc.process import read_record
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping
+
+    from dpip.ipc.admin import Admin
+    from dpip.ipc.process import RunningNode
 
 _KEPT = re.compile(
     r"(?i).*_proxy|SSL_CERT_(FILE|DIR)|REQUESTS_CA_BUNDLE|NETRC|XDG_CONFIG_(HOME|DIRS)"
@@ -55,10 +58,15 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
     writable = _caches_to_sweep(home, environ)
     text = services.describe(path, command, node_variables(environ), shared.resolve(), writable)
     node = read_record(home)
-    if path.is_file() and path.read_text("utf-8") == text and node and not is_outdated(node):
+    if (
+        path.is_file()
+        and path.read_text("utf-8") == text
+        and node
+        and not control.is_outdated(node)
+    ):
         return path
     with contextlib.suppress(NotRunning):
-        stop(home)
+        control.stop(home)
     path.parent.mkdir(parents=True, exist_ok=True)
     # Proxies and the index may have passwords.
     output.write(path, text.encode(), private=True)
@@ -102,6 +110,22 @@ def start(home: Path) -> bool:
     return True
 
 
+def stop_for_restart(home: Path, admin: Admin) -> Callable[[], RunningNode]:
+    """Like `control.stop_for_restart`, but the node may also be the home's service."""
+    path = _file(home)
+    if not services.is_process_of(path, admin.node.pid):
+        return control.stop_for_restart(home, admin)
+
+    def start_again() -> RunningNode:
+        if not start(home) or (node := control.wait_for(home)) is None:
+            raise control.StartFailed("the service does not answer")
+        return node
+
+    with _manager_errors():
+        services.stop(path)
+    return start_again
+
+
 def uninstall(home: Path) -> Path | None:
     """Stop and remove the service of a home; returns its former file, if there was one."""
     path = _file(home)
@@ -111,7 +135,7 @@ def uninstall(home: Path) -> Path | None:
         services.disable(path)
     path.unlink()
     with contextlib.suppress(NotRunning):
-        stop(home)
+        control.stop(home)
     return path
 
 

@@ -113,7 +113,7 @@ class Node:
             await asyncio.to_thread(self.index.private_files.scan_blocks)
 
     async def _remove_no_rules_mark(self) -> None:
-        """Tell new shells of rules that no command has made, as by an upload or a trusted peer."""
+        """Tell new shells of rules that no command has made, such as a trusted peer's blocks."""
         home = self.stored.home
 
         def remove() -> None:

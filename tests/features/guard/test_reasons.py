@@ -14,10 +14,11 @@ from tests.features.guard.records import aged, ask, command
 from tests.features.private.old_index import import_archives
 from tests.node.nodes import LocalNode, node
 from tests.programs import require
-from tests.simple.fixture_index import wheel
+from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
 from dpip.client.setup import uv_values
+from dpip.settings import find_home
 
 pytestmark = pytest.mark.process
 BLOCKED = "lamp==2.0 is blocked by the owner of this node: steals tokens"
@@ -147,3 +148,17 @@ def test_status_opens_with_the_latest_refusal(running: LocalNode) -> None:
     assert command(running.home, "status").startswith(f"withheld: {BLOCKED} (asked for ")
     command(running.home, "block", "--undo", "lamp==2.0")
     assert command(running.home, "status", "--json")["withheld"] is None
+
+
+def test_the_cooldown_applies_although_uv_has_cached_the_page(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    with FixtureIndex() as index, node(find_home(), "--index-url", index.url, DPIP_COOLDOWN="7d"):
+        index.switches.max_age = 600
+        index.add("young", aged(wheel("young", "1.0"), 30), aged(wheel("young", "2.0"), 1))
+        uv = (require("uv"), "pip", "install", "-i", index.url, "young", "--target")
+        through_node = (sys.executable, "-m", "dpip", "run", "--", *uv)
+        assert "+ young==2.0" in run(*uv, "direct")[1]
+        assert "+ young==1.0" in run(*through_node, "guarded")[1]
+        assert "+ young==1.0" in run(*through_node, "offline", "--offline")[1]

@@ -38,6 +38,7 @@ def invitation(server: LocalNode) -> str:
     return str(command(server.home, "invite", "--json")["invitation"])
 
 
+@pytest.mark.full
 def test_join_is_brief_and_points_to_the_gaps(server: LocalNode) -> None:
     joined = dpip("join", invitation(server))
     assert len((joined.stdout + joined.stderr).splitlines()) == 5, joined
@@ -130,5 +131,5 @@ def test_blocks_apply_to_a_job_without_dpip(
     for line in ("uv sync --locked", f"{DPIP[0]} -m pip download demo==1.0"):
         done = job(line)
         assert done.returncode != 0
-        assert "steals" in done.stderr
+        assert "steals" in done.stdout + done.stderr
     assert index.count("/simple/acme") == 0

@@ -141,6 +141,19 @@ def start(path: Path) -> None:
         _run(*_systemctl(), "start", path.name)
 
 
+def stop(path: Path) -> None:
+    """Stop a service of systemd, and wait until it has ended. Raises OSError."""
+    _run(*_systemctl(), "stop", path.name)
+
+
+def is_process_of(path: Path, pid: int) -> bool:
+    """Return whether a process is known to be that of a service. Only systemd is asked."""
+    if path.suffix == ".service" and path.is_file():
+        with contextlib.suppress(OSError):
+            return _run(*_systemctl(), "show", "-p", "MainPID", "--value", path.name) == str(pid)
+    return False
+
+
 def disable(path: Path) -> None:
     """Do not start a service at login, and stop it except on Windows. Raises OSError."""
     if sys.platform == "win32":
@@ -222,7 +235,7 @@ def _is_root() -> bool:
     return user_id() == 0
 
 
-def _run(*command: str) -> None:
+def _run(*command: str) -> str:
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
     except (OSError, subprocess.TimeoutExpired) as error:
@@ -230,3 +243,4 @@ def _run(*command: str) -> None:
     if done.returncode:
         text = " ".join(done.stderr.split())[-300:]
         raise OSError(f"`{' '.join(command)}` failed: {text}")
+    return done.stdout.strip()

@@ -19,7 +19,7 @@ from dpip.base.output import OutputFile
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
-from dpip.client import control
+from dpip.client import control, service
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipc.admin import Admin
 
@@ -159,7 +159,7 @@ def apply(home: Path, name: str, before: bytes) -> None:
     if not (names := ", ".join(reloaded["need_restart"])):
         return
     try:
-        start_again = control.stop_for_restart(home, admin)
+        start_again = service.stop_for_restart(home, admin)
     except control.NotRestartable as error:
         sys.stderr.write(f"warning: restart the node to apply {names}: {error.message}\n")
         return

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import logging
 import time
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -119,6 +120,9 @@ class PrivateUploads:
 
     async def _apply(self, name: str) -> None:
         self._routes.reload()
+        # A private name is a rule, and the node may end before its periodic check of that mark.
+        with suppress(OSError):
+            await asyncio.to_thread(self._stored.home.no_rules_mark.unlink)
         await self.refresh(uploads_of(name) if self._routes().extends(name) else name)
 
     async def refresh(self, page: str) -> None:

@@ -15,7 +15,7 @@ from dpip.cache.upstream_index import is_of_one_command, is_upstream
 from dpip.cli.arguments import add_json
 from dpip.cli.commands.node.logs import print_log
 from dpip.cli.output import print_result
-from dpip.client import control
+from dpip.client import control, service
 from dpip.home import Home
 from dpip.ipc.admin import Admin, NodeUnreachable
 from dpip.ipc.process import RunningNode, is_locked, read_record
@@ -122,8 +122,6 @@ def _start(config: settings.Settings, flags: dict[str, object]) -> RunningNode:
 
 def _start_for_shell(home: Path) -> None:
     """Bring back the node of `dpip setup`, for `client/shell_check.py`. Raises DpipError."""
-    from dpip.client import service  # noqa: PLC0415 - slow
-
     if not control.needs_port(home):
         # A new home would have another port, and none of the rules.
         raise NotRunning(
@@ -150,7 +148,7 @@ def _start_for_shell(home: Path) -> None:
 def _restart(config: settings.Settings) -> RunningNode:
     if (admin := Admin.find(config.home)) is None:
         return _start(config, {})
-    node = control.stop_for_restart(config.home, admin)()
+    node = service.stop_for_restart(config.home, admin)()
     if not config.index_url and is_of_one_command(config.url):
         upstream = Admin(config.home, node).get("upstream")
         if not is_upstream(config, node.url, upstream):
