@@ -9,7 +9,6 @@ from starlette import routing
 from starlette.convertors import PathConvertor, register_url_convertor
 
 from dpip.base.handlers.requests import require_method
-from dpip.ipc.relay_protocol import SETUP_PREFIX
 from dpip.node.access.policy import nothing_at
 
 if TYPE_CHECKING:
@@ -17,7 +16,7 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
     from starlette.responses import Response
-    from starlette.types import ASGIApp, Receive, Scope, Send
+    from starlette.types import ASGIApp
 
     from dpip.base.handlers.responses import Handler
     from dpip.node.access.policy import Access, Endpoint, Route, View
@@ -26,10 +25,6 @@ if TYPE_CHECKING:
 
 AND_BELOW = "{_:below}"
 """The end of a route's path for a handler that reads the rest of the path itself."""
-_WITH_PREFIX = tuple(
-    f"{SETUP_PREFIX}/{name}/".encode() for name in ("simple", "upstream", "files", "integrity")
-)
-"""Only what tools need has a second path: a reverse proxy may deny others, such as /metrics."""
 
 
 class _Rest(PathConvertor):
@@ -54,16 +49,7 @@ def router(
     those to unknown paths. It must return an object: Starlette takes a function for a handler.
     """
     rows = [routing.Route(route.path, serve(_handler(route, protect))) for route in routes]
-    route_request = routing.Router(rows, redirect_slashes=False, default=serve(_not_found))
-
-    async def application(scope: Scope, receive: Receive, send: Send) -> None:
-        if scope.get("raw_path", b"").startswith(_WITH_PREFIX):
-            # The links on pages are relative, so they keep the prefix.
-            for key in ("path", "raw_path"):
-                scope[key] = scope[key][len(SETUP_PREFIX) :]
-        await route_request(scope, receive, send)
-
-    return application
+    return routing.Router(rows, redirect_slashes=False, default=serve(_not_found))
 
 
 def _handler(route: Route, protect: Protect) -> Handler:

@@ -111,7 +111,9 @@ def test_doctor_fails_until_a_blocked_release_is_gone(home: Path, cache: Path) -
         done = dpip("doctor")
         assert done.returncode == 1
         assert f"uv can still install from {cache}: demo==2.0 is blocked" in done.stdout
-        assert "plain pip and plain uv, all rules: an extra index" in done.stdout
+        assert (
+            "plain pip and plain uv, all rules: an extra index" in dpip("doctor", "--gaps").stdout
+        )
         running.run_tasks("guard: caches of uv")
         done = dpip("doctor")
         assert (done.returncode, "uv can still" in done.stdout) == (1, False)

@@ -154,7 +154,10 @@ def _join(args: argparse.Namespace) -> Result:
         record.is_for_team = record.is_for_team or wants_setup
         done = setup.set_up(settings.load(), record, as_service=wants_setup and not args.no_service)
         lines += _about_tools(done)
-    lines.append("trust:   the team's node sees what you install and where, and can change it")
+    lines.append(
+        "trust:   the team's node sees this machine's name and address, and can see and change"
+        " what you install"
+    )
     lines.append("To undo this: dpip leave")
     if has_other_index and not switches_index:
         # It comes last, where it is seen.

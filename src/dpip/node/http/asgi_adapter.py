@@ -3,7 +3,7 @@
 Beyond what ASGI specifies, applications can rely on this:
 
 - `path` begins with a slash, and there is at most one Host header, which is well-formed.
-  `raw_path` and `query_string` are the bytes that the client sent.
+  `raw_path` and `query_string` are the bytes that the client sent, except for `SETUP_PREFIX`.
 - `client` and `scheme` come from the socket, never from the headers of a proxy.
 - `send` raises ConnectionError if the client is gone; `receive` does if the body is incomplete.
 - A response that is not finished reaches the client as a broken transfer.
@@ -26,6 +26,7 @@ from starlette.requests import Request
 from yarl import URL
 
 from dpip.base.handlers.requests import open_resources
+from dpip.ipc.relay_protocol import SETUP_PREFIX
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Message, Receive, Scope, Send
@@ -39,6 +40,10 @@ WRITE_SIZE = 2**18
 """Bytes that are written at once, which a client must read within `Limits.write_time`."""
 MAX_REASON = 300
 _UNPRINTABLE = re.compile("[^ -~]+")
+_WITH_PREFIX = tuple(
+    f"{SETUP_PREFIX}/{name}/" for name in ("simple", "upstream", "files", "integrity")
+)
+"""Only what tools need has a second path: a reverse proxy may deny others, such as /metrics."""
 # No fragment: programs disagree on whether it belongs to the path.
 _TARGET = re.compile(
     r"(?:(?i:https?)://(?P<host>[^/?#]*)|(?=/))(?P<path>[^?#]*)\??(?P<query>[^#]*)"
@@ -138,6 +143,9 @@ def _scope(request: web.BaseRequest, connection: Connection) -> Scope:
     if len(hosts) > 1 or not all(map(_HOST.fullmatch, hosts)):
         raise InvalidRequest("invalid Host header")
     path = target["path"] or "/"
+    if path.startswith(_WITH_PREFIX):
+        # Here, so that all checks see the same path. Links on pages are relative, and keep it.
+        path = path.removeprefix(SETUP_PREFIX)
     client, server = request.protocol.peername, request.protocol.sockname
     return {
         "type": "http",
