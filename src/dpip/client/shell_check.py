@@ -1,7 +1,7 @@
 """The script with which each new shell checks that the node of `dpip setup` is there. Pure.
 
 After `dpip setup`, pip and uv fail without the node. The script has to work when dpip itself is
-gone, so it is written for sh, and `shell_files.py` has the line that runs it (decision 59).
+gone, so it is written for sh, and `shell_files.py` has the line that runs it (decision 60).
 
     the node runs                        nothing happens, and no Python is started
     it does not                          it is started
