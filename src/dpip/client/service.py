@@ -15,13 +15,16 @@ from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.pip_config import with_absolute_paths
 from dpip.base.system import services
 from dpip.base.system.places import PIP_FILE, default_home
-from dpip.client.control import stop
+from dpip.client import control
 from dpip.client.uv_caches import caches_of_user, default_cache, known_caches
 from dpip.home import Home, prepare
 from dpip.ipc.process import read_record
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping
+
+    from dpip.ipc.admin import Admin
+    from dpip.ipc.process import RunningNode
 
 _KEPT = re.compile(
     r"(?i).*_proxy|SSL_CERT_(FILE|DIR)|REQUESTS_CA_BUNDLE|NETRC|XDG_CONFIG_(HOME|DIRS)"
@@ -53,11 +56,17 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
     if not home.is_dir():
         prepare(home)
     writable = _caches_to_sweep(home, environ)
-    text = services.describe(path, command, _variables(environ), shared.resolve(), writable)
-    if path.is_file() and path.read_text("utf-8") == text and read_record(home):
+    text = services.describe(path, command, node_variables(environ), shared.resolve(), writable)
+    node = read_record(home)
+    if (
+        path.is_file()
+        and path.read_text("utf-8") == text
+        and node
+        and not control.is_outdated(node)
+    ):
         return path
     with contextlib.suppress(NotRunning):
-        stop(home)
+        control.stop(home)
     path.parent.mkdir(parents=True, exist_ok=True)
     # Proxies and the index may have passwords.
     output.write(path, text.encode(), private=True)
@@ -75,7 +84,7 @@ def _caches_to_sweep(home: Path, environ: Mapping[str, str]) -> list[Path]:
     return [usual if folder.parent == usual else folder for folder in folders]
 
 
-def _variables(environ: Mapping[str, str]) -> dict[str, str]:
+def node_variables(environ: Mapping[str, str]) -> dict[str, str]:
     """Return the variables with which a service has the same index as `dpip node run`."""
     kept = {name: value for name, value in sorted(environ.items()) if _KEPT.fullmatch(name)}
     for name in ("VIRTUAL_ENV", "CONDA_PREFIX"):
@@ -83,6 +92,38 @@ def _variables(environ: Mapping[str, str]) -> dict[str, str]:
         if environ.get(name) and Path(environ[name], PIP_FILE).is_file():
             kept[name] = environ[name]
     return with_absolute_paths(kept)
+
+
+def is_installed(home: Path) -> bool:
+    """Return whether a home has a service."""
+    return _file(home).is_file()
+
+
+def start(home: Path) -> bool:
+    """Ask the service manager to start the node of a home; return whether it has agreed."""
+    if not is_installed(home):
+        return False
+    try:
+        services.start(_file(home))
+    except OSError:
+        return False
+    return True
+
+
+def stop_for_restart(home: Path, admin: Admin) -> Callable[[], RunningNode]:
+    """Like `control.stop_for_restart`, but the node may also be the home's service."""
+    path = _file(home)
+    if not services.is_process_of(path, admin.node.pid):
+        return control.stop_for_restart(home, admin)
+
+    def start_again() -> RunningNode:
+        if not start(home) or (node := control.wait_for(home)) is None:
+            raise control.StartFailed("the service does not answer")
+        return node
+
+    with _manager_errors():
+        services.stop(path)
+    return start_again
 
 
 def uninstall(home: Path) -> Path | None:
@@ -94,13 +135,13 @@ def uninstall(home: Path) -> Path | None:
         services.disable(path)
     path.unlink()
     with contextlib.suppress(NotRunning):
-        stop(home)
+        control.stop(home)
     return path
 
 
 def advice(home: Path) -> str:
     """Return what the user may have to allow the service of a home; "" if nothing."""
-    return services.network_advice() if _file(home).is_file() else ""
+    return services.network_advice() if is_installed(home) else ""
 
 
 def _file(home: Path) -> Path:

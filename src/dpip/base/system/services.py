@@ -52,11 +52,12 @@ _UNIT = """\
 [Unit]
 Description=dpip node, a Python package index
 After=network.target
+ConditionFileIsExecutable={program}
 
 [Service]
 ExecStart={command}
 {environment}Restart=on-failure
-RestartSec=30
+RestartSec=5
 {sandbox}
 [Install]
 WantedBy={target}
@@ -132,6 +133,27 @@ def enable(path: Path) -> None:
         _run(*_systemctl(), "enable", "--now", path.name)
 
 
+def start(path: Path) -> None:
+    """Start an enabled service of systemd or launchd, unless it is running. Raises OSError."""
+    if path.suffix == ".plist":
+        _run("launchctl", "start", path.stem)
+    else:
+        _run(*_systemctl(), "start", path.name)
+
+
+def stop(path: Path) -> None:
+    """Stop a service of systemd, and wait until it has ended. Raises OSError."""
+    _run(*_systemctl(), "stop", path.name)
+
+
+def is_process_of(path: Path, pid: int) -> bool:
+    """Return whether a process is known to be that of a service. Only systemd is asked."""
+    if path.suffix == ".service" and path.is_file():
+        with contextlib.suppress(OSError):
+            return _run(*_systemctl(), "show", "-p", "MainPID", "--value", path.name) == str(pid)
+    return False
+
+
 def disable(path: Path) -> None:
     """Do not start a service at login, and stop it except on Windows. Raises OSError."""
     if sys.platform == "win32":
@@ -180,6 +202,8 @@ def describe(
     lines = (f"Environment={_quoted(f'{name}={value}')}\n" for name, value in environ.items())
     return _UNIT.format(
         command=" ".join(_quoted(arg).replace("$", "$$") for arg in command),
+        # Without this condition, systemd would try for ever to start a dpip that was uninstalled.
+        program=command[0].replace("%", "%%"),
         environment="".join(lines),
         sandbox=_sandbox(home, Path(command[0]), writable),
         target="multi-user.target" if _is_root() else "default.target",
@@ -211,7 +235,7 @@ def _is_root() -> bool:
     return user_id() == 0
 
 
-def _run(*command: str) -> None:
+def _run(*command: str) -> str:
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
     except (OSError, subprocess.TimeoutExpired) as error:
@@ -219,3 +243,4 @@ def _run(*command: str) -> None:
     if done.returncode:
         text = " ".join(done.stderr.split())[-300:]
         raise OSError(f"`{' '.join(command)}` failed: {text}")
+    return done.stdout.strip()

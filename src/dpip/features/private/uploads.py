@@ -119,6 +119,9 @@ class PrivateUploads:
 
     async def _apply(self, name: str) -> None:
         self._routes.reload()
+        # A private name is a rule, and the node may end before its periodic check of that mark.
+        with contextlib.suppress(OSError):
+            await asyncio.to_thread(self._stored.home.no_rules_mark.unlink)
         await self.refresh(uploads_of(name) if self._routes().extends(name) else name)
 
     async def refresh(self, page: str) -> None:
