@@ -150,12 +150,13 @@ class Readiness:
         database = self._team_database
         if database is None or (failure := database.failure) is None:
             return None
+        detail = f"({failure.message})"
         if database.confirmed_at is None:
             message = "This server has not reached the team's database yet, and serves nothing."
-            return Problem("database", message, failure.hint, failure.message)
+            return Problem("database", message, failure.hint, detail)
         age = format_duration(max(0.0, time.time() - database.confirmed_at))
         message = f"Without the database, changes are refused. The rules in force are {age} old."
-        return Problem("database", message, failure.hint, failure.message, is_degraded=True)
+        return Problem("database", message, failure.hint, detail, is_degraded=True)
 
     def _upstream(self) -> Problem | None:
         health = self._index.upstream.health

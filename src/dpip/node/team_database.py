@@ -70,10 +70,15 @@ class DatabaseFollower:
 
     async def follow(self) -> None:
         """Look at the database, or wait for the look that has begun. An outage raises nothing."""
+        # A client that hangs up must not leave the rules half applied.
+        await asyncio.shield(self._start_looking())
+
+    def _start_looking(self) -> asyncio.Task[None]:
         if self._looking is None or self._looking.done():
             self._looking = asyncio.create_task(self._look())
-        # A client that hangs up must not leave the rules half applied.
-        await asyncio.shield(self._looking)
+            # If nobody waits for this look, the next one reports its error.
+            self._looking.add_done_callback(lambda task: task.cancelled() or task.exception())
+        return self._looking
 
     async def aclose(self) -> None:
         """Wait for the last look."""
@@ -83,6 +88,8 @@ class DatabaseFollower:
 
     async def _require_current(self) -> None:
         oldest = time.monotonic() - LEASE
+        if self._looked_at <= oldest + LEASE / 2:
+            self._start_looking()  # Early, so that on a busy server no request has to wait.
         # While the database hangs, only the background task waits for it. One that refuses
         # connections is tried as usual, so that it is used from the moment when it is back.
         while self._looked_at <= oldest and not self._database.is_unresponsive:

@@ -70,6 +70,8 @@ REVALIDATE = {"cache-control": "no-cache"}
 BRIEFLY = {"cache-control": "max-age=600"}
 READ_SIZE = 2**18
 """Bytes of a file that each client being served holds in memory."""
+REMOTE_READ_SIZE = 2**16
+"""Less, because the connection to a bucket has large buffers of its own."""
 _REMOTE_READS = ThreadPoolExecutor(16, "remote-file")
 """Threads of their own, so that a bucket that hangs does not delay pages."""
 MAX_PART = 8 * 2**20
@@ -361,7 +363,7 @@ async def file_chunks(
     """
     file.seek(offset)
     while count:
-        length = min(READ_SIZE, count)
+        length = min(READ_SIZE if is_local else REMOTE_READ_SIZE, count)
         data = file.read(length) if is_local else await _read_remote(file, length)
         if not data:
             raise FileNotFound("the stored file was truncated while it was being sent")

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from dpip.base.errors import DpipError
 
-LEASE = 0.1
+LEASE = 0.2
 """Seconds for which a server relies on its last look at the database. All releases must agree."""
 
 
