@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import pytest
 from tests.air_gap import pytorch
 from tests.air_gap.projects import INSTALL, LOCK, SOURCES, THROUGH_DPIP, Dependency, project
-from tests.air_gap.world import Machine, World
+from tests.air_gap.world import DESK, LAMP, SAFE, Machine, World
 
 pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(900)]
 OF_INDEXES = [SOURCES[name] for name in ("PyPI", "second index", "source archive")]
@@ -104,8 +104,44 @@ def test_a_failed_install_names_what_is_missing_and_how_to_get_it(team: Team, to
 def test_a_member_prefetches_from_the_snapshot(team: Team) -> None:
     member = team.member("traveller")
     member.write(project("pip", *SOURCES.values()))
-    assert "snapshots of the team" in member.run("dpip prefetch --check", fails=True)
+    check = "dpip prefetch --check --json 2>/dev/null"
+    [before] = json.loads(member.run(check, fails=True))["projects"]
+    assert before["missing"] == []
+    assert {DESK.filename, LAMP.filename, SAFE.filename} <= set(before["on_team_node"])
     # The build backend of these packages is one that dpip does not know.
     [answer] = json.loads(member.run("dpip prefetch --json 2>/dev/null", fails=True))["projects"]
     assert answer["missing"] == []
     assert all("build" in reason for reason in answer["unknown"])
+    assert json.loads(member.run(check, fails=True))["projects"] == [answer]
+
+
+def test_the_check_of_a_member_counts_what_the_server_can_give_it(team: Team) -> None:
+    wheels = [SOURCES[name] for name in ("PyPI", "second index", "private index", "URL")]
+    files, _ = team.locked("uv", *wheels)
+    member = team.member("new")
+    member.write(files)
+    assert "This needs the team's node for" in member.run("dpip prefetch --check")
+    member.write({"other.txt": "rug"})
+    assert re.search("missing.*rug", member.run("dpip prefetch --check other.txt", fails=True))
+    team.server.run("dpip node stop")
+    try:
+        assert "Only what is on this machine" in member.run("dpip prefetch --check", fails=True)
+    finally:
+        team.server.run("dpip node start")
+
+
+def test_a_lock_that_plain_uv_has_written_from_a_snapshot_is_reported(team: Team) -> None:
+    member = team.member("careless")
+    member.write(team.locked("uv", SOURCES["PyPI"])[0])
+    assert "lead nowhere" not in member.run(THROUGH_DPIP["uv"])
+    member.run("rm uv.lock; uv sync")
+    assert "lead nowhere" in member.run(THROUGH_DPIP["uv"])
+
+
+def test_poetry_is_warned_that_a_new_lock_may_name_the_wrong_index(team: Team) -> None:
+    files = project("poetry", Dependency("safe", "", "https://other.example/simple"))
+    team.server.run("rm -f *")
+    team.server.start_afresh()
+    team.server.write({"pyproject.toml": files["pyproject.toml"].replace("explicit", "primary")})
+    assert "does not know their real index" in team.server.run("dpip run -- poetry lock")
+    assert "warning" not in team.server.run("dpip run -- poetry install")

@@ -33,3 +33,20 @@ def test_a_locked_commit_installs_after_its_branch_has_moved(world: World, tool:
         assert "ready" in connected.run("dpip prefetch --build")
         connected.run("dpip run -- uv lock --upgrade")
         assert newer in connected.files()["uv.lock"]
+
+
+def test_resolve_and_pack_read_the_stored_commit(world: World) -> None:
+    connected = world.connected("connected")
+    connected.write(project("uv", Dependency("stool", f" @ git+{STOOL_URL}@main")))
+    connected.run("uv lock; dpip snapshot create -o ../../a.car")
+    resolve = f"dpip resolve 'stool @ git+{STOOL_URL}@{stool_commit()}'"
+    pinned = f"\nstool @ git+{STOOL_URL}@{stool_commit()}"
+    assert pinned in "\n" + connected.run(f"{resolve} --offline")
+
+    closed = world.closed("closed")
+    closed.write(connected.files())
+    closed.run(resolve, fails=True)
+    closed.run("dpip snapshot use ../../a.car")
+    assert pinned in "\n" + closed.run(resolve)
+    closed.run("dpip resolve -r pyproject.toml", fails=True)
+    assert "includes stool" in closed.run("dpip pack -r pyproject.toml -m stool -o ../a.pyz")

@@ -83,6 +83,13 @@ ON_PYPI = [
     Wheel("saw", "1.0", "PyPI"),
     SourceArchive("chair", "1.0", "a build"),
 ]
+_CONFSTR = """
+#include <stdio.h>
+#include <unistd.h>
+size_t confstr(int name, char *buffer, size_t size) {
+    return name == _CS_GNU_LIBC_VERSION ? snprintf(buffer, size, ANSWER) + 1 : 0;
+}
+"""
 PASSWORD = "open-sesame"
 STOOL_URL = f"https://{FORGE}/joiner/stool.git"
 
@@ -142,13 +149,11 @@ class Machine:
         return {path.read_text().strip("# \n") for path in modules}
 
     def pretend_glibc(self, version: str) -> None:
-        """Make every Python report another glibc, which is how all tools learn of it."""
-        [site_packages] = self.project.glob(".venv/lib/*/site-packages")
-        code = f"import os; os.confstr = lambda name: 'glibc {version}'\n"
-        (site_packages / "glibc.pth").write_text(code)
-        # poetry asks its own Python, and uv that of the environment, which ignores PYTHONPATH then.
-        (self.home / "sitecustomize.py").write_text(code)
-        self.environ["PYTHONPATH"] = str(self.home)
+        """Make the C library report another version, which is how all tools learn of it."""
+        # Patching `os.confstr` would not reach pdm, which asks a Python that runs with `-EsS`.
+        (self.home / "glibc.c").write_text(_CONFSTR.replace("ANSWER", f'"glibc {version}"'))
+        self.run("cc -shared -fPIC -o ~/glibc.so ~/glibc.c")
+        self.environ["LD_PRELOAD"] = str(self.home / "glibc.so")
 
     def start_afresh(self) -> None:
         """Empty the virtual environment, and the caches of the tools."""
@@ -177,7 +182,7 @@ class World(contextlib.ExitStack):
         self._programs = folder / "bin"
         self._programs.mkdir()
         (self._programs / "dpip").symlink_to(Path(sys.executable).with_name("dpip"))
-        for tool in ("uv", "poetry", "pdm"):
+        for tool in ("uv", "poetry", "pdm", "pipenv"):
             (self._programs / tool).symlink_to(program_of(tool))
         pip = self._programs / "pip"
         pip.write_text(f'#!/bin/sh\nexec {program_of("pip")} -m pip --python .venv "$@"\n')

@@ -161,7 +161,7 @@ lock-version = "2.1"
                 "repository",
                 "1",
                 url="git@git.example:repository",
-                repository=LockedRepository("git@git.example:repository", ""),
+                repository=LockedRepository("git@git.example:repository", "", revision="main"),
             ),
         ),
         ("../local",),
@@ -284,7 +284,8 @@ FROM_GIT = {
 @pytest.mark.parametrize("name", FROM_GIT)
 def test_a_git_source_is_the_same_in_every_format(name: str) -> None:
     [package] = locked_packages(name, FROM_GIT[name])
-    assert package.repository == LockedRepository(GIT, COMMIT, "a/b")
+    revision = None if name in {"pylock.toml", "Pipfile.lock"} else "v1"
+    assert package.repository == LockedRepository(GIT, COMMIT, "a/b", revision)
 
 
 def test_a_file_keeps_its_url_and_gets_a_decoded_name() -> None:

@@ -86,6 +86,11 @@ class GitSource(NamedTuple):
         return f"{self.project.replace('-', '_')}-{int(sha256[:8], 16)}.zip"
 
 
+def requirement_url(address: str) -> str:
+    """Return `git+URL` for a repository. git's short form `git@host:path` becomes an SSH URL."""
+    return "git+" + re.sub(r"^([\w.-]+@[\w.-]+):/?", r"ssh://\1/", address.removeprefix("git+"))
+
+
 def is_repository_archive(project: str, filename: str) -> bool:
     """Return whether a project and its file are named like a stored repository."""
     parts = re.fullmatch(r"(git_[a-z0-9_]+_[0-9a-f]{32})-[0-9]+\.zip", filename)

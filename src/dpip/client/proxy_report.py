@@ -43,6 +43,8 @@ class ProxyReport:
         """Releases that rules have removed from pages, such as "flask 3.1 (cooldown)"."""
         self.followed: set[str] = set()
         """Projects with files that only a followed index has, and which a tool may have locked."""
+        self.has_made_up_urls = False
+        """Whether the uv.lock of the command already had the URL of such a file."""
         self.routed: set[str] = set()
         """Projects that a tool has requested from another index than the one of their route."""
         self.refused: set[str] = set()
@@ -88,14 +90,20 @@ class ProxyReport:
         if self.followed and self.has_snapshots:
             lines.append(
                 f"warning: files of {_named(self.followed)} come from a snapshot or a followed"
-                " index, so dpip does not know their real URLs. A lock file that was written now"
-                " has URLs that lead nowhere on other machines: before you share it, undo the"
+                " index, so dpip does not know their real index and URLs. A lock file that was"
+                " written now may not work on other machines: before you share it, undo the"
                 " change, and repeat it on a connected machine that uses no snapshot"
             )
         elif self.followed:
             lines.append(
                 f"warning: files of {_named(self.followed)} come from a followed index; a lock file"
                 " with them works only after `dpip index use`, and through `dpip run`"
+            )
+        elif self.has_made_up_urls:
+            lines.append(
+                "warning: uv.lock was written with files of a snapshot or a followed index, and"
+                " their URLs lead nowhere on other machines: restore it, or delete it and lock"
+                " again on a connected machine"
             )
         if self.refused:
             lines.append(

@@ -36,7 +36,7 @@ from dpip.client.tool_additions import ToolAdditions, ToolRun
 from dpip.client.tool_settings import fewer_downloads, has_own_certificates, tool_settings
 from dpip.client.without_node import check_bypasses, go_without_node_or_raise, may_go_without_node
 from dpip.home import Home
-from dpip.ipc.relay_protocol import plan_headers
+from dpip.ipc.relay_protocol import FOLLOWED_FILES, plan_headers
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -80,6 +80,9 @@ def environment_through_node(
     # Now that the node runs, its answer about rules counts, and the home need not be read.
     has_routes, has_rules = plan["has_routes"], plan["has_rules"]
     report.has_snapshots = plan["has_snapshots"]
+    if report.has_snapshots and command.tool == "uv":
+        # Plain `uv sync` may have written it, and the node has no way to make uv print a warning.
+        report.has_made_up_urls = FOLLOWED_FILES in command.uv_lock().text
     has_own_tls = has_own_certificates(command)
     known = _indexes_of_node(url, plan["urls"], loaded)
     extra = [index for index in named if index.url not in known]

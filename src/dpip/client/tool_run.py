@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.client.command_files import ToolCommand
 from dpip.client.environment import run
 from dpip.client.failure import failure_reason, missing_offline
 from dpip.client.processes import package_tool
@@ -51,6 +52,7 @@ def run_through_node(
         arguments, variables = without_cert_option(command)
     report = ProxyReport()
     start = launch or run
+    poetry_lock = _poetry_lock(command)
     with environment_through_node(arguments, fallback, variables, report, additions) as environ:
         began = time.time()
         if environ:
@@ -71,10 +73,22 @@ def run_through_node(
         # https://docs.astral.sh/uv/concepts/projects/sync/
         report.followed.clear()
         report.is_locked = code == 0
+    elif poetry_lock is not None:
+        # It has no URLs of files. But it names the index of each package, and a snapshot answers
+        # for whichever index is asked first.
+        if not report.has_snapshots or _poetry_lock(command) == poetry_lock:
+            report.followed.clear()
     elif _only_installs(command) or (code != 0 and _locks_only_on_success(command)):
         report.followed.clear()
     sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
     return code
+
+
+def _poetry_lock(command: Sequence[str]) -> str | None:
+    """Return the text of the lock file for a command of poetry; None for any other command."""
+    if package_tool(command) != "poetry":
+        return None
+    return ToolCommand(command, Path.cwd(), os.environ).project_text("poetry.lock")
 
 
 def _is_pip(command: Sequence[str]) -> bool:
@@ -84,8 +98,7 @@ def _is_pip(command: Sequence[str]) -> bool:
 
 def _only_installs(command: Sequence[str]) -> bool:
     """Return whether a command is known to write down no URLs of files."""
-    # poetry.lock has only their names, and `pdm sync` writes no lock file.
-    if package_tool(command) == "poetry" or (package_tool(command) == "pdm" and "sync" in command):
+    if package_tool(command) == "pdm" and "sync" in command:
         return True
     is_pip = _is_pip(command) or package_tool(command) == "pip"
     has_report = any(arg.startswith("--report") for arg in command)

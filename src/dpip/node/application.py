@@ -18,7 +18,7 @@ from dpip.node.monitoring.monitor import RequestMonitor
 from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import answer_health, answer_ready
 from dpip.node.relay.assembly import build_own_index, build_relay
-from dpip.node.repositories import find_repository, store_repository
+from dpip.node.repositories import RepositoryArchives
 from dpip.node.routing import AND_BELOW, router
 from dpip.node.shared_home import SharedHome
 from dpip.node.team_database import DatabaseFollower
@@ -115,6 +115,14 @@ class NodeApplication:
         core, extensions = self._core, self._extensions
         refusals = Refusals(core, self._stats.recent, extensions.explainers)
         live = self._settings
+        repositories = RepositoryArchives(
+            contents=core.stored.contents,
+            catalog=core.stored.catalog,
+            index=core.index,
+            pages=core.pages,
+            rules=core.rules,
+            max_file_size=core.settings.max_file_size,
+        )
 
         async def stop() -> None:
             core.stop.set()
@@ -122,7 +130,7 @@ class NodeApplication:
         queries: Operations = {
             "launch": live.launch,
             "settings": live.in_force,
-            "repository": partial(find_repository, core),
+            "repository": repositories.find,
             "refusal": refusals.latest,
             "missing": refusals.missing,
             "withheld": refusals.withheld,
@@ -136,7 +144,7 @@ class NodeApplication:
             "stop": stop,
             "reload": self._reload,
             "catch_up": self.shared_home.catch_up,
-            "store_repository": partial(store_repository, core),
+            "store_repository": repositories.store,
             "end_command": core.downloader.end_command,
             **core.changes.operation(set_route),
             **core.changes.operation(remove_route),

@@ -60,7 +60,9 @@ class IndexConfig(msgspec.Struct, frozen=True):
     credentials: tuple[str, ...] = ()
     """URLs with the credentials for their hosts, besides those in `indexes`."""
     commits: tuple[tuple[str, str], ...] = ()
-    """URLs of repositories, each with the commit to read in place of its revision; `@*` is any."""
+    """URLs of repositories, each with the commit to read in place of its revision.
+
+    `@*` stands for any branch or tag."""
     whole_up_to: int = 0
     """Wheels up to this many bytes that have no metadata file are read whole, and kept."""
     rule: IndexRule = IndexRule()

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from pathlib import Path
 
+    from dpip.base.git_sources import GitSource
     from dpip.resolver.fetch.cache import ResolveCache
     from dpip.resolver.metadata.direct_url import DirectUrlReader
     from dpip.resolver.metadata.isolated_build import BuildProcesses
@@ -65,6 +66,8 @@ class Resolver:
         now: The current time for the whole run, in seconds since the epoch.
         progress: Called with the numbers of facts requested and received.
         transport: The HTTP client to use in place of the one that `config` describes.
+        stored_repository: Called with the URL and the revision of each git dependency. It may
+            return a local repository, which is then read in place of the host.
     """
 
     def __init__(
@@ -76,10 +79,12 @@ class Resolver:
         progress: Callable[[int, int], Any] = lambda _requested, _received: None,
         *,
         transport: Transport | None = None,
+        stored_repository: Callable[[GitSource], Path | None] = lambda _source: None,
     ) -> None:
         self.config = config
         self.cache = cache
         self.now = now
+        self.stored_repository = stored_repository
         self._directory = directory
         self._built: dict[str, Path] = {}
         self.transport = transport or Transport(
@@ -251,7 +256,13 @@ class DependencyReaders:
         from dpip.resolver.metadata.direct_url import DirectUrlReader  # noqa: PLC0415
 
         resolver = self._resolver
-        return DirectUrlReader(resolver.config, resolver.downloads, self.metadata, self.sdists)
+        return DirectUrlReader(
+            resolver.config,
+            resolver.downloads,
+            self.metadata,
+            self.sdists,
+            resolver.stored_repository,
+        )
 
     @cached_property
     def sdists(self) -> SdistReader:

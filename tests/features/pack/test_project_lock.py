@@ -56,7 +56,7 @@ def test_the_locked_versions_are_packed(
 
 
 @pytest.mark.full
-def test_the_locked_commit_is_packed(tmp_path: Path) -> None:
+def test_the_locked_commit_is_packed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     library = source_project(tmp_path, "py3-none-any")
 
     def git(*argv: str) -> str:
@@ -67,9 +67,12 @@ def test_the_locked_commit_is_packed(tmp_path: Path) -> None:
     git("add", ".")
     git("commit", "-m", "Good")
     url = library.as_uri()
-    entry = f"name = 'lib'\ngit = '{url}'\nrevision = '{git('rev-parse', 'HEAD')}'"
-    other = f"name = 'other'\ngit = '{url}'\nrevision = '{'0' * 40}'\nsubdirectory = 'other'"
+    entry = f"name = 'lib'\ngit = '{url}'\nref = 'main'\nrevision = '{git('rev-parse', 'HEAD')}'"
+    other = f"name = 'other'\ngit = '{url}'\nref = 'main'\nrevision = '{'0' * 40}'"
+    other += "\nsubdirectory = 'other'"
     (tmp_path / "pdm.lock").write_text(f"[[package]]\n{other}\n[[package]]\n{entry}")
+    git("commit", "--allow-empty", "-m", "Better")
+    git("tag", "v2")
     git("rm", "backend.py")
     git("commit", "-m", "Broken")
     project = tmp_path / "pyproject.toml"
@@ -77,6 +80,9 @@ def test_the_locked_commit_is_packed(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         pack(tmp_path, index, "-r", str(project), *OPTIONS)
         pack(tmp_path, index, "-r", str(project), *OPTIONS, "--no-lock", code=1)
+        project.write_text(project.read_text().replace("@main", "@v2"))
+        pack(tmp_path, index, "-r", str(project), *OPTIONS, code=1)
+        assert "name another repository or revision" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(

@@ -143,3 +143,11 @@ def test_coverage_names_the_release_that_an_old_system_lacks() -> None:
     assert macos.startswith("macOS arm64, Python 3.12: wheels for macOS 10.9, 13.0, 14.0.")
     assert "needs macOS 13.0 or later: lamp 2 has no wheel for an older system" in macos
     assert windows == "Windows amd64, Python 3.12"
+
+
+def test_one_wheel_for_two_platforms_does_not_cover_the_second() -> None:
+    for_both = "saw-1-py3-none-manylinux_2_12_x86_64.musllinux_1_1_x86_64.whl"
+    for_glibc = "rug-1-py3-none-manylinux_2_28_x86_64.whl"
+    [line] = coverage([for_both, for_glibc])
+    assert line.startswith("Linux x86_64 (glibc)")
+    assert len(coverage([for_both])) == len(coverage([for_both, for_glibc, "rug-1.tar.gz"])) == 2

@@ -21,11 +21,11 @@ from tests.parity.indexes import Gate, Index, Wheel
 from tests.parity.network import COMPANY, FORGE, LOOPBACK, Certificates, Network
 from tests.simple.fixture_index import Archive
 
+from dpip.base.git import RepositoryUnusable, git
 from dpip.base.git_sources import GitSource
 from dpip.client.command_files import ToolCommand
 from dpip.client.git.archives import add_archive, create_repository, make_archive
 from dpip.client.git.named import git_sources
-from dpip.client.git.program import RepositoryUnusable
 from dpip.client.git.redirects import configuration
 
 LAMP = "maker/lamp"
@@ -49,9 +49,11 @@ class Site:
         assert done.returncode == 0, done.stderr
         return json.loads(done.stdout)
 
-    def archive(self, folder: Path) -> Path:
+    def archive(self, folder: Path, max_bytes: int = 2**30) -> Path:
         folder.mkdir()
-        make_archive(GitSource(URL, self.commit), folder / "a.zip", may_be_public=True)
+        make_archive(
+            GitSource(URL, self.commit), folder / "a.zip", may_be_public=True, max_bytes=max_bytes
+        )
         return folder / "a.zip"
 
 
@@ -222,6 +224,26 @@ def test_later_work_on_the_host_does_not_change_an_archive(site: Site, tmp_path:
     site.forge.commit(LAMP, {"README": "later"}, tag="v2.0")
     site.forge.git(LAMP, "-c", "pack.compression=1", "repack", "-qadF")
     assert site.archive(tmp_path / "second").read_bytes() == first.read_bytes()
+
+
+@pytest.mark.process
+def test_a_fetch_cannot_fill_the_disk(site: Site, tmp_path: Path) -> None:
+    # A tag outside of the history is fetched, although it does not go into the archive.
+    site.forge.commit(LAMP, {"large": os.urandom(200_000).hex()}, tag="later")
+    with pytest.raises(RepositoryUnusable, match="larger than 100 kB"):
+        site.archive(tmp_path / "archive", max_bytes=100_000)
+    # git is ended while it runs: this command would never finish.
+    endless = ("-c", "alias.wait=!tail -f /dev/null", "wait")
+    with pytest.raises(RepositoryUnusable, match="larger than"):
+        git(tmp_path / "archive/fetched.git", *endless, max_bytes=100_000)
+
+
+@pytest.mark.process
+def test_resolve_in_a_hook_of_git_leaves_the_users_index_alone(site: Site, tmp_path: Path) -> None:
+    staged = tmp_path / "index"
+    done = dpip("resolve", "-r", "requirements.txt", GIT_INDEX_FILE=str(staged))
+    assert site.commit in done.stdout, done.stderr
+    assert not staged.exists()
 
 
 @pytest.mark.process

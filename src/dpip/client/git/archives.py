@@ -25,8 +25,7 @@ import zipfile
 from contextlib import suppress
 from typing import IO, TYPE_CHECKING
 
-from dpip.base.git_sources import OBJECT_ID
-from dpip.client.git.program import (
+from dpip.base.git import (
     MAX_OUTPUT,
     RepositoryUnusable,
     as_user,
@@ -34,6 +33,7 @@ from dpip.client.git.program import (
     isolated,
     with_settings,
 )
+from dpip.base.git_sources import OBJECT_ID
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -53,21 +53,22 @@ _EMPTY_COMMIT = (
 )
 
 
-def make_archive(source: GitSource, archive: Path, *, may_be_public: bool) -> bool:
+def make_archive(source: GitSource, archive: Path, *, may_be_public: bool, max_bytes: int) -> bool:
     """Fetch a commit into a new archive; return whether it is public.
 
     It is if it `may_be_public`, and has come without any credentials. The folder of the archive
-    is used for temporary files. The caller has checked `source.location` and `source.commit`.
+    is used for temporary files, and git may fetch up to `max_bytes` into it. The caller has
+    checked `source.location` and `source.commit`.
     """
     repository = archive.with_name("fetched.git")
     create_repository(repository)
     is_public = False
     if may_be_public:
         with suppress(RepositoryUnusable):
-            _fetch(repository, source, _anonymous(repository, source.url))
+            _fetch(repository, source, _anonymous(repository, source.url), max_bytes)
             is_public = True
     if not is_public:
-        _fetch(repository, source, as_user(os.environ))
+        _fetch(repository, source, as_user(os.environ), max_bytes)
     _check_complete(repository, source.commit)
     tags = _tags(repository, source.commit)
     wanted = "".join(f"{line[:40]}\n" for line in (source.commit, *tags))
@@ -99,18 +100,19 @@ def _anonymous(repository: Path, url: str) -> dict[str, str]:
     return with_settings(isolated() | network, settings)
 
 
-def _fetch(repository: Path, source: GitSource, environ: Mapping[str, str]) -> None:
+def _fetch(repository: Path, source: GitSource, environ: Mapping[str, str], max_bytes: int) -> None:
     environ = {"GIT_HTTP_LOW_SPEED_LIMIT": "1", "GIT_HTTP_LOW_SPEED_TIME": "120", **environ}
     # A stranger's project must not get the values of variables, so credential helpers are used.
     url = source.plain_url if "$" in source.url else source.url
     fetch = ("fetch", "--quiet", "--tags", "--no-recurse-submodules", "--", url)
     try:
-        git(repository, *fetch, source.commit, environ=environ)
+        git(repository, *fetch, source.commit, environ=environ, max_bytes=max_bytes)
     except RepositoryUnusable as error:
         if source.commit not in error.message:
             raise
         # Not every server gives out a commit by its id.
-        git(repository, *fetch, "+refs/heads/*:refs/remotes/origin/*", environ=environ)
+        branches = "+refs/heads/*:refs/remotes/origin/*"
+        git(repository, *fetch, branches, environ=environ, max_bytes=max_bytes)
 
 
 def _check_complete(repository: Path, commit: str) -> None:
@@ -190,5 +192,6 @@ def check_out(repository: Path, commit: str, folder: Path) -> None:
     """Write the files of a commit into a new folder. No hook or filter runs."""
     _entries(repository, commit)
     folder.mkdir()
-    environ = isolated() | {"GIT_WORK_TREE": str(folder)}
+    # Other commands may use the repository at the same time, so the index is not written there.
+    environ = isolated() | {"GIT_WORK_TREE": str(folder), "GIT_INDEX_FILE": f"{folder}.index"}
     git(repository, "read-tree", "--reset", "-u", commit, environ=environ)

@@ -15,8 +15,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, NamedTuple
 
+from dpip.base.git import RepositoryUnusable
 from dpip.client.git.archives import add_archive, create_repository
-from dpip.client.git.program import RepositoryUnusable
 from dpip.home import Home, disk_errors
 from dpip.ipc.admin import Admin, connect
 from dpip.ipc.messages import read_json, request

@@ -18,11 +18,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.base.git import RepositoryUnusable, as_user, git, with_settings
 from dpip.base.git_sources import sources_in
 from dpip.base.threads import in_parallel
 from dpip.client import control
 from dpip.client.git.from_node import NodeRepositories, StoredCommit
-from dpip.client.git.program import RepositoryUnusable, as_user, git, with_settings
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -42,13 +42,22 @@ _WITH_REQUIREMENTS = ("*pyproject.toml", "*setup.py", "*setup.cfg", "*requiremen
 
 
 class Redirects:
-    """The stored repositories for one command. `environ` has its variables without dpip's proxy."""
+    """The stored repositories for one command. `environ` has its variables without dpip's proxy.
+
+    If the command or the node is `offline`, no host is asked.
+    """
 
     def __init__(
-        self, home: Path, link: NodeLink, environ: Mapping[str, str], report: ProxyReport
+        self,
+        home: Path,
+        link: NodeLink,
+        environ: Mapping[str, str],
+        report: ProxyReport,
+        *,
+        offline: bool = False,
     ) -> None:
         self._node = NodeRepositories(home, link)
-        self._is_offline = control.health(link.node.url).get("offline")
+        self._is_offline = offline or control.health(link.node.url).get("offline")
         self._environ = environ
         self._report = report
         self._sources: dict[GitSource, StoredCommit | None] = {}
@@ -81,6 +90,12 @@ class Redirects:
             # that turns it off was experimental.
             poetry = ("POETRY_SYSTEM_GIT_CLIENT", "POETRY_EXPERIMENTAL_SYSTEM_GIT_CLIENT")
             yield with_settings(count, {"include.path": str(path)}) | dict.fromkeys(poetry, "true")
+
+    def repository_for(self, source: GitSource) -> Path | None:
+        """Return the repository that replaces the host of one dependency; None to use the host."""
+        if source.location:
+            self._add([source])
+        return self._repositories.get(source.location)
 
     def _add(self, sources: Collection[GitSource]) -> list[GitSource]:
         """Unpack what has to replace a host; return the git dependencies that it has in turn."""

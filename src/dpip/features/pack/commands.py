@@ -76,6 +76,7 @@ def run(args: argparse.Namespace) -> int:
             plan = planner.plan(platforms, others_if_pure=platforms == [None] and not args.platform)
             if lock is not None:
                 lock.check_sources(wheels.from_indexes)
+                lock.check_commits(wheels.from_git)
             body = archive.pack(plan, system_packages=bool(given.inputs.excluded))
     except CannotPack as error:
         if lock is not None and not error.hint:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from dpip.base.git_sources import GitSource, requirement_url
 from dpip.base.http.urls import index_root, local_path
 from dpip.client.project_indexes import read_toml
 from dpip.features.pack.errors import CannotPack
@@ -25,13 +26,14 @@ from dpip.resolver.search.facts import PackageSource, Requirement
 from dpip.resolver.without_builds import read_lock
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Set
+    from collections.abc import Iterable, Iterator, Set
 
     from dpip.features.resolve.inputs import CommandInputs
-    from dpip.resolver import IndexConfig, ResolveRequest
+    from dpip.resolver import IndexConfig, Pin, ResolveRequest
 
 LOCK_NAMES = ("uv.lock", "poetry.lock", "pdm.lock", "pylock.toml", "Pipfile.lock")
 """If a project has several, the first counts."""
+_COMMIT = re.compile("[0-9a-f]{40,64}")
 
 
 class ProjectLock:
@@ -42,6 +44,7 @@ class ProjectLock:
         self._text = given.files.text(path)
         self._project = read_toml(path.with_name(PROJECT_FILE))
         self._config = given.index_config
+        self._overridden = {each.requirement.name for each in given.inputs.overrides}
         self.packages = locked_packages(path.name, self._text)
 
     @classmethod
@@ -52,9 +55,10 @@ class ProjectLock:
     def index_config(self) -> IndexConfig:
         """Return the command's configuration, with which the locked files and commits are found."""
         commits = tuple(
-            (f"git+{git.url}@*#subdirectory={git.subdirectory}", git.commit)
+            (f"{requirement_url(git.url)}{suffix}#subdirectory={git.subdirectory}", git.commit)
             for package in self.packages
-            if (git := package.repository) and re.fullmatch("[0-9a-f]{40,64}", git.commit)
+            if (git := package.repository) and _COMMIT.fullmatch(git.commit)
+            for suffix in _revision_suffixes(git.revision)
         )
         # pdm.lock names no index. With hashes, it does not matter which one provides a file.
         anywhere = frozenset(each.name for each in self.packages if each.hashes and not each.index)
@@ -106,6 +110,29 @@ class ProjectLock:
                 " requirements would take that name from an index",
                 hint="add the requirement 'NAME @ URL', or use --no-lock",
             )
+
+    def check_commits(self, pins: Iterable[Pin]) -> None:
+        """Raise CannotPack if a package from git has another commit than the locked one."""
+        for pin in pins:
+            locked = {
+                package.repository.commit
+                for package in self.packages
+                if package.name == pin.name and package.repository
+                if _COMMIT.fullmatch(package.repository.commit)
+            }
+            commit = GitSource.of_requirement(pin.file.url).revision
+            if locked and commit not in locked and pin.name not in self._overridden:
+                raise CannotPack(
+                    f"{self.name} has {pin.name} at the commit {min(locked)}, but the requirements"
+                    f" name another repository or revision, which is at {commit}"
+                )
+
+
+def _revision_suffixes(revision: str | None) -> tuple[str, ...]:
+    """Return how the URL of a requirement may end if it names the revision that was locked."""
+    if revision is None:
+        return ("@*",)
+    return ("", "@HEAD") if revision in {"", "HEAD"} else (f"@{revision}",)
 
 
 def _possible_locks(given: CommandInputs) -> Iterator[Path]:

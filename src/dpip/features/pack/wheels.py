@@ -71,11 +71,14 @@ class WheelReader:
         self._failed: dict[CandidateFile, BuildFailed] = {}
         self.from_indexes: set[str] = set()
         """The projects that were read and are not direct references."""
+        self.from_git: list[Pin] = []
+        """The pins that were read and come from a repository."""
 
     def read(self, pins: Sequence[Pin]) -> list[PackedWheel]:
         """Return the wheel of each pin. Raises CannotPack, and errors of downloads and builds."""
         self.from_indexes.update(pin.name for pin in pins if not pin.url)
         new = [pin for pin in pins if pin.file not in self._read]
+        self.from_git += [pin for pin in new if pin.url.startswith("git+")]
         in_parallel((partial(self._add, pin) for pin in new), MAX_TRANSFERS)
         return [self._read[pin.file] for pin in pins]
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base.errors import UsageError
+from dpip.base.errors import DpipError, UsageError
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json, add_targets
 from dpip.cli.output import print_result
@@ -54,7 +54,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add_targets(add)
     mode = parser.add_mutually_exclusive_group().add_argument
-    mode("--check", action="store_true", help="Download nothing, and say what is missing")
+    mode("--check", action="store_true", help="Only say what is missing")
     mode(
         "--build",
         action="store_true",
@@ -87,6 +87,9 @@ def run(args: argparse.Namespace) -> int:
     trials = _build(tasks, loaded, args.command_table, quiet=args.quiet) if args.build else []
     with args.command_table.open_snapshots(loaded) as snapshots:
         answers = _with_reasons(readiness.check(tasks, loaded, snapshots), fetched, trials)
+    team_notes: list[str] = []
+    if args.check and any(answer.missing for answer in answers) and team_snapshots(loaded):
+        answers, team_notes = _with_team(tasks, answers, loaded, args)
     by_file: dict[Path, Answers] = {}
     by_folder: dict[Path, Answers] = {}
     for task, answer in zip(tasks, answers, strict=True):
@@ -108,13 +111,37 @@ def run(args: argparse.Namespace) -> int:
         lines.append(
             f"{unknown} unknown: `dpip prefetch --build` finds out, and runs the project's code"
         )
-    if args.check and OfflineStatus.MISSING in statuses and team_snapshots(loaded):
-        lines.append(
-            "Only what is on this machine was counted. The snapshots of the team's node may have"
-            " the rest: `dpip prefetch` fetches it from there, and says what they lack"
-        )
-    print_result(result, *lines, as_json=args.json, is_prose=True)
+    print_result(result, *lines, *team_notes, as_json=args.json, is_prose=True)
     return int(statuses.count(OfflineStatus.READY) < len(listed))
+
+
+def _with_team(
+    tasks: list[InstallTask], local: list[OfflineAnswer], loaded: Settings, args: argparse.Namespace
+) -> tuple[list[OfflineAnswer], list[str]]:
+    """Return the answers of --check with the snapshots of a closed team, and lines that say so.
+
+    Behind an air gap, a member installs from the team's node, so it need not store the files.
+    """
+    not_asked = "Only what is on this machine was counted, and not the snapshots of the team: {}"
+    try:
+        node = control.ensure_running(loaded)
+        if control.health(node.url).get("offline"):
+            return local, [not_asked.format("the node works offline")]
+        if problem := control.admin(loaded.home).get("team")["problem"]:
+            return local, [not_asked.format(printable(problem["message"]))]
+        plans = prefetch(tasks, loaded, quiet=args.quiet, with_wheels=False).plans
+    except DpipError as error:
+        return local, [not_asked.format(printable(error.message))]
+    # The node has now stored those pages of the snapshots that the plans need.
+    with args.command_table.open_snapshots(loaded) as snapshots:
+        of_team = readiness.check_with_team(tasks, plans, loaded, snapshots)
+    answers = [new if own.missing else own for own, new in zip(local, of_team, strict=True)]
+    remote = {name for answer in answers for name in answer.on_team_node}
+    note = (
+        f"This needs the team's node for {counted(len(remote), 'file')}; to install away from it,"
+        " run `dpip prefetch` first"
+    )
+    return answers, [note] if remote else []
 
 
 def _with_reasons(
@@ -140,6 +167,7 @@ def _as_json(folder: Path, answers: Answers) -> dict[str, Any]:
         "pythons": [python for python in pythons if python not in failing],
         "missing": list(dict.fromkeys(line for answer in each for line in answer.missing)),
         "unknown": list(dict.fromkeys(line for answer in each for line in answer.unknown)),
+        "on_team_node": sorted({name for answer in each for name in answer.on_team_node}),
         "proved_by": list(dict.fromkeys(answer.proved_by for answer in each if answer.proved_by)),
     }
 

@@ -52,11 +52,13 @@ def prefetch(
     *,
     quiet: bool,
     keep: Callable[[Sequence[Plan]], None] = lambda _: None,
+    with_wheels: bool = True,
 ) -> PrefetchResult:
     """Fetch the missing files of projects. What fails is reported, and does not stop the rest.
 
     Without `cache_extra_indexes`, everything is looked up on upstream. `keep` gets the plan of each
-    task before its files are downloaded. `quiet` hides the progress.
+    task before its files are downloaded. `quiet` hides the progress. Unless it is `with_wheels`,
+    only what the plans depend on is fetched: pages, metadata, source archives and repositories.
     """
     node = HomeNode(settings, ensure_current(settings))
     upstream, known = index_root(node.upstream_url), node.answers_for()
@@ -86,6 +88,7 @@ def prefetch(
             # room for the last.
             keep(plans)
             missing = stored.missing(by_filename(files.values()))
+            missing = [file for file in missing if with_wheels or file.kind != "wheel"]
             if not missing:
                 break
             errors = client.download(missing)
@@ -100,7 +103,8 @@ def prefetch(
         arrived = stored.urls.stored_since(files.values(), began)
         result.files = list({file.url: file for file in (*arrived, *result.files)}.values())
         # `uv add` and `poetry add` resolve for all environments.
-        client.store_metadata({file for task in tasks for file in planner.other_wheels(task)})
+        if with_wheels:
+            client.store_metadata({file for task in tasks for file in planner.other_wheels(task)})
     result.plans = plans
     for plan in plans:
         lacking = by_filename(plan.files & failed.keys())

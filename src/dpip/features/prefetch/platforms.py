@@ -120,20 +120,35 @@ def coverage(filenames: Iterable[str]) -> list[str]:
             continue
         pythons = {f"3.{tag[3:]}" for tag in wheel.pythons if tag.startswith(("cp3", "pp3"))}
         for tag in map(PlatformTag.parse, wheel.platforms):
-            entry = _PlatformWheel(release, tag.version, pythons, "abi3" in wheel.abis)
+            entry = _PlatformWheel(filename, release, tag.version, pythons, "abi3" in wheel.abis)
             by_platform.setdefault(tag._replace(version=()), []).append(entry)
-    lines = []
-    for platform in sorted(by_platform):
+    usable = {
+        platform: [x for tag, some in by_platform.items() if platform.supports(tag) for x in some]
+        for platform in sorted(by_platform)
         # A universal2 wheel counts for arm64. It does not show that x86_64 is covered too.
-        if not any(other != platform and other.supports(platform) for other in by_platform):
-            wheels = [
-                x for tag, some in by_platform.items() if platform.supports(tag) for x in some
-            ]
-            lines.append(_covered(platform, wheels, portable))
-    return lines
+        if not any(other != platform and other.supports(platform) for other in by_platform)
+    }
+    return [
+        _covered(platform, wheels, portable)
+        for platform, wheels in usable.items()
+        if not any(_is_incidental(wheels, others, portable) for others in usable.values())
+    ]
+
+
+def _is_incidental(
+    wheels: list[_PlatformWheel], others: list[_PlatformWheel], portable: set[str]
+) -> bool:
+    """Return whether a platform has only wheels of another one, and lacks some of its releases.
+
+    For example, maturin has one wheel for both glibc and musl. That does not give Alpine a numpy.
+    """
+    are_shared = {each.filename for each in wheels} <= {each.filename for each in others}
+    available = portable.union(each.release for each in wheels)
+    return are_shared and any(each.release not in available for each in others)
 
 
 class _PlatformWheel(NamedTuple):
+    filename: str
     release: str
     """Such as "lamp 1.0"."""
     needs: SystemVersion

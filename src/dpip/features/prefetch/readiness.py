@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.features.prefetch.planner import Planner
+from dpip.features.prefetch.planner import Plan, Planner
 from dpip.features.prefetch.platforms import system_of
 from dpip.features.prefetch.repositories import Repositories
 from dpip.features.prefetch.stored_packages import offline_packages
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
     from pathlib import Path
 
-    from dpip.features.prefetch.planner import Plan
     from dpip.features.prefetch.projects import InstallTask
     from dpip.features.prefetch.stored_packages import SnapshotFiles, StoredPackages
     from dpip.settings import Settings
@@ -51,6 +50,8 @@ class OfflineAnswer:
     unknown: list[str] = field(default_factory=list)
     proved_by: str = ""
     """The command that has succeeded without the network."""
+    on_team_node: list[str] = field(default_factory=list)
+    """The names of the files that a member has yet to get from its team's snapshots."""
 
     @property
     def status(self) -> OfflineStatus:
@@ -76,11 +77,29 @@ def check(
     trials = [_trial(task, results.get(_key(task))) for task in tasks]
     with (
         offline_packages(tasks, settings, snapshots) as stored,
-        Repositories(settings) as repositories,
+        Repositories(settings, snapshots=snapshots) as repositories,
     ):
         planner = Planner(stored)
         plans = [repositories.plan(planner, task) for task in tasks]
         return [_answer(*each, stored) for each in zip(plans, trials, strict=True)]
+
+
+def check_with_team(
+    tasks: Sequence[InstallTask],
+    plans: Sequence[Plan],
+    settings: Settings,
+    snapshots: SnapshotFiles | None,
+) -> list[OfflineAnswer]:
+    """Return the answers for `plans` that a member has made with the pages of its closed team."""
+    answers = []
+    with offline_packages(tasks, settings, snapshots) as stored:
+        for plan in plans:
+            absent = stored.missing(plan.files)
+            remote = {file for file in absent if stored.for_file(file).is_offered_by_snapshot(file)}
+            answer = _answer(Plan(plan.files - remote, plan.problems, plan.doubts), None, stored)
+            answer.on_team_node = sorted(file.filename for file in remote)
+            answers.append(answer)
+    return answers
 
 
 def _answer(plan: Plan, trial: Trial | None, stored: StoredPackages) -> OfflineAnswer:

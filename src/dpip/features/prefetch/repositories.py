@@ -17,13 +17,13 @@ from urllib.parse import parse_qsl
 from msgspec import structs
 
 from dpip.base.errors import DpipError
+from dpip.base.git import RepositoryUnusable
 from dpip.base.git_sources import PUBLIC_FORGES, GitSource, sources_in
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root
 from dpip.client.command_files import read_text
 from dpip.client.git.archives import add_archive, check_out, create_repository, make_archive
 from dpip.client.git.from_node import MAX_ARCHIVES, NodeRepositories
-from dpip.client.git.program import RepositoryUnusable
 from dpip.features.prefetch.build_needs import BUILD_FILES, build_needs
 from dpip.features.prefetch.excluded import request_without
 from dpip.resolver import UserRequirement
@@ -39,11 +39,13 @@ from dpip.resolver.search.facts import CandidateFile
 from dpip.resolver.without_builds import not_fetched
 from dpip.store.content_store import opened
 from dpip.store.databases import Databases
+from dpip.store.repositories import archives_of_commit
 
 if TYPE_CHECKING:
     from dpip.client.node_link import NodeLink
     from dpip.features.prefetch.planner import Plan, Planner
     from dpip.features.prefetch.projects import InstallTask
+    from dpip.features.prefetch.stored_packages import SnapshotFiles
     from dpip.resolver.search.facts import Requirement
     from dpip.settings import Settings
 
@@ -52,11 +54,21 @@ MAX_REQUIRED = 200
 
 
 class Repositories(ExitStack):
-    """Temporary checkouts of stored commits. With a `link` to the node, it fetches missing ones."""
+    """Temporary checkouts of stored commits.
 
-    def __init__(self, settings: Settings, link: NodeLink | None = None) -> None:
+    With a `link` to the node, it fetches missing ones. Without one, it looks where the node would:
+    among the archives of the home, and then among the files of its `snapshots`.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        link: NodeLink | None = None,
+        snapshots: SnapshotFiles | None = None,
+    ) -> None:
         super().__init__()
         self._settings = settings
+        self._snapshots = snapshots
         self._node = NodeRepositories(settings.home, link) if link else None
         self._checkouts: dict[str, tuple[CandidateFile, Path] | str] = {}
 
@@ -72,32 +84,42 @@ class Repositories(ExitStack):
         if not source.location:
             raise RepositoryUnusable("dpip fetches only plain https, http, ssh and git URLs")
         if not source.commit:
-            raise RepositoryUnusable("it is not pinned to a commit by the full id of 40 digits")
+            raise RepositoryUnusable(
+                "it is not pinned to a commit by the full id of 40 digits; write that id after the"
+                " URL, as in URL@COMMIT, or lock the project"
+            )
         if source.project not in self._checkouts:
             try:
-                files = [self._fetched(source, self._node)] if self._node else self._stored(source)
-                self._checkouts[source.project] = self._first_valid(files, source.commit)
+                node = self._node
+                file, repository = self._fetched(source, node) if node else self._stored(source)
+                tree = self._new_folder() / "tree"
+                check_out(repository, source.commit, tree)
+                self._checkouts[source.project] = file, tree
             except DpipError as error:
                 self._checkouts[source.project] = error.message
         if isinstance(result := self._checkouts[source.project], str):
             raise RepositoryUnusable(result)
         return result
 
-    def _first_valid(self, files: list[CandidateFile], commit: str) -> tuple[CandidateFile, Path]:
-        for file in files[:-1]:
-            with suppress(DpipError):
-                return file, self._check_out(file, commit)
-        return files[-1], self._check_out(files[-1], commit)
-
-    def _stored(self, source: GitSource) -> list[CandidateFile]:
-        query = "SELECT filename, sha256 FROM archives WHERE filename GLOB ? ORDER BY stored_at"
+    def _stored(self, source: GitSource) -> tuple[CandidateFile, Path]:
+        """Return the first valid archive of a commit in the home, and a repository made from it."""
+        listed = self._snapshots(source.project) if self._snapshots else ()
         with Databases(self._settings.home) as databases:
-            rows = databases.catalog.read(query, f"{source.project.replace('-', '_')}-*.zip")
-        if not rows:
-            raise RepositoryUnusable(f"its commit {source.commit} is not stored")
-        return [_candidate(*row) for row in rows[:MAX_ARCHIVES]]
+            catalog = databases.catalog
+            files = archives_of_commit(catalog, source.project)
+            files += [
+                (x.filename, x.sha256) for x in listed if x.sha256 and catalog.archive(x.sha256)
+            ]
+        problem: DpipError = RepositoryUnusable(f"its commit {source.commit} is not stored")
+        for filename, sha256 in list(dict.fromkeys(files))[:MAX_ARCHIVES]:
+            try:
+                return _candidate(filename, sha256), self._unpacked(sha256, source.commit)
+            except DpipError as error:
+                problem = error
+        raise problem
 
-    def _fetched(self, source: GitSource, node: NodeRepositories) -> CandidateFile:
+    def _fetched(self, source: GitSource, node: NodeRepositories) -> tuple[CandidateFile, Path]:
+        """Return the same from the node, which is given the commit if it lacks it."""
         with node.temporary_folder() as folder:
             archive = folder / "archive.zip"
             try:
@@ -106,26 +128,31 @@ class Repositories(ExitStack):
                 if self._settings.offline:
                     raise
                 hosts = PublicHosts((*PUBLIC_FORGES, *self._settings.public_hosts))
-                is_public = make_archive(source, archive, may_be_public=hosts.lists(source.url))
+                is_public = make_archive(
+                    source,
+                    archive,
+                    may_be_public=hosts.lists(source.url),
+                    max_bytes=self._settings.max_file_size,
+                )
                 stored = node.store(source, archive, is_public=is_public)
             else:
                 # It may be only on the team's server, even if it has been unpacked before.
                 with archive.open("wb") as file:
                     node.download(stored, file)
-        return _candidate(stored.filename, stored.sha256)
+        return _candidate(stored.filename, stored.sha256), node.unpacked([stored])
 
-    def _check_out(self, file: CandidateFile, commit: str) -> Path:
+    def _new_folder(self) -> Path:
         temporary = tempfile.TemporaryDirectory(prefix="dpip-git-", ignore_cleanup_errors=True)
-        folder = Path(self.enter_context(temporary)).resolve()
-        create_repository(repository := folder / "repository.git")
-        sha256 = file.sha256 or ""
+        return Path(self.enter_context(temporary)).resolve()
+
+    def _unpacked(self, sha256: str, commit: str) -> Path:
+        create_repository(repository := self._new_folder() / "repository.git")
         with (
             opened(self._settings.home) as archives,
             (archives.files.find(sha256) or archives.open(sha256)).open() as archive,
         ):
             add_archive(repository, archive, commit)
-        check_out(repository, commit, folder / "tree")
-        return folder / "tree"
+        return repository
 
 
 def _candidate(filename: str, sha256: str) -> CandidateFile:

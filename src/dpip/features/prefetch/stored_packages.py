@@ -164,10 +164,20 @@ class StoredIndex:
         return [self._why_not(file.key, filename) for file in records]
 
     def _why_not(self, key: str, filename: str) -> str:
-        notice = self._guard and self._guard.about_file(key, filename)
-        if notice and notice.kind is NoticeKind.BLOCKED:
-            return notice.message
+        if reason := self._why_blocked(key, filename):
+            return reason
         return "" if self._catalog.stored_keys([key]) else f"{filename} is not stored"
+
+    def _why_blocked(self, key: str, filename: str) -> str:
+        notice = self._guard and self._guard.about_file(key, filename)
+        return notice.message if notice and notice.kind is NoticeKind.BLOCKED else ""
+
+    def is_offered_by_snapshot(self, file: CandidateFile) -> bool:
+        """Return whether a snapshot lists a file that is not blocked. It need not be stored."""
+        key = self._key_of(file)
+        names = (project_from_filename(file.filename) or "", project_for_hash(key))
+        is_listed = any(each.sha256 == key for name in names for each in self.in_snapshots(name))
+        return is_listed and not self._why_blocked(key, file.filename)
 
     def record(self, file: CandidateFile) -> FileRecord | None:
         """Return what the catalog knows of a file."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import time
 from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -23,6 +24,7 @@ from dpip.resolver import ResolveCache, Resolver
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
+    from dpip.base.git_sources import GitSource
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.features.resolve.options import ResolveOptions
     from dpip.resolver import Explanation, Pin, Solution
@@ -95,8 +97,10 @@ def open_resolver(
         cache = ResolveCache(
             None if options.no_cache else _database_in(directory), warn=options.warn
         )
+        stored = lru_cache(partial(_stored_repository, given))
         try:
-            yield stack.enter_context(closing(Resolver(config, cache, directory, began, progress)))
+            resolver = Resolver(config, cache, directory, began, progress, stored_repository=stored)
+            yield stack.enter_context(closing(resolver))
         except HttpFailure as error:
             if given.node is not None:
                 from dpip.client.failure import failure_reason  # noqa: PLC0415 - rarely needed
@@ -105,6 +109,23 @@ def open_resolver(
             raise
         for line in proxy.warnings(offline=config.offline) if proxy else ():
             options.warn(line)
+
+
+def _stored_repository(given: CommandInputs, source: GitSource) -> Path | None:
+    """Return the node's copy of a pinned commit, if it has to replace the host."""
+    if given.node is None:
+        return None
+    from dpip.client.git.redirects import Redirects  # noqa: PLC0415 - rarely needed
+    from dpip.client.proxy_report import ProxyReport  # noqa: PLC0415 - the same
+
+    node = given.node
+    report = ProxyReport()
+    offline = given.index_config.offline
+    redirects = Redirects(node.settings.home, node.link, os.environ, report, offline=offline)
+    repository = redirects.repository_for(source)
+    for error in report.repository_errors:
+        given.options.warn(f"cannot use a stored copy of {error}")
+    return repository
 
 
 def _locked_hashes(

@@ -29,7 +29,7 @@ import msgspec
 
 from dpip.base.handlers.requests import base_path, header
 from dpip.base.http.urls import location_of, may_hold_token, without_credentials
-from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS, RELAY, RelayContext
+from dpip.ipc.relay_protocol import FOLLOWED_FILES, INDEX_FOR_LOCKS, RELAY, RelayContext
 from dpip.node.relay.errors import NoPublicUrls, NotOnThisIndex, PrivateIndexNotNamed
 from dpip.simple.codecs import served_urls
 from dpip.simple.page import LOCKED_FILES, LockedFiles
@@ -57,8 +57,6 @@ _UV_RESOLVES = re.compile(
 """User agents of uv where it needs the files on a page, and may write their URLs."""
 _UV_BUILDS = re.compile(r'uv/.*"subcommand":\["(?:sync|run|build)"')
 """Those among them that need pages for build requirements, even if the lock file is current."""
-FOLLOWED_FILES = "/dpip-followed-index/"
-"""Start of the paths of files that only a followed index has; key and file name follow."""
 
 
 @dataclass(frozen=True)

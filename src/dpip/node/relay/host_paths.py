@@ -20,13 +20,13 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import decoded_location, location_of
-from dpip.ipc.relay_protocol import FOLLOWED_PROJECT
+from dpip.ipc.relay_protocol import FOLLOWED_FILES, FOLLOWED_PROJECT
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.access.sessions import has_token
 from dpip.node.default_indexes import JSON_API
 from dpip.node.extended_pages import ExtendedPages
 from dpip.node.relay.errors import NotFollowed, NotForPackages
-from dpip.node.relay.host_links import FOLLOWED_FILES, HostLinks, HostRequest, relative_prefix
+from dpip.node.relay.host_links import HostLinks, HostRequest, relative_prefix
 from dpip.node.relay.responses import with_notes
 from dpip.simple.codecs import render
 from dpip.simple.model import with_files

@@ -68,7 +68,9 @@ class SnapshotFallback:
         """Return the same for an extra index that is not asked, because the name is private.
 
         It may be the very index from which the package went into a snapshot. If that can be
-        reached, only a lock file with the package's hash shows this.
+        reached, only a lock file with the package's hash shows this. If it cannot, a hash is not
+        required, because builds and unlocked projects have none. The files are still those of the
+        name's one source, and the command warns that a new lock file may name the wrong index.
         """
         files = await self._files_of(name)
         if files and await self._has_host(request):

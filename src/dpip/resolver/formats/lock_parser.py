@@ -62,6 +62,8 @@ class LockedRepository(msgspec.Struct, frozen=True):
     """The locked commit; empty if the lock file has none."""
     subdirectory: str = ""
     """The folder of the project in the repository; empty for its root."""
+    revision: str | None = None
+    """The branch, tag or commit as required; empty for the default branch, None if unknown."""
 
 
 class LockedPackage(msgspec.Struct, frozen=True):
@@ -142,7 +144,9 @@ class _UvSource(msgspec.Struct, frozen=True):
             return None
         address, _, commit = self.git.partition("#")
         url, _, query = address.partition("?")
-        return LockedRepository(url, commit, dict(parse_qsl(query)).get("subdirectory", ""))
+        fields = dict(parse_qsl(query))
+        revision = fields.get("rev") or fields.get("tag") or fields.get("branch", "")
+        return LockedRepository(url, commit, fields.get("subdirectory", ""), revision)
 
 
 class UvDependency(msgspec.Struct):
@@ -261,7 +265,9 @@ class PylockPackage(msgspec.Struct):
         archive = self.archive or FileEntry()
         repository = None
         if (vcs := self.vcs) and vcs.type == "git":
-            repository = LockedRepository(vcs.url or vcs.path, vcs.commit_id, vcs.subdirectory)
+            repository = LockedRepository(
+                vcs.url or vcs.path, vcs.commit_id, vcs.subdirectory, vcs.requested_revision or None
+            )
         return LockedPackage(
             normalize(self.name),
             self.version,
@@ -295,6 +301,7 @@ class _PoetrySource(msgspec.Struct):
     type: str = "legacy"
     """An index has the type "legacy"."""
     url: str = ""
+    reference: str | None = None
     resolved_reference: str = ""
     subdirectory: str = ""
 
@@ -327,7 +334,9 @@ class PoetryPackage(msgspec.Struct):
             case "url" | "file":
                 return replace(package, url=source.url, archive=source.url)
             case "git":
-                git = LockedRepository(source.url, source.resolved_reference, source.subdirectory)
+                git = LockedRepository(
+                    source.url, source.resolved_reference, source.subdirectory, source.reference
+                )
                 return replace(package, url=source.url, repository=git)
         return replace(package, url=source.url)
 
@@ -358,6 +367,7 @@ class PdmPackage(msgspec.Struct):
     url: str = ""
     path: str = ""
     git: str = ""
+    ref: str = ""
     revision: str = ""
     subdirectory: str = ""
 
@@ -367,7 +377,7 @@ class PdmPackage(msgspec.Struct):
 
     def locked(self) -> LockedPackage:
         """Return the package in the form that all formats share."""
-        repository = LockedRepository(self.git, self.revision, self.subdirectory)
+        repository = LockedRepository(self.git, self.revision, self.subdirectory, self.ref)
         return LockedPackage(
             normalize(self.name),
             self.version,

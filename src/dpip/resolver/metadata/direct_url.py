@@ -6,7 +6,6 @@ An archive without a hash in its URL is downloaded to compute one, because a loc
 from __future__ import annotations
 
 import os
-import subprocess
 import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -15,9 +14,10 @@ from urllib.parse import unquote, urlsplit
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
+from dpip.base.git import RepositoryUnusable, git_in_work_tree
+from dpip.base.git_sources import GitSource
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline
 from dpip.base.http.urls import local_path, path_of, without_credentials
-from dpip.base.system.programs import as_in_shell
 from dpip.resolver.errors import BadMetadata, BuildFailed, HashMismatch
 from dpip.resolver.fetch.downloads import check_hashes
 from dpip.resolver.locations import fragment, same_place, split_revision, without_password
@@ -38,7 +38,7 @@ from dpip.resolver.search.request import ALL
 from dpip.resolver.search.sources import sources_of
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from dpip.resolver.config import IndexConfig
     from dpip.resolver.fetch.downloads import Downloads
@@ -58,11 +58,13 @@ class DirectUrlReader:
         downloads: Downloads,
         metadata: MetadataReader,
         sources: SdistReader,
+        stored_repository: Callable[[GitSource], Path | None],
     ) -> None:
         self._config = config
         self._downloads = downloads
         self._metadata = metadata
         self._sources = sources
+        self._stored_repository = stored_repository
 
     def read(self, url: str) -> DirectReference | UnavailableFact:
         """Return the package at a URL. Its fragment may contain hashes and a subdirectory."""
@@ -172,20 +174,26 @@ class DirectUrlReader:
         return [each for each in sources if each.name not in {project.name, *ignored}]
 
     def _checked_out(self, url: str, directory: Path) -> tuple[ProjectFolder, str]:
-        if self._config.offline:
-            raise NotOffline(f"{without_credentials(url)}: cannot read a repository with --offline")
         repository, revision = split_revision(url)
         locked = self._locked_commit(url)
+        revision = locked or unquote(revision) or "HEAD"
+        if stored := self._stored_repository(GitSource(repository, revision)):
+            repository = stored.as_uri()
+        elif self._config.offline:
+            raise NotOffline(
+                f"{without_credentials(url)}: with --offline, a repository must be pinned to a"
+                " commit, and be stored by `dpip prefetch` or a snapshot"
+            )
         try:
-            commit = check_out(repository, locked or unquote(revision) or "HEAD", directory)
-        except BuildFailed as error:
+            commit = check_out(repository, revision, directory)
+            folder = directory / fragment(url).get("subdirectory", "")
+            project = ProjectFolder(folder, ProjectFiles(), top=directory)
+            find = project.document.find
+            if not (find("project", "version") or find("tool", "poetry", "version")):
+                _fetch_history(repository, commit, directory)
+        except RepositoryUnusable as error:
             remark = "; --upgrade-package replaces the commit in the output file" if locked else ""
             raise BuildFailed(error.message + remark) from None
-        folder = directory / fragment(url).get("subdirectory", "")
-        project = ProjectFolder(folder, ProjectFiles(), top=directory)
-        find = project.document.find
-        if not (find("project", "version") or find("tool", "poetry", "version")):
-            _fetch_history(repository, commit, directory)
         return project, commit
 
     def _locked_commit(self, url: str) -> str | None:
@@ -194,7 +202,8 @@ class DirectUrlReader:
         address, _, fields = url.partition("#")
         any_revision = f"git+{split_revision(url)[0]}@*"
         matching = []
-        for root in (address, any_revision):
+        is_pinned = bool(GitSource.of_requirement(url).commit)
+        for root in (address,) if is_pinned else (address, any_revision):
             matching += [x for known, x in commits if same_place(known, f"{root}#{fields}")]
             matching += [x for known, x in commits if same_place(known.partition("#")[0], root)]
         return next(iter(matching), None)
@@ -246,21 +255,27 @@ def _in_repository(source: PackageSource, project: ProjectFolder, url: str) -> P
 def check_out(repository: str, revision: str, tree: Path) -> str:
     """Check out one revision of a repository into `tree` and return its commit.
 
-    Fetches a single commit if the server allows that, else the whole repository.
+    Fetches a single commit if the server allows that, else the whole repository. Raises
+    RepositoryUnusable.
     """
-    _git("init", "--quiet", str(tree))
+    tree.mkdir()
+    git_in_work_tree(tree, "init", "--quiet")
     if revision.startswith("-"):
-        raise BuildFailed(f"invalid revision {revision!r}")
+        raise RepositoryUnusable(f"invalid revision {revision!r}")
     try:
-        _git("fetch", "--quiet", "--depth", "1", "--", repository, revision, cwd=tree)
-    except BuildFailed:
-        _git("fetch", "--quiet", "--tags", "--", repository, "+refs/*:refs/dpip/*", cwd=tree)
+        git_in_work_tree(tree, "fetch", "--quiet", "--depth", "1", "--", repository, revision)
+    except RepositoryUnusable:
+        git_in_work_tree(
+            tree, "fetch", "--quiet", "--tags", "--", repository, "+refs/*:refs/dpip/*"
+        )
         named = _resolve(revision, tree)
-        _git("checkout", "--quiet", "--detach", named, cwd=tree)
+        git_in_work_tree(tree, "checkout", "--quiet", "--detach", named)
     else:
-        _git("checkout", "--quiet", "--detach", "FETCH_HEAD", cwd=tree)
-    _git("submodule", "--quiet", "update", "--init", "--recursive", "--depth", "1", cwd=tree)
-    return _git("rev-parse", "HEAD", cwd=tree).strip()
+        git_in_work_tree(tree, "checkout", "--quiet", "--detach", "FETCH_HEAD")
+    git_in_work_tree(
+        tree, "submodule", "--quiet", "update", "--init", "--recursive", "--depth", "1"
+    )
+    return git_in_work_tree(tree, "rev-parse", "HEAD").strip()
 
 
 def _fetch_history(repository: str, commit: str, tree: Path) -> None:
@@ -268,37 +283,18 @@ def _fetch_history(repository: str, commit: str, tree: Path) -> None:
     if (tree / ".git" / "shallow").exists():
         fetch = "fetch", "--quiet", "--tags", "--unshallow", "--", repository
         try:
-            _git(*fetch, commit, cwd=tree)
-        except BuildFailed:
+            git_in_work_tree(tree, *fetch, commit)
+        except RepositoryUnusable:
             # Not every server gives out a commit by its name.
-            _git(*fetch, "+refs/heads/*:refs/dpip/heads/*", cwd=tree)
+            git_in_work_tree(tree, *fetch, "+refs/heads/*:refs/dpip/heads/*")
 
 
 def _resolve(revision: str, tree: Path) -> str:
     for name in (f"refs/dpip/heads/{revision}", f"refs/dpip/tags/{revision}", revision):
         try:
-            return _git("rev-parse", "--verify", "--quiet", f"{name}^{{commit}}", cwd=tree).strip()
-        except BuildFailed:
+            return git_in_work_tree(
+                tree, "rev-parse", "--verify", "--quiet", f"{name}^{{commit}}"
+            ).strip()
+        except RepositoryUnusable:
             continue
-    raise BuildFailed(f"the repository has no revision {revision!r}")
-
-
-def _git(*arguments: str, cwd: Path | None = None) -> str:
-    environment = {**os.environ, "GIT_TERMINAL_PROMPT": "0"}
-    try:
-        done = subprocess.run(
-            as_in_shell(["git", *arguments]),
-            cwd=cwd,
-            env=environment,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            encoding="utf-8",
-            errors="replace",
-            check=False,
-        )
-    except FileNotFoundError:
-        raise BuildFailed("git is not installed") from None
-    if done.returncode != 0:
-        message = (done.stderr.strip().splitlines() or ["failed"])[-1]
-        raise BuildFailed(f"git {arguments[0]}: {without_credentials(message)}")
-    return done.stdout
+    raise RepositoryUnusable(f"the repository has no revision {revision!r}")

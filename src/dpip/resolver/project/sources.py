@@ -14,6 +14,7 @@ from urllib.parse import unquote
 
 from msgspec.structs import replace
 
+from dpip.base.git_sources import requirement_url
 from dpip.resolver.formats import requirement
 from dpip.resolver.formats.pyproject import all_of, python_marker
 from dpip.resolver.locations import expand_variables, file_url, relative_path
@@ -163,10 +164,9 @@ def _direct(source: PackageSource, owner: ProjectFolder, keys: Keys) -> PackageS
 
     fragment = f"#subdirectory={text('subdirectory')}" if text("subdirectory") else ""
     if "git" in entry:
-        # git's short form of an SSH address is not a URL.
-        url = re.sub(r"^([\w.-]+@[\w.-]+):/?", r"ssh://\1/", text("git").removeprefix("git+"))
+        url = requirement_url(text("git"))
         revision = text("rev") or text("tag") or text("branch")
-        return replace(source, url=f"git+{url}{f'@{revision}' if revision else ''}{fragment}")
+        return replace(source, url=f"{url}{f'@{revision}' if revision else ''}{fragment}")
     if "url" in entry:
         return replace(source, url=text("url") + fragment)
     path = text("path") or text("file") or "."
