@@ -67,7 +67,7 @@ def test_an_image_installs_with_the_lines_of_the_guide(team: Team) -> None:
     image.run("uv sync --locked")
     assert image.installed() == expected
     index = pytorch.INDEX.replace("https://", f"{team.url}/upstream/")
-    for tool in ("pip", "uv --no-config pip"):
+    for tool in ("pip", "uv pip"):
         image.start_afresh()
         image.run(f"{tool} install --index-url {index}/ lamp")
         assert "lamp 1.0+cpu by PyTorch" in image.installed()

@@ -35,7 +35,7 @@ _VARIABLES = (
     *("PIP_REQUIREMENT", "PIP_CONSTRAINT", "PIP_BUILD_CONSTRAINT"),
     *("UV_CONSTRAINT", "UV_BUILD_CONSTRAINT", "UV_OVERRIDE"),
 )
-_LOCKS = {"poetry": "poetry.lock", "pdm": "pdm.lock", "pipenv": "Pipfile.lock"}
+LOCK_OF_TOOL = {"poetry": "poetry.lock", "pdm": "pdm.lock", "pipenv": "Pipfile.lock"}
 
 
 class CommandFiles:
@@ -183,7 +183,9 @@ def _names(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[str]:
                 (".txt", ".in", ".toml", ".lock", ".py")
             ):
                 yield arg
-    yield from (_LOCKS[tool] for arg in command[:3] if (tool := Path(arg).stem) in _LOCKS)
+    yield from (
+        LOCK_OF_TOOL[tool] for arg in command[:3] if (tool := Path(arg).stem) in LOCK_OF_TOOL
+    )
     yield from (name for variable in _VARIABLES for name in environ.get(variable, "").split())
 
 

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.client.command_files import ToolCommand
+from dpip.client.command_files import LOCK_OF_TOOL, ToolCommand
 from dpip.client.environment import run
 from dpip.client.failure import failure_reason, missing_offline
 from dpip.client.processes import package_tool
@@ -52,7 +52,7 @@ def run_through_node(
         arguments, variables = without_cert_option(command)
     report = ProxyReport()
     start = launch or run
-    poetry_lock = _poetry_lock(command)
+    lock_before = _own_lock(command)
     with environment_through_node(arguments, fallback, variables, report, additions) as environ:
         began = time.time()
         if environ:
@@ -73,22 +73,26 @@ def run_through_node(
         # https://docs.astral.sh/uv/concepts/projects/sync/
         report.followed.clear()
         report.is_locked = code == 0
-    elif poetry_lock is not None:
-        # It has no URLs of files. But it names the index of each package, and a snapshot answers
-        # for whichever index is asked first.
-        if not report.has_snapshots or _poetry_lock(command) == poetry_lock:
-            report.followed.clear()
+    elif report.followed and lock_before and _own_lock(command) == lock_before:
+        report.followed.clear()
+    elif package_tool(command) == "poetry" and not report.has_snapshots:
+        # poetry.lock has no URLs of files. It does name the index of each package, and a snapshot
+        # answers for whichever index is asked first.
+        report.followed.clear()
     elif _only_installs(command) or (code != 0 and _locks_only_on_success(command)):
         report.followed.clear()
     sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
     return code
 
 
-def _poetry_lock(command: Sequence[str]) -> str | None:
-    """Return the text of the lock file for a command of poetry; None for any other command."""
-    if package_tool(command) != "poetry":
-        return None
-    return ToolCommand(command, Path.cwd(), os.environ).project_text("poetry.lock")
+def _own_lock(command: Sequence[str]) -> str:
+    """Return the text of the lock that a command of poetry, pdm or pipenv may write, or ""."""
+    tool = ToolCommand(command, Path.cwd(), os.environ)
+    name = LOCK_OF_TOOL.get(tool.tool or "")
+    # pdm can be told to write another file.
+    if name is None or tool.values("-L", "--lockfile") or os.environ.get("PDM_LOCKFILE"):
+        return ""
+    return tool.project_text(name)
 
 
 def _is_pip(command: Sequence[str]) -> bool:

@@ -58,7 +58,7 @@ def prefetch(
 
     Without `cache_extra_indexes`, everything is looked up on upstream. `keep` gets the plan of each
     task before its files are downloaded. `quiet` hides the progress. Unless it is `with_wheels`,
-    only what the plans depend on is fetched: pages, metadata, source archives and repositories.
+    the wheels of indexes are only planned, and not downloaded.
     """
     node = HomeNode(settings, ensure_current(settings))
     upstream, known = index_root(node.upstream_url), node.answers_for()
@@ -88,7 +88,9 @@ def prefetch(
             # room for the last.
             keep(plans)
             missing = stored.missing(by_filename(files.values()))
-            missing = [file for file in missing if with_wheels or file.kind != "wheel"]
+            if not with_wheels:
+                # No page says whether an archive at a URL can be had.
+                missing = [x for x in missing if x.kind != "wheel" or stored.urls.is_place_of(x)]
             if not missing:
                 break
             errors = client.download(missing)

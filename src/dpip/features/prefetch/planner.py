@@ -450,7 +450,7 @@ def _unmet_names(request: ResolveRequest, resolver: Resolver) -> Iterator[str]:
 
 
 def _formats(task: InstallTask) -> FormatControl:
-    settings = task.needs.uv_settings
+    settings = task.needs.tool_settings
     return FormatControl(frozenset(settings.no_binary), frozenset(settings.only_binary))
 
 

@@ -31,6 +31,7 @@ from dpip.client.project_indexes import (
     user_indexes,
 )
 from dpip.features.prefetch.build_needs import BUILD_FILES, build_needs
+from dpip.features.prefetch.pdm_cutoff import apply_pdm_cutoff
 from dpip.features.prefetch.project_pythons import ENVIRONMENT, Pythons, minor
 from dpip.features.prefetch.project_tools import PIPFILE, default_index, tool_of, unread_settings
 from dpip.features.prefetch.tool_indexes import (
@@ -141,13 +142,13 @@ class Needs:
     """Whether the tool asks no index besides those pages."""
     credentials: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
     """User names and passwords by index."""
-    uv_settings: Inputs = field(default_factory=Inputs, repr=False)
-    """Some of them also limit the requirements of builds, which no lock file has."""
+    tool_settings: Inputs = field(default_factory=Inputs, repr=False)
+    """Those of uv, or the cutoff of pdm. Some also limit the requirements of builds."""
 
     @property
     def has_cutoff(self) -> bool:
-        """Whether uv accepts only files that were uploaded before some time."""
-        settings = self.uv_settings
+        """Whether the tool accepts only files that were uploaded before some time."""
+        settings = self.tool_settings
         return settings.exclude_newer is not None or bool(settings.exclude_newer_packages)
 
     def build_request(
@@ -157,9 +158,9 @@ class Needs:
         return ResolveRequest(
             requires,
             target,
-            constraints=tuple(self.uv_settings.build_constraints),
-            exclude_newer=self.uv_settings.exclude_newer,
-            exclude_newer_packages=self.uv_settings.exclude_newer_packages,
+            constraints=tuple(self.tool_settings.build_constraints),
+            exclude_newer=self.tool_settings.exclude_newer,
+            exclude_newer_packages=self.tool_settings.exclude_newer_packages,
         )
 
     def add_credentials(self, urls: Iterable[str]) -> None:
@@ -272,7 +273,7 @@ def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
     if tool == "pip":
         own = _add_pip_rule(folder, needs, configured, names_index=names_index)
     elif tool == "uv":
-        of_script = needs.uv_settings.index_strategy if is_script(project.path) else None
+        of_script = needs.tool_settings.index_strategy if is_script(project.path) else None
         strategy = uv_strategy(folder, os.environ, for_uv_pip=False, of_script=of_script)
         needs.tool_indexes = ToolIndexes(IndexRule(strategy or "first-index"))
         # uv asks the indexes in its variables before those in files.
@@ -409,7 +410,9 @@ def _read(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None
     if path.name in {"uv.lock", PROJECT_FILE}:
         # uv reports invalid settings itself.
         with suppress(UsageError):
-            apply_settings(ProjectFolder(path.parent, files), needs.uv_settings, {})
+            apply_settings(ProjectFolder(path.parent, files), needs.tool_settings, {})
+    if tool_of(path) == "pdm":
+        apply_pdm_cutoff(path.parent, os.environ, needs.tool_settings)
     if path.name == PIPFILE:
         needs.doubts.append("it has no Pipfile.lock")
     elif is_lock(path.name):
@@ -424,7 +427,7 @@ def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> 
         needs.add_indexes([index.url for index in project_indexes(path.parent)])
     needs.locked += lock.packages
     needs.others += lock.others
-    _add_settings(needs.uv_settings, needs)
+    _add_settings(needs.tool_settings, needs)
     needs.doubts += (f"the build of {name} may fetch more" for name in lock.source_archives)
     # These lock files do not list the project itself, which their tools build and install.
     own = ["."] if path.name in {"poetry.lock", "pdm.lock"} else []
@@ -465,7 +468,7 @@ def _from_other_sources(project: ProjectFolder, needs: Needs) -> Iterator[str]:
 
 def _limits_not_met(target: Target, needs: Needs) -> Iterator[str]:
     """Yield a doubt for each constraint or override of uv that a locked package does not meet."""
-    names, settings = {each.name for each in needs.locked}, needs.uv_settings
+    names, settings = {each.name for each in needs.locked}, needs.tool_settings
     for limit in (each.requirement for each in (*settings.constraints, *settings.overrides)):
         if limit.name in names and target.matches(limit.marker) and not _is_locked(limit, needs):
             yield f"the lock file lacks {limit.name}{limit.specifier}"
@@ -486,9 +489,9 @@ def _not_locked(
     """Yield a doubt for each requirement of a project that its lock file does not meet."""
     parts = list(dependencies_of(project)[1].values())
     parts += [dependency_group(project.document, name)[0] for name in group_names(project.document)]
-    overridden = {each.requirement.name for each in needs.uv_settings.overrides}
+    overridden = {each.requirement.name for each in needs.tool_settings.overrides}
     skipped = {ProjectFolder(folder, project.files).name for folder in local}
-    skipped |= {*overridden, *needs.uv_settings.excluded}
+    skipped |= {*overridden, *needs.tool_settings.excluded}
     for wanted in (each.requirement for part in parts for each in part):
         if wanted.url or wanted.name in skipped or not target.matches(wanted.marker):
             continue
@@ -544,8 +547,11 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
     except DynamicProject as error:
         needs.doubts.append(error.message)
         return
+    if tool_of(path) == "pdm":
+        for inputs, _ in parts:
+            apply_pdm_cutoff(path.parent, os.environ, inputs)
     everything, folders = parts[0]
-    needs.uv_settings.index_strategy = everything.index_strategy
+    needs.tool_settings.index_strategy = everything.index_strategy
     if is_project(path):
         needs.extras = [*filter(None, dependencies_of(ProjectFolder(path.parent, files))[1])]
     if tool_of(path) != "pip":

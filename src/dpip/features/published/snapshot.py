@@ -6,8 +6,8 @@ A snapshot has the layout of any published index (`tree.py`), and a list of its 
 
 Its CID depends on the names and bytes of the files, and on nothing else. So the pages say only what
 the files themselves say. Upload times, yanks and serials are left out: they differ between mirrors,
-and change over the years. The exception is a project with uv's `exclude-newer`: uv would accept no
-file without an upload time for its builds, so its snapshot has them.
+and change over the years. The exception is a project with `exclude-newer`: uv and pdm would choose
+no file without an upload time, so its snapshot has them.
 
 A file with a snapshot is a CAR. If it has private packages, they are a second index, under a second
 root. The blocks of that index never enter the block store, from which peers and gateways read.
