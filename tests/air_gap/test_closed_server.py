@@ -67,7 +67,8 @@ def test_an_image_installs_with_the_lines_of_the_guide(team: Team) -> None:
     image.run("uv sync --locked")
     assert image.installed() == expected
     index = pytorch.INDEX.replace("https://", f"{team.url}/upstream/")
-    for tool in ("pip", "uv pip"):
+    # As the guide says, uv takes this line only without the variables of the node's script.
+    for tool in ("pip", "env -u UV_PROXY_INDEX uv pip"):
         image.start_afresh()
         image.run(f"{tool} install --index-url {index}/ lamp")
         assert "lamp 1.0+cpu by PyTorch" in image.installed()
