@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.client.command_files import LOCK_OF_TOOL, ToolCommand
 from dpip.client.environment import run
 from dpip.client.failure import failure_reason, missing_offline
 from dpip.client.processes import package_tool
@@ -51,6 +52,7 @@ def run_through_node(
         arguments, variables = without_cert_option(command)
     report = ProxyReport()
     start = launch or run
+    lock_before = _own_lock(command)
     with environment_through_node(arguments, fallback, variables, report, additions) as environ:
         began = time.time()
         if environ:
@@ -71,10 +73,26 @@ def run_through_node(
         # https://docs.astral.sh/uv/concepts/projects/sync/
         report.followed.clear()
         report.is_locked = code == 0
+    elif report.followed and lock_before and _own_lock(command) == lock_before:
+        report.followed.clear()
+    elif package_tool(command) == "poetry" and not report.has_snapshots:
+        # poetry.lock has no URLs of files. It does name the index of each package, and a snapshot
+        # answers for whichever index is asked first.
+        report.followed.clear()
     elif _only_installs(command) or (code != 0 and _locks_only_on_success(command)):
         report.followed.clear()
     sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
     return code
+
+
+def _own_lock(command: Sequence[str]) -> str:
+    """Return the text of the lock that a command of poetry, pdm or pipenv may write, or ""."""
+    tool = ToolCommand(command, Path.cwd(), os.environ)
+    name = LOCK_OF_TOOL.get(tool.tool or "")
+    # pdm can be told to write another file.
+    if name is None or tool.values("-L", "--lockfile") or os.environ.get("PDM_LOCKFILE"):
+        return ""
+    return tool.project_text(name)
 
 
 def _is_pip(command: Sequence[str]) -> bool:
@@ -84,8 +102,7 @@ def _is_pip(command: Sequence[str]) -> bool:
 
 def _only_installs(command: Sequence[str]) -> bool:
     """Return whether a command is known to write down no URLs of files."""
-    # poetry.lock has only their names, and `pdm sync` writes no lock file.
-    if package_tool(command) == "poetry" or (package_tool(command) == "pdm" and "sync" in command):
+    if package_tool(command) == "pdm" and "sync" in command:
         return True
     is_pip = _is_pip(command) or package_tool(command) == "pip"
     has_report = any(arg.startswith("--report") for arg in command)
