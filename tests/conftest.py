@@ -124,6 +124,8 @@ def private_environment(
         if name.startswith(("DPIP_", "PIP_", "UV_", "PDM_", "POETRY_")) and name not in KEPT:
             monkeypatch.delenv(name)
     monkeypatch.setenv("DPIP_HOME", str(tmp_path / "dpip-home"))
+    # Without an active environment, dpip uses the pip on PATH, which must not be the machine's.
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     if request.node.get_closest_marker("outside") is not None:
         return
     monkeypatch.setenv("PIP_CONFIG_FILE", os.devnull)

@@ -207,6 +207,13 @@ def steps_around_tool() -> list[Callable[[ToolRun], AbstractContextManager[None]
     return [guarded_run]
 
 
+def repair_install(command: Sequence[str], environ: Mapping[str, str]) -> bool:
+    """Undo what a killed install has left for `PYTHON -m pip install …`; return whether it had."""
+    from dpip.features.install.staging import repair
+
+    return repair(command, environ)
+
+
 def run_install(command: Sequence[str], environ: Mapping[str, str], *, use_pip: bool) -> int:
     """Do the job of `PYTHON -m pip install …` or `download …`, and return its exit code.
 

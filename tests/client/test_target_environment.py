@@ -39,6 +39,33 @@ def test_priority_of_environments(environ: dict[str, str], chosen: str) -> None:
     assert target_python(environ) == Path.cwd() / chosen / "bin" / "python"
 
 
+def test_an_environment_that_only_path_selects(tmp_path: Path) -> None:
+    for name in (".venv", "opt"):
+        venv.create(name, symlinks=True)
+    path = f"{tmp_path}/opt/bin:{Path(sys.executable).parent}"
+    assert target_python({"PATH": path}) == tmp_path / "opt/bin/python"
+    assert str(tmp_path / "opt/bin/python") in pip_command("list", ["list"], {"PATH": path})
+    assert target_python({"PATH": "opt/bin"}) == tmp_path / ".venv/bin/python"
+
+
+@pytest.mark.parametrize(
+    "script", ["#!{}\n", "#!/bin/sh\n'''exec' \"{}\" $0\n", "#!/usr/bin/env bash\nexec pyenv\n"]
+)
+def test_the_python_of_the_pip_on_path_comes_before_our_own(tmp_path: Path, script: str) -> None:
+    python = tmp_path / "python3.12"
+    python.touch()
+    Path("shims").mkdir()
+    shim = f"#!/bin/sh\nprintf {python if 'pyenv' in script else 'another'}"
+    for name, text in {"pip": script.format(python), "python3": shim}.items():
+        Path("shims", name).write_text(text)
+        Path("shims", name).chmod(0o755)
+    environ = {"PATH": f"{tmp_path}/shims:{Path(sys.executable).parent}"}
+    assert target_python(environ, for_pip=True) == python
+    python.unlink()
+    with pytest.raises(NoEnvironment, match="first pip on PATH"):
+        target_python(environ, for_pip=True)
+
+
 def test_a_pip_that_cannot_lock_is_replaced_for_that_command() -> None:
     venv.create(".venv", symlinks=True)
     [packages] = Path(".venv").glob("lib/*/site-packages")

@@ -4,6 +4,9 @@ pip works on the environment in which it is installed. That is wrong for dpip wh
 installed it as a tool: nobody wants packages there. And the user's environment may have no pip, as
 after `uv venv`; dpip's own pip then works on it, with `--python`.
 
+It is also wrong if the `pip` that a shell would run belongs to another Python, as after
+`ENV PATH=/opt/venv/bin:$PATH` in a Dockerfile. So PATH comes before dpip's own Python.
+
 `./.venv` may have come with a repository. Unless the user has activated it, its Python runs only
 for pip's commands, and not even for those if git tracks it. All other commands read its files.
 """
@@ -36,6 +39,14 @@ _NO_ENVIRONMENT_OPTIONS = frozenset({"-h", "--help", "-t", "--target", "--path"}
 """Options with which these commands leave the environment alone."""
 _VERSION = r"(?m)^(?:version(?:_info)?\s*=\s*|python-)(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
 """The version of Python in pyvenv.cfg, or in the name of one of conda's records."""
+_PYTHON_PATH = rb"(?:/|[A-Za-z]:\\)%s*(?:python|pypy)[\w.]*"
+_INTERPRETER = re.compile(
+    rb"""(?:#! ?|'''exec' )(?:"(%s)"|(%s))\s""" % (_PYTHON_PATH % rb'[^"\n]', _PYTHON_PATH % rb"\S")
+)
+"""The Python that a script names: in its first line, in the second if the path is long or has a
+space, and on Windows after the launcher."""
+STAGING_FOLDER = ".dpip-staging"
+"""Where `dpip install` prepares its changes, inside an environment."""
 
 
 class NoEnvironment(DpipError):
@@ -63,7 +74,7 @@ def pip_command(
     options = {arg.partition("=")[0] for arg in arguments}
     if "--python" in options or environ.get("PIP_PYTHON"):
         return [str(environment_python(environ)), "-m", "pip", *arguments]
-    python = target_python(environ)
+    python = target_python(environ, for_pip=True)
     if python is None:
         if name in _NEED_ENVIRONMENT and options.isdisjoint(_NO_ENVIRONMENT_OPTIONS):
             raise NoEnvironment("no virtual environment found")
@@ -138,22 +149,75 @@ def _require_supported(python: Path) -> None:
             )
 
 
-def target_python(environ: Mapping[str, str]) -> Path | None:
+def target_python(environ: Mapping[str, str], *, for_pip: bool = False) -> Path | None:
     """Return the Python of the active environment, else of `./.venv`, else dpip's own.
+
+    A virtual environment counts as active also if only PATH selects it. With `for_pip`, the Python
+    of any other `pip` on PATH comes before dpip's own; finding it may start a program.
 
     Returns None instead of that of a tool environment. Raises NoEnvironment for a broken one.
     """
-    folders = [environ.get("CONDA_PREFIX"), ".venv" if is_ours(Path(".venv")) else None]
-    if environ.get("CONDA_DEFAULT_ENV") == "base":
-        # conda activates it in every shell, so the user has not chosen it.
-        folders.reverse()
-    for folder in filter(None, (environ.get("VIRTUAL_ENV"), *folders)):
-        python = environment_program(folder).absolute()
-        if python.is_file():
+    conda = environ.get("CONDA_PREFIX")
+    # conda activates it in every shell, so the user has not chosen it.
+    is_base = environ.get("CONDA_DEFAULT_ENV") == "base"
+    if active := _python_in(environ.get("VIRTUAL_ENV")) or _python_in(None if is_base else conda):
+        return active
+    program = _first_on_path(environ)
+    folder = environment_of(program) if program else None
+    if program and folder and folder != Path(sys.prefix) and (folder / "pyvenv.cfg").is_file():
+        return _python_of(program, environ) if for_pip else _python_in(str(folder))
+    if is_ours(Path(".venv")) and (local := _python_in(".venv")):
+        return local
+    if for_pip and program:
+        return _python_of(program, environ)
+    own = None if is_tool_environment(Path(sys.prefix)) else Path(sys.executable)
+    return _python_in(conda) or own
+
+
+def _python_in(folder: str | None) -> Path | None:
+    """Return the Python of an environment, if it has one. Raises NoEnvironment."""
+    if not folder:
+        return None
+    python = environment_program(folder).absolute()
+    if python.is_symlink() and not python.is_file():
+        raise NoEnvironment(f"the Python of the environment {folder} no longer exists")
+    return python if python.is_file() else None
+
+
+def _first_on_path(environ: Mapping[str, str]) -> Path | None:
+    """Return the first pip on PATH, or the Python of an earlier environment that has no pip."""
+    # A relative entry would let the current folder choose.
+    for folder in filter(os.path.isabs, users_path(environ.get("PATH", "")).split(os.pathsep)):
+        names = ["pip", "pip3"]
+        # While pip is being replaced, or after a kill at that moment, its scripts are missing.
+        marks = ("pyvenv.cfg", "conda-meta", STAGING_FOLDER)
+        if any(os.access(Path(folder).parent / mark, os.F_OK) for mark in marks):
+            names += ["python", "python3"]
+        for name in names:
+            if program := find_program(name, folder):
+                return Path(program)
+    return None
+
+
+def _python_of(program: Path, environ: Mapping[str, str]) -> Path:
+    """Return the Python that a result of `_first_on_path` runs. Raises NoEnvironment."""
+    if program.stem.startswith("python"):
+        return program
+    with suppress(OSError, subprocess.SubprocessError):
+        with program.open("rb") as script:
+            named = _INTERPRETER.search(script.read(2**18))
+        if named and (python := Path(os.fsdecode(named[1] or named[2]))).is_file():
             return python
-        if python.is_symlink():
-            raise NoEnvironment(f"the Python of the environment {folder} no longer exists")
-    return None if is_tool_environment(Path(sys.prefix)) else Path(sys.executable)
+        # It is a shim, as of pyenv, or begins with `#!/usr/bin/env python`.
+        path = os.pathsep.join(
+            [str(program.parent), *filter(os.path.isabs, os.get_exec_path(environ))]
+        )
+        if not named and (shim := find_program("python3", path) or find_program("python", path)):
+            code = "import os, sys; os.write(1, os.fsencode(sys.executable))"
+            output = subprocess.check_output([shim, "-Ic", code], env=environ, timeout=60)
+            if (python := Path(os.fsdecode(output.rpartition(b"\n")[2]))).is_file():
+                return python
+    raise NoEnvironment(f"cannot find the Python of {program}, which is the first pip on PATH")
 
 
 def target_version(environ: Mapping[str, str]) -> str | None:
@@ -179,10 +243,15 @@ def is_free_threaded(python: Path) -> bool:
 
 
 def _is_chosen(python: Path, environ: Mapping[str, str]) -> bool:
-    """Return whether the user has chosen a Python, by activating it or by running dpip with it."""
+    """Return whether the user has chosen a Python, rather than dpip having found `./.venv`."""
     folders = (environ.get("VIRTUAL_ENV"), environ.get("CONDA_PREFIX"))
     active = [environment_program(folder).absolute() for folder in folders if folder]
-    return python in {Path(sys.executable), *active}
+    if python != environment_program(".venv").absolute() or python in {
+        Path(sys.executable),
+        *active,
+    }:
+        return True
+    return str(python.parent) in environ.get("PATH", "").split(os.pathsep)
 
 
 def _recorded_version(folder: Path) -> str:

@@ -30,7 +30,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Collection, Iterable
 
 SITE = "site-packages"
 MAX_TEXT = 64 * 2**20
@@ -72,6 +72,9 @@ class Layout(NamedTuple):
     scripts: str = "bin"
     headers: str = "include/{name}"
     """`{name}` stands for the project, as the wheel spells it."""
+    purelib: str = ""
+    platlib: str = ""
+    """These two are for the folders of that name in `.data`, if they do not go to `site`."""
 
 
 FLAT = Layout()
@@ -90,8 +93,8 @@ def destinations(names: Iterable[str], layout: Layout, *, windows: bool) -> dict
         else:
             kind, *rest = rest
             parents = {
-                "purelib": [layout.site],
-                "platlib": [layout.site],
+                "purelib": [layout.purelib or layout.site],
+                "platlib": [layout.platlib or layout.site],
                 "scripts": [layout.scripts],
                 "headers": [layout.headers.format(name=top.partition("-")[0])],
                 "data": [],
@@ -183,6 +186,10 @@ class ScriptWriter:
     def __init__(self, python: str) -> None:
         self.python = python
 
+    def names(self, entry_points: Collection[str]) -> dict[str, str]:
+        """Return the names of the scripts to write, each with the name of its entry point."""
+        return {name: name for name in entry_points}
+
     def first_line(self) -> bytes:
         """Return what replaces `#!python` in a script that a wheel contains."""
         return self.shebang(self.python)
@@ -238,15 +245,18 @@ def install(
     layout: Layout = FLAT,
     *,
     is_requested: bool = False,
+    direct_url: str = "",
 ) -> list[Path]:
     """Install a wheel into the directory `target`; return the scripts that Python is to run.
 
-    `is_requested`: the user has asked for it by name (PEP 376). Raises BadWheel before anything is
-    written if a name is not acceptable, and OSError.
+    `is_requested`: the user has asked for it by name (PEP 376). `direct_url` is the text of
+    direct_url.json (PEP 610). Raises BadWheel before anything is written if a name is not
+    acceptable, and OSError.
     """
     try:
         with zipfile.ZipFile(wheel) as archive:
-            return _Installation(archive, target, scripts, layout).run(is_requested=is_requested)
+            installation = _Installation(archive, target, scripts, layout)
+            return installation.run(is_requested=is_requested, direct_url=direct_url)
     except (*ZIP_ERRORS, csv.Error) as error:
         raise BadWheel(str(error)) from None
 
@@ -264,7 +274,7 @@ class _Installation:
         self._directories: set[str] = set()
         self._python_scripts: list[Path] = []
 
-    def run(self, *, is_requested: bool) -> list[Path]:
+    def run(self, *, is_requested: bool, direct_url: str) -> list[Path]:
         archive, layout, windows = self._archive, self._layout, os.name == "nt"
         # `zipfile` changes backslashes on Windows, and cuts names at a null byte.
         members = {member.orig_filename: member for member in archive.infolist()}
@@ -287,12 +297,15 @@ class _Installation:
             rows[name] = changed or [self._in_record(path), *recorded]
 
         added = []
-        for name, (module, function, is_gui) in scripts.items():
+        for name, entry_point in self._scripts.names(scripts).items():
+            module, function, is_gui = scripts[entry_point]
             path = f"{layout.scripts}/{name}{'.exe' if windows else ''}"
             content = self._scripts.for_entry_point(module, function, is_gui=is_gui)
             added.append(self._write(path, content, mode=0o555))
             self._python_scripts.append(Path(self._target, path))
         added.append(self._write(f"{layout.site}/{info}/INSTALLER", b"dpip\n"))
+        if direct_url:
+            added.append(self._write(f"{layout.site}/{info}/direct_url.json", direct_url.encode()))
         if is_requested:
             added.append(self._write(f"{layout.site}/{info}/REQUESTED", b""))
         rows.setdefault(f"{info}/RECORD", [f"{info}/RECORD", "", ""])

@@ -34,7 +34,8 @@ def download(
 
     Pins without an archive are skipped. Existing files with the right hash are kept, and
     interrupted downloads are resumed. `progress` is called with the total number of bytes, those
-    done, and the package. Raises DpipError; files that were verified before stay.
+    done, and the first package that is not complete. Raises DpipError; files that were verified
+    before stay.
     """
     try:
         directory.mkdir(parents=True, exist_ok=True)
@@ -42,25 +43,30 @@ def download(
         raise CannotWrite.because(error, directory) from None
     chosen = [pin for pin in pins if pin.has_file]
     total, done, lock = sum(pin.file.size or 0 for pin in chosen), 0, threading.Lock()
+    awaited = [pin.name for pin in chosen]
 
-    def count(name: str, amount: int) -> None:
+    def count(amount: int) -> None:
         nonlocal done
         with lock:
             done += amount
-            progress(max(total, done), done, name)
+            progress(max(total, done), done, awaited[0] if awaited else "")
 
     def download_pin(pin: Pin) -> Path:
         target = directory / pin.file.filename
         try:
-            downloads.copy_to(pin.file, target, partial(count, pin.name))
+            downloads.copy_to(pin.file, target, count)
             _verify(pin, target)
         except OSError as error:
             raise CannotWrite.because(error, target) from None
         except (MetadataDiffers, BadMetadata):
             target.unlink()
             raise
+        with lock:
+            awaited.remove(pin.name)
+        count(0)
         return target
 
+    count(0)
     return in_parallel([partial(download_pin, pin) for pin in chosen], MAX_TRANSFERS)
 
 

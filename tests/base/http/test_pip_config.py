@@ -72,10 +72,23 @@ def test_a_password_does_not_make_each_question_start_pip(
     monkeypatch.setenv("DPIP_CACHE_DIR", str(tmp_path / "cache"))
     environ = with_config(tmp_path, "[global]\nindex-url = http://me:s3cret@a.invalid/\n")
     first = pip_settings(environ)
-    monkeypatch.delattr(pip_config, "run_pip")
+    monkeypatch.delattr(pip_config, "_run")
     assert pip_settings(environ) == first
     (kept,) = (tmp_path / "cache" / pip_config.FOLDER).iterdir()
     assert "s3cret" not in kept.read_text()
+
+
+@pytest.mark.full_except("missing.conf")
+@pytest.mark.parametrize("name", ["pip.conf", "missing.conf"])
+def test_the_files_are_known_without_starting_pip(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    environ = with_config(tmp_path, "", PIP_CONFIG_FILE=str(tmp_path / name))
+    with monkeypatch.context() as patched:
+        patched.delattr(pip_config, "run_pip")
+        files = pip_config.pip_files(environ)
+    monkeypatch.setattr(pip_config, "_FOLDERS", pip_config._FOLDERS.replace("appdirs", "moved"))
+    assert pip_config.pip_files(environ) == files, "as `pip config debug` has them"
 
 
 def test_priority_of_pips_settings() -> None:

@@ -1,10 +1,12 @@
 """pip is the oracle: wherever dpip does the job itself, it leaves what pip would have.
 
     python -m tests.features.install.oracle [--count 1000] [--seed 1] [--pips pip,VENV]
+                                            [--targets venv,python,user,target,prefix]
 
-Each seed gives two small indexes, an environment and a command. They have caps, extras, markers,
-pre-releases, yanks and installed packages far more often than real ones. Each is tried with the
-oldest and the newest pip. A difference means that a condition in `like_pip.py` must be stricter.
+Each seed gives two small indexes, an environment and a sequence of commands, each of which starts
+with what the one before has left. They have caps, extras, markers, pre-releases, yanks, installed
+packages and shared files far more often than real ones. Each is tried with the oldest and the
+newest pip, and with each kind of target.
 """
 
 from __future__ import annotations
@@ -16,6 +18,8 @@ import re
 import sys
 import tempfile
 from collections import Counter
+from collections.abc import Iterator
+from itertools import product
 from pathlib import Path
 
 from tests.features.install.sides import PIPS, Sides
@@ -26,6 +30,20 @@ NAMES = ("ant", "bee", "cat", "dog", "elk", "fox")
 VERSIONS = ("1.0", "1.5", "2.0rc1", "2.0", "3.0", "4.0b1")
 SPECIFIERS = (">=1", ">=1.5", "<2", "<3", "<=2.0", "!=3.0", "!=2.0", "~=1.0", ">=2.0rc1", "<5.dev0")
 MARKERS = ('python_version >= "3"', 'python_version < "3"', 'extra == "red"', 'extra == "big"')
+TARGETS = {
+    "venv": [],
+    "python": [],
+    "user": ["--user"],
+    "target": ["--target", "saved"],
+    "prefix": ["--prefix", "saved"],
+}
+"""With their options. "python" and "user" have a Python that is no virtual environment."""
+FILES = (
+    "shared.py", "tests/__init__.py", "space/{name}/deep/core.py", "{name}/v{version[0]}/old.py",
+    "{name}-{version}.data/scripts/tool", "{name}-{version}.data/data/man/man1/{name}.1",
+    "{name}-{version}.data/headers/{name}.h", "{name}-{version}.data/data/share/notes.txt",
+)  # fmt: skip
+COMMANDS_PER_SEED = 3
 
 
 def _requirement(chance: random.Random, name: str, releases: dict[str, list[str]]) -> str:
@@ -44,17 +62,28 @@ def _wheel(
         + f" ; {chance.choice(MARKERS)}" * (chance.random() < 0.3)
         for other in chance.sample(others, min(len(others), chance.choice([0, 1, 1, 2, 3])))
     ]
+    files = {
+        path.format(name=name, version=version): f"OWNER = '{name} {version}'\n".encode()
+        for path in FILES
+        if chance.random() < 0.25
+    }
+    if chance.random() < 0.3:
+        scripts = f"[console_scripts]\n{chance.choice([name, 'run'])} = {name}:main\n"
+        files[f"{name}-{version}.dist-info/entry_points.txt"] = scripts.encode()
     made = wheel(
-        name, version, requires=requires, extras=["red", "big"],
+        name, version, requires=requires, extras=["red", "big"], files=files,
         requires_python=chance.choices([None, ">=3", "<3.5", ">=4"], [20, 5, 1, 1])[0],
         yanked=chance.choices([None, "", "broken"], [20, 1, 1])[0],
     )  # fmt: skip
     tags = chance.choices(["py3-none-any", "py2.py3-none-any", "py2-none-any"], [20, 3, 1])[0]
-    return dataclasses.replace(made, filename=f"{name}-{version}-{tags}.whl")
+    uploaded = f"2026-01-0{VERSIONS.index(version) + 1}T00:00:00Z"
+    return dataclasses.replace(made, filename=f"{name}-{version}-{tags}.whl", upload_time=uploaded)
 
 
-def prepare(seed: int, sides: Sides, main: FixtureIndex, extra: FixtureIndex) -> list[str]:
-    """Fill the indexes and choose what is installed; return pip's arguments."""
+def commands(
+    seed: int, target: str, sides: Sides, main: FixtureIndex, extra: FixtureIndex
+) -> Iterator[list[str]]:
+    """Fill the indexes and choose what is installed; then yield pip's arguments for each step."""
     chance = random.Random(seed)
     releases = {
         name: [each for each in VERSIONS if chance.random() < 0.6] or [chance.choice(VERSIONS)]
@@ -71,41 +100,65 @@ def prepare(seed: int, sides: Sides, main: FixtureIndex, extra: FixtureIndex) ->
             present = chance.choice(wheels)
             installed.append(sides.folder / present.filename)
             installed[-1].write_bytes(present.content)
+    sides.forget()
     sides.installed = installed
     main.switches.metadata, main.switches.json = chance.random() < 0.7, chance.random() < 0.7
 
+    install = ["install", *TARGETS[target], *["--no-compile"] * (chance.random() < 0.7)]
+    for _ in range(COMMANDS_PER_SEED):
+        is_download = target == "venv" and chance.random() < 0.1
+        argv = ["download", "-d", "saved"] if is_download else [*install, *_replacing(chance)]
+        options = [["--extra-index-url", extra.url]] * has_extra_index
+        yield [*argv, "-i", main.url, *_selection(chance, releases, options, sides.folder)]
+
+
+def _replacing(chance: random.Random) -> list[str]:
+    options = [[], ["-U"], ["-U", "--upgrade-strategy", "eager"], ["--force-reinstall"]]
+    return chance.choices(options, [5, 3, 1, 1])[0]
+
+
+def _selection(
+    chance: random.Random, releases: dict[str, list[str]], options: list[list[str]], folder: Path
+) -> list[str]:
+    """Return the arguments that say what is wanted, and write the files that they name."""
     wanted = [
-        _requirement(chance, name, releases)
+        f"{name}=={chance.choice(releases[name])}"
+        if chance.random() < 0.3
+        else _requirement(chance, name, releases)
         for name in chance.choices(NAMES, k=chance.randint(1, 3))
     ]
-    options = [["--extra-index-url", extra.url]] * has_extra_index + [["--pre"]] * (
-        chance.random() < 0.15
-    )
-    argv = ["download", "-d", "saved"] if chance.random() < 0.15 else ["install", "--no-compile"]
-    argv += ["-i", main.url, *["--no-deps"] * (chance.random() < 0.05)]
-    if argv[0] == "install" and chance.random() < 0.2:
-        argv += ["-U", "--upgrade-strategy", chance.choice(["only-if-needed", "eager"])]
-    if chance.random() < 0.25:
+    options += [["--pre"]] * (chance.random() < 0.15)
+    options += [["--no-binary", chance.choice(NAMES)]] * (chance.random() < 0.05)
+    argv = ["--no-deps"] * (chance.random() < 0.1)
+    if chance.random() < 0.1:
+        argv += ["--uploaded-prior-to", f"2026-01-0{chance.randint(4, 6)}T00:00:00Z"]
+    if chance.random() < 0.2:
         limits = [name + chance.choice(SPECIFIERS) for name in chance.sample(NAMES, 2)]
-        (sides.folder / "c.txt").write_text("\n".join(limits))
+        (folder / "c.txt").write_text("\n".join(limits))
         argv += ["-c", "c.txt"]
+    if chance.random() < 0.1:
+        (folder / "pyproject.toml").write_text(f"[dependency-groups]\ndev = {[wanted.pop()]}")
+        argv += ["--group", "dev"]
     if chance.random() < 0.5:
         return [*argv, *(arg for option in options for arg in option), *wanted]
-    (sides.folder / "r.txt").write_text("\n".join([*map(" ".join, options), *wanted]))
+    (folder / "r.txt").write_text("\n".join([*map(" ".join, options), *wanted]))
     return [*argv, "-r", "r.txt"]
 
 
-def try_seeds(folder: Path, pip: str, seeds: range) -> tuple[Counter[str], list[str]]:
+def try_seeds(folder: Path, pip: str, target: str, seeds: range) -> tuple[Counter[str], list[str]]:
     """Return how often pip got the job for each reason ("" if it did not), and the differences."""
     reasons, differences = Counter[str](), []
-    with FixtureIndex() as main, FixtureIndex() as extra, Sides(folder, pip) as sides:
+    sides = Sides(folder, pip, is_virtual=target not in {"python", "user"})
+    with FixtureIndex() as main, FixtureIndex() as extra, sides:
         for seed in seeds:
             try:
-                reason = sides.compare(*prepare(seed, sides, main, extra)).fallback_to_pip
+                for argv in commands(seed, target, sides, main, extra):
+                    reason = sides.compare(*argv).fallback_to_pip
+                    reasons[re.sub(rf"\b({'|'.join(NAMES)})\b([ -]\d\S*)?|/\S+", "X", reason)] += 1
+                    if not reason:
+                        sides.keep()
             except AssertionError as error:
-                differences.append(f"seed {seed} with {pip}: {error}")
-            else:
-                reasons[re.sub(rf"\b({'|'.join(NAMES)})\b([ -]\d\S*)?", "X", reason)] += 1
+                differences.append(f"seed {seed} with {pip} and {target}: {error}")
     return reasons, differences
 
 
@@ -114,16 +167,18 @@ def main() -> int:
     parser.add_argument("--count", type=int, default=1000)
     parser.add_argument("--seed", type=int, default=1, help="the first one")
     parser.add_argument("--pips", default=",".join(PIPS), help="peers, or paths of environments")
+    parser.add_argument("--targets", default=",".join(TARGETS))
     args, is_same = parser.parse_args(), True
     leave_the_network()
-    for pip in args.pips.split(","):
+    for pip, target in product(args.pips.split(","), args.targets.split(",")):
         with tempfile.TemporaryDirectory() as folder:
             seeds = range(args.seed, args.seed + args.count)
-            reasons, differences = try_seeds(Path(folder), pip, seeds)
-        print(*differences, f"{pip}: {len(differences)} differences", sep="\n\n")
+            reasons, differences = try_seeds(Path(folder), pip, target, seeds)
+        print(*differences, f"{pip}, {target}: {len(differences)} differences", sep="\n\n")
         for reason, count in reasons.most_common():
             print(f"{count:6}  {reason or 'done by dpip, with the same result'}")
-        is_same &= not differences
+        # A pip that gets every job has shown nothing: dpip does not know it.
+        is_same &= not differences and reasons[""] > 0
     return 0 if is_same else 1
 
 

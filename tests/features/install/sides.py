@@ -18,13 +18,16 @@ import re
 import shutil
 import subprocess
 import sys
+import sysconfig
+import tempfile
 import venv
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple, Self
 from unittest.mock import patch
 
+import pytest
 from tests import programs
 
 from dpip.base.http.pip_config import pip_of
@@ -59,9 +62,15 @@ for line in sys.stdin:
 """
 _WITHOUT_REFERENCES = """
 import importlib.util, marshal, sys
+def renamed(code):
+    # For --target, pip compiles in a temporary folder. Python corrects the name on import.
+    if not hasattr(code, "co_filename") or "/lib/python/" not in code.co_filename:
+        return code
+    name = code.co_filename.partition("/lib/python/")[2]
+    return code.replace(co_filename=name, co_consts=tuple(map(renamed, code.co_consts)))
 def plain(data):
     is_own = data.startswith(importlib.util.MAGIC_NUMBER)
-    return data[:16] + marshal.dumps(marshal.loads(data[16:]), 2) if is_own else data
+    return data[:16] + marshal.dumps(renamed(marshal.loads(data[16:])), 2) if is_own else data
 files = marshal.load(sys.stdin.buffer)
 marshal.dump([plain(data) for data in files], sys.stdout.buffer, 2)
 """
@@ -71,6 +80,7 @@ _CLOSING = re.compile(r"Successfully (?:installed|downloaded) (.*)")
 _WARNINGS = re.compile(
     r"does not provide the extra.*|yanked version: '[^']*'|Reason for being yanked.*"
     r"|.* requires .*(?:is not installed|is incompatible)\."
+    r"|Successfully uninstalled \S+|as the 'root' user|Target directory .* exists"
 )
 
 
@@ -87,9 +97,42 @@ class Outcome(NamedTuple):
         return {*closing.split(), *_WARNINGS.findall(self.output)}
 
 
+def whole_python(prefix: Path) -> None:
+    """Create a Python that is no virtual environment, laid out as in an image. It has no pip."""
+    stdlib = Path(sysconfig.get_path("stdlib"))
+    for folder in ("bin", "share/man", f"lib/{stdlib.name}/site-packages"):
+        (prefix / folder).mkdir(parents=True)
+    (prefix / "man").symlink_to("share/man")
+    shutil.copy(sys.executable, prefix / "bin" / "python")
+    for path in (*stdlib.iterdir(), *stdlib.parent.glob("libpython*")):
+        if path.name not in {"site-packages", "EXTERNALLY-MANAGED", "__pycache__"}:
+            (prefix / "lib" / path.relative_to(stdlib.parent)).symlink_to(path)
+    # Python would otherwise add the bytecode of the standard library while a test runs.
+    (prefix / "lib" / stdlib.name / "__pycache__").symlink_to(stdlib / "__pycache__")
+
+
+@contextlib.contextmanager
+def mounted(place: Path, *arguments: str) -> Iterator[None]:
+    """Mount something for a block, or skip the test if that is not allowed."""
+    if subprocess.run(["mount", *arguments, place], check=False).returncode:
+        pytest.skip("mounting is not possible here")
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", "--lazy", place], check=True)
+
+
 class Sides:
+    """The folder `saved` is for downloads, --target and --prefix, and `user` for --user."""
+
     def __init__(
-        self, folder: Path, pip: str, name: str = "venv", python: str = sys.executable
+        self,
+        folder: Path,
+        pip: str,
+        name: str = "venv",
+        python: str = sys.executable,
+        *,
+        is_virtual: bool = True,
     ) -> None:
         self.folder, self.prefix = folder, folder / name
         self.python = self.prefix / "bin" / "python"
@@ -102,17 +145,49 @@ class Sides:
             "PIP_DISABLE_PIP_VERSION_CHECK": "1",
             "PIP_NO_CACHE_DIR": "1",
             "DPIP_HOME": str(folder / "home"),
+            "PYTHONUSERBASE": str(folder / "user"),
         }
         self.installed: Sequence[Path] = ()
         """The wheels that the environment has before each command."""
         self._ignored = ""
         self._facts: dict[str, PythonFacts] = {}
-        if python == sys.executable:
+        if not is_virtual:
+            whole_python(self.prefix)
+            # It has to exist when pip's process starts.
+            (folder / f"user/lib/python{sysconfig.get_python_version()}/site-packages").mkdir(
+                parents=True
+            )
+        elif python == sys.executable:
             venv.create(self.prefix, symlinks=True)
         else:
             subprocess.run([python, "-m", "venv", "--without-pip", self.prefix], check=True)
-        self._empty = set(self.prefix.rglob("*"))
-        self.reset()
+        self.site = next(self.prefix.glob("lib/*/site-packages"))
+        self._places = [self.prefix, folder / "saved", folder / "user"]
+        self._empty = self._start = self._copy()
+
+    def _copy(self) -> Path:
+        copy = Path(tempfile.mkdtemp(dir=self.folder))
+        subprocess.run(["cp", "-a", *filter(Path.exists, self._places), copy], check=True)
+        return copy
+
+    def keep(self) -> None:
+        """Let the following commands start with what is there now."""
+        self.forget()
+        self._start = self._copy()
+
+    def forget(self) -> None:
+        """Let them start with an empty environment again."""
+        if self._start != self._empty:
+            shutil.rmtree(self._start)
+        self._start = self._empty
+        self.installed = ()
+
+    def step(self, *argv: str, **variables: str) -> Outcome:
+        """Assert that dpip does a job itself and like pip, and keep the result."""
+        done = self.compare(*argv, **variables)
+        assert not done.fallback_to_pip
+        self.keep()
+        return done
 
     def __enter__(self) -> Self:
         pip = pip_of(self._pip)
@@ -127,10 +202,10 @@ class Sides:
         self._server.communicate()
 
     def reset(self) -> None:
-        for path in sorted(set(self.prefix.rglob("*")) - self._empty, reverse=True):
-            path.rmdir() if path.is_dir() else path.unlink()
-        shutil.rmtree(self.folder / "saved", ignore_errors=True)
-        site = next(self.prefix.glob("lib/*/site-packages")).relative_to(self.prefix)
+        for place in filter(Path.exists, self._places):
+            shutil.rmtree(place)
+        subprocess.run(["cp", "-a", *self._start.iterdir(), self.folder], check=True)
+        site = self.site.relative_to(self.prefix)
         for wheel in self.installed:
             scripts = wheel_install.ScriptWriter(str(self.python))
             layout = wheel_install.Layout(str(site))
@@ -188,18 +263,20 @@ class Sides:
         ]
         report = "\n".join([" ".join(argv), *shown[:8], ours.output, theirs.output])
         assert (ours.code, different) == (theirs.code, []), report
-        assert ours.messages() == theirs.messages(), report
+        # A prefix may come to have two versions of a package, and pip then names either of them.
+        is_ambiguous = "--prefix" in argv and any(path.startswith("saved") for path in before)
+        assert is_ambiguous or ours.messages() == theirs.messages(), report
         return ours
 
     def files(self) -> dict[str, object]:
-        """Return mode and content of all in the environment and in `saved`, but for INSTALLER."""
+        """Return mode, owner and content of all that a command may change, but for INSTALLER."""
         ignored = b"|".join(map(re.escape, filter(None, [b"/INSTALLER", self._ignored.encode()])))
-        listed = [*self.prefix.rglob("*"), *self.folder.glob("saved/*")]
+        listed = [path for place in self._places for path in place.rglob("*")]
         paths = [path for path in listed if not re.search(ignored, bytes(path))]
         contents = {path: _content(path, ignored) for path in paths}
         contents |= self._bytecode([x for x in paths if x.suffix == ".pyc" and _source(x).exists()])
         return {
-            str(path.relative_to(self.folder)): (oct(path.lstat().st_mode), content)
+            str(path.relative_to(self.folder)): (_permissions(path), content)
             for path, content in contents.items()
         }
 
@@ -215,6 +292,11 @@ class Sides:
             # With flags, the header has a hash in place of the time.
             found[path] = data[:8], data[8:12] if data[4] else is_current, data[12:]
         return found
+
+
+def _permissions(path: Path) -> str:
+    status = path.lstat()
+    return f"{status.st_mode:o} {status.st_uid}:{status.st_gid}"
 
 
 def _source(bytecode: Path) -> Path:

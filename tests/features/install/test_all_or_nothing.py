@@ -3,20 +3,26 @@
 from __future__ import annotations
 
 import errno
+import json
 import os
 import shutil
 import signal
 import subprocess
-from collections.abc import Iterator
+import sys
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
 import pytest
-from tests.features.install.sides import Sides
+from tests.features.install.sides import Sides, mounted
+from tests.node.nodes import dpip
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.features.install import fast_path, staging
+from dpip.client.target_environment import STAGING_FOLDER
+from dpip.features.install import staging
 from dpip.features.install.workers import Workers
 from dpip.resolver.errors import CannotWrite
 
@@ -38,12 +44,26 @@ def sides(tmp_path: Path, index: FixtureIndex) -> Sides:
     return made
 
 
+@pytest.fixture
+def outdated(sides: Sides) -> Sides:
+    """The environment has older versions of both packages."""
+    for name in ("lamp", "bulb"):
+        old = wheel(name, "0.1", files={f"{name}/old/gone.py": b""})
+        (sides.folder / old.filename).write_bytes(old.content)
+    sides.installed = list(sides.folder.glob("*.whl"))
+    sides.reset()
+    return sides
+
+
+UPGRADE = ("install", "lamp==1.0", "bulb==1.0")
+
+
 def fail_at_last_move(monkeypatch: pytest.MonkeyPatch, error: BaseException | None) -> None:
     """Let the second .dist-info fail to arrive; without an error, because of Ctrl-C."""
     rename, arrived = Path.rename, []
 
     def failing(source: Path, target: Path) -> Path:
-        if target.suffix == ".dist-info" and staging.FOLDER not in target.parts:
+        if target.suffix == ".dist-info" and STAGING_FOLDER not in target.parts:
             arrived.append(target)
             if len(arrived) == 2:
                 if error:
@@ -54,18 +74,18 @@ def fail_at_last_move(monkeypatch: pytest.MonkeyPatch, error: BaseException | No
     monkeypatch.setattr(Path, "rename", failing)
 
 
-def test_a_full_disk_changes_nothing(sides: Sides, monkeypatch: pytest.MonkeyPatch) -> None:
-    before = sides.files()
+def test_a_full_disk_changes_nothing(outdated: Sides, monkeypatch: pytest.MonkeyPatch) -> None:
+    before = outdated.files()
     fail_at_last_move(monkeypatch, OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
     with pytest.raises(CannotWrite, match="no space left"):
-        sides.by_dpip("install", "lamp")
-    assert sides.files() == before
+        outdated.by_dpip(*UPGRADE)
+    assert outdated.files() == before
 
 
-def test_ctrl_c_changes_nothing(sides: Sides, monkeypatch: pytest.MonkeyPatch) -> None:
-    before = sides.files()
+def test_ctrl_c_changes_nothing(outdated: Sides, monkeypatch: pytest.MonkeyPatch) -> None:
+    before = outdated.files()
     fail_at_last_move(monkeypatch, None)
-    done = sides.by_dpip("install", "lamp")
+    done = outdated.by_dpip(*UPGRADE)
     assert (done.code, done.files) == (130, before)
 
 
@@ -76,7 +96,7 @@ def test_ctrl_c_at_the_very_end_leaves_no_staging_folder(
     sides.reset()
 
     def interrupted(folder: Path, **options: Any) -> None:
-        if folder.name == staging.FOLDER and folder.exists():
+        if folder.name == STAGING_FOLDER and folder.exists():
             signal.raise_signal(signal.SIGINT)
         remove(folder, **options)
 
@@ -88,34 +108,130 @@ def test_ctrl_c_at_the_very_end_leaves_no_staging_folder(
 def test_a_download_that_is_stopped_leaves_no_folder(
     sides: Sides, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fast_path, "commit", lambda *_: signal.raise_signal(signal.SIGINT))
+    monkeypatch.setattr(staging.Transaction, "add", lambda *_: signal.raise_signal(signal.SIGINT))
     assert sides.by_dpip("download", "lamp", "-d", "saved/wheels").code == 130
     assert not (sides.folder / "saved").exists()
 
 
-def test_the_same_command_repairs_what_a_kill_has_left(sides: Sides) -> None:
-    """A kill leaves the environment as it is at that moment, with lamp or bulb installed alone."""
-    rename, moments = Path.rename, list[Path]()
+def killed_at_each_move(sides: Sides, action: Callable[[], object]) -> list[Path]:
+    """Return copies of the environment, as a kill after each move of an action would leave it."""
+    moments = []
 
-    def copy_and_rename(source: Path, target: Path) -> Path:
-        if staging.FOLDER not in target.parts:
-            moments.append(sides.folder / f"before move {len(moments)}")
-            shutil.copytree(sides.prefix, moments[-1], symlinks=True)
-        return rename(source, target)
+    def copying(move: Callable[[Path, Path], Path]) -> Callable[[Path, Path], Path]:
+        def move_and_copy(source: Path, target: Path) -> Path:
+            move(source, target)
+            if (sides.prefix / staging.JOURNAL).exists():
+                copy = sides.folder / os.urandom(4).hex()
+                moments.append(shutil.copytree(sides.prefix, copy, symlinks=True))
+            return target
 
-    with patch.object(Path, "rename", copy_and_rename):
-        complete = sides.by_dpip("install", "lamp").files
-    assert len(moments) == 4
-    # The order of the two .dist-info folders is the file system's, so the other one is added.
-    (arrived,) = moments[-1].glob("lib/*/site-packages/*.dist-info")
-    moments.append(shutil.copytree(sides.prefix, sides.folder / "other order", symlinks=True))
-    shutil.rmtree(moments[-1] / arrived.relative_to(moments[-2]))
+        return move_and_copy
 
+    with patch.multiple(Path, rename=copying(Path.rename), replace=copying(Path.replace)):
+        action()
+    return moments
+
+
+def go_back_to(moment: Path, sides: Sides) -> None:
+    shutil.rmtree(sides.prefix)
+    shutil.copytree(moment, sides.prefix, symlinks=True)
+
+
+def test_the_next_command_repairs_what_a_kill_has_left(outdated: Sides) -> None:
+    before = outdated.files()
+    moments = killed_at_each_move(outdated, lambda: outdated.by_dpip(*UPGRADE))
+    complete = outdated.files()
+    # The repair may be killed too.
+    go_back_to(moments[-1], outdated)
+    moments += killed_at_each_move(outdated, lambda: staging.repair([str(outdated.python)], {}))
+    assert len(moments) == 16
     for moment in moments:
-        shutil.rmtree(sides.prefix)
-        moment.rename(sides.prefix)
-        again = sides.by_dpip("install", "lamp")
-        assert (again.fallback_to_pip, again.files) == ("", complete), moment.name
+        go_back_to(moment, outdated)
+        again = outdated.by_dpip("install", "bulb")
+        assert (again.fallback_to_pip, again.files) == ("", before)
+    go_back_to(moments[5], outdated)
+    assert outdated.by_dpip(*UPGRADE).files == complete
+
+
+@pytest.mark.full
+def test_a_command_for_pip_repairs_too(outdated: Sides) -> None:
+    before = outdated.files()
+    go_back_to(killed_at_each_move(outdated, lambda: outdated.by_dpip(*UPGRADE))[5], outdated)
+    done = dpip("install", "--no-node", "--no-index", "bulb", VIRTUAL_ENV=str(outdated.prefix))
+    assert "after an interrupted install" in done.stderr
+    assert outdated.files() == before
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [("lamp", "bulb==1.0 lamp==1.0"), ("desk", "bulb==1.0 desk==1.0 lamp==0.1")],
+)
+def test_a_repair_keeps_what_pip_has_done_since_the_kill(
+    outdated: Sides, index: FixtureIndex, name: str, expected: str
+) -> None:
+    index.add("desk", wheel("desk", "1.0", requires=["bulb>=1"]))
+    go_back_to(killed_at_each_move(outdated, lambda: outdated.by_dpip(*UPGRADE))[6], outdated)
+    with outdated:
+        assert outdated.by_pip("install", name).code == 0
+        assert staging.repair([str(outdated.python)], {})
+        assert outdated.by_pip("freeze").output.split() == expected.split()
+    assert expected[-3:] in (outdated.site / "lamp/__init__.py").read_text()
+
+
+@pytest.mark.parametrize("path", ["../precious", "link/precious", "link/..", ".git/hooks"])
+def test_a_planted_journal_changes_nothing_outside(tmp_path: Path, path: str) -> None:
+    (tmp_path / "precious").touch()
+    (tmp_path / "clone" / STAGING_FOLDER).mkdir(parents=True)
+    (tmp_path / "clone/link").symlink_to(tmp_path)
+    entry = json.dumps(["add", f"{STAGING_FOLDER}/x", path])
+    (tmp_path / "clone" / staging.JOURNAL).write_text(f"{entry}\n")
+    with pytest.raises(staging.RepairFailed, match="journal names"):
+        staging.repair([sys.executable, "--target", str(tmp_path / "clone")], {})
+    assert (tmp_path / "precious").exists()
+
+
+def test_nothing_outside_is_removed_whatever_record_says(outdated: Sides) -> None:
+    # pip takes this folder for a part of the environment, because its name begins alike.
+    outside = outdated.folder / "venv-other"
+    outside.mkdir()
+    (outside / "precious").touch()
+    (outdated.site / "link").symlink_to(outside)
+    rows = [
+        outside,
+        "../../../../venv-other/precious",
+        "link/precious",
+        "link/",
+        "../../../..",
+        ".",
+    ]
+    with (outdated.site / "lamp-0.1.dist-info/RECORD").open("a") as record:
+        record.writelines(f"{row},,\n" for row in rows)
+    done = outdated.by_dpip("install", "lamp==1.0")
+    assert "Successfully installed lamp-1.0" in done.output
+    assert "WARNING: Not removing" in done.output
+    assert (outside / "precious").exists()
+    assert (outdated.site / "bulb").exists()
+
+
+@pytest.mark.full
+def test_packages_of_a_lower_layer_are_replaced_or_put_back(outdated: Sides) -> None:
+    def on_overlay(lower: Path) -> AbstractContextManager[None]:
+        upper, work = (tempfile.mkdtemp(dir=outdated.folder) for _ in range(2))
+        options = f"lowerdir={lower},upperdir={upper},workdir={work},redirect_dir=off"
+        return mounted(outdated.prefix, "-t", "overlay", "-o", options, "overlay")
+
+    (outdated.site / "lamp/old").chmod(0o750)
+    before = outdated.files()
+    image = shutil.copytree(outdated.prefix, outdated.folder / "image", symlinks=True)
+    complete = outdated.by_dpip(*UPGRADE).files
+    with on_overlay(image):
+        moments = killed_at_each_move(outdated, lambda: outdated.by_dpip(*UPGRADE))
+        assert outdated.files() == complete
+    assert len(moments) > 8, "folders were moved file by file"
+    for moment in moments:
+        with on_overlay(moment):
+            assert outdated.by_dpip("install", "bulb").files == before
 
 
 @pytest.mark.parametrize(
@@ -124,9 +240,12 @@ def test_the_same_command_repairs_what_a_kill_has_left(sides: Sides) -> None:
         ({"../outside.py": b""}, "points outside"),
         ({"odd/./x.py": b""}, "it has a file"),
         ({"odd-1.0.data/purelib/odd/__init__.py": b""}, "the same place"),
-        ({"odd-1.0.dist-info/entry_points.txt": b"[console_scripts]\npip = odd:main"}, "script"),
-        ({"bulb/__init__.py": b"not that of bulb"}, "would replace"),
-        ({"odd-1.0.data/scripts/activate": b""}, "would replace"),
+        (
+            {"odd-1.0.dist-info/entry_points.txt": b"[console_scripts]\neasy_install = a:main"},
+            "script",
+        ),
+        ({"bulb": b""}, "another kind of file"),
+        ({"odd-1.0.data/data/.dpip-staging/journal": b""}, "does not write"),
     ],
 )
 def test_an_odd_wheel_falls_back_to_pip(

@@ -5,19 +5,24 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+import sysconfig
 import venv
 from pathlib import Path
 
 import pytest
 from tests.attacks.uploading import upload
-from tests.features.install.test_like_pip import project_files
+from tests.features.install.oracle import TARGETS
+from tests.features.install.sides import mounted, whole_python
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.features.install.decision import check_environment, check_options
-from dpip.features.install.environment import PipFacts, PythonFacts
+from dpip.features.install import known_pips
+from dpip.features.install.decision import check_options
+from dpip.features.install.environment import PipFacts
 from dpip.features.install.options import FallbackToPip, parse_arguments, with_settings
 from dpip.node.deleted_files import WHY_DELETED
+
+OWN_PIP = Path(sysconfig.get_path("purelib"), "pip")
 
 
 @pytest.mark.parametrize(
@@ -26,14 +31,14 @@ from dpip.node.deleted_files import WHY_DELETED
         ("install -qUr a.txt -c b.txt --pre lamp[red] --timeout=5", {}, ""),
         ("download lamp -d out", {"root-user-action": "ignore", "version": "1"}, ""),
         ("install lamp", {"user": "no"}, ""),
-        ("install lamp", {"user": "yes"}, "the setting user"),
+        ("install lamp", {"dry-run": "yes"}, "the setting dry-run"),
         ("install lamp", {"new-in-pip": "no"}, "the setting new-in-pip"),
         ("install lamp", {"pre": "perhaps"}, "the setting pre"),
         ("download lamp", {"platform": "win32"}, "the setting platform"),
         ("install lamp --new-in-pip", {}, "does not know the option --new-in-pip"),
         ("install lamp --upgr", {}, "does not know the option --upgr"),
-        ("install lamp --force-reinstall", {}, "--force-reinstall"),
-        ("install lamp -t folder", {}, "--target"),
+        ("install lamp --force-reinstall -t folder", {}, ""),
+        ("install lamp --root folder", {}, "--root"),
         ("install lamp -d folder", {}, "--dest"),
         ("install lamp --timeout soon", {}, "this value of --timeout"),
         ("install lamp -r", {}, "-r is not used"),
@@ -51,15 +56,29 @@ def test_only_known_options_are_handled(line: str, settings: dict[str, str], rea
 
 
 @pytest.mark.parametrize(
-    ("version", "is_known"),
-    [("22.3.1", False), ("23.0", True), ("26.3.9", True), ("26.4.dev0", False), ("26.10", False)],
+    ("version", "change", "is_known"),
+    [
+        ("22.3.1", ("", ""), False),
+        ("23.0", ("", ""), True),
+        ("27.0", ("", ""), True),
+        ("27.3.1", ("default=15", "default=30"), True),
+        ("28.0", ("", ""), False),
+        ("27.0", ('default="only-if-needed"', 'default="eager"'), False),
+        ("27.0", ('dest="uploaded_prior_to",', 'dest="uploaded_prior_to", default="P3D",'), False),
+        ("27.0", ("script_template", "other_template"), False),
+        ("27.0", ("%(func)s", "%(function)s"), False),
+    ],
 )
-def test_only_the_pips_that_were_compared_are_handled(version: str, *, is_known: bool) -> None:
-    pip = PipFacts(version, "", "", [], {}, [], [], "")
-    python = PythonFacts("", (3, 12, 0), "", [], {}, None, None, pip)
+def test_a_newer_pip_is_accepted_for_a_year_unless_it_has_changed(
+    tmp_path: Path, version: str, change: tuple[str, str], *, is_known: bool
+) -> None:
+    for module in ("cli/cmdoptions.py", "commands/install.py", "operations/install/wheel.py"):
+        copy = tmp_path / "_internal" / module
+        copy.parent.mkdir(parents=True)
+        copy.write_text((OWN_PIP / "_internal" / module).read_text().replace(*change))
     refusal = pytest.raises(FallbackToPip, match=f"does not know pip {version}")
     with contextlib.nullcontext() if is_known else refusal:
-        check_environment(parse_arguments(["download", "lamp"]), python, pip)
+        known_pips.check(PipFacts(version, str(tmp_path), "", [], {}, [], [], "", {}))
 
 
 class Installs:
@@ -120,19 +139,84 @@ def test_a_home_with_private_packages_takes_the_fast_path(tmp_path: Path) -> Non
 
 @pytest.mark.full
 @pytest.mark.process
-def test_pip_replaces_an_editable_project_that_dpip_has_installed(tmp_path: Path) -> None:
-    (tmp_path / "room").mkdir()
-    for name, data in project_files(wheel("room", "1.0", requires=["lamp"])).items():
-        (tmp_path / "room" / name).write_bytes(data)
-    argv = ["-e", str(tmp_path / "room"), "--no-build-isolation"]
+def test_a_pip_that_is_too_new_is_mentioned_once(tmp_path: Path) -> None:
+    venv.create(tmp_path / "venv", symlinks=True)
+    pip = shutil.copytree(OWN_PIP, next(tmp_path.glob("venv/lib/*/site-packages")) / "pip")
+    variables = {"VIRTUAL_ENV": str(tmp_path / "venv"), "DPIP_PORT": "0"}
+
+    def install_with(version: str) -> tuple[str, bool]:
+        with (pip / "__init__.py").open("a") as source:
+            source.write(f"__version__ = {version!r}\n")
+        done = dpip("install", "--force-reinstall", "lamp", "-i", index.url, **variables)
+        return (pip.parent / "lamp-1.0.dist-info/INSTALLER").read_text(), "too new" in done.stderr
+
     with FixtureIndex() as index:
         index.add("lamp", wheel("lamp", "1.0"))
-        installs = Installs(tmp_path, index)
-        assert "Successfully installed lamp-1.0 room-1.0" in installs.without_pip(*argv)
-        output = installs.again(*argv)
-    assert "pip does the job: a project from a path or a URL is installed already" in output
-    assert "Successfully uninstalled room-1.0" in output
-    assert "Successfully installed room-1.0" in output
+        assert install_with("27.1") == ("dpip\n", False)
+        assert install_with("28.0") == ("pip\n", True)
+        assert install_with("28.0") == ("pip\n", False)
+
+
+@pytest.mark.full
+@pytest.mark.process
+@pytest.mark.parametrize("target", TARGETS)
+def test_blocks_and_private_names_hold_for_each_target(tmp_path: Path, target: str) -> None:
+    """Only PATH selects the Python."""
+    python = tmp_path / "python"
+    if target == "venv":
+        venv.create(python, symlinks=True)
+    else:
+        whole_python(python)
+        (python / "bin/pip").write_text(f"#!{python}/bin/python\n")
+        (python / "bin/pip").chmod(0o755)
+    with (
+        FixtureIndex() as index,
+        node(Path(os.environ["DPIP_HOME"]), "--index-url", index.url) as running,
+        contextlib.chdir(tmp_path),
+    ):
+        index.add("lamp", *(wheel("lamp", version) for version in ("1.0", "2.0", "3.0")))
+        token = dpip("private", "token", "add", "ci").stdout.strip()
+        assert upload(running, token, wheel("room", "1.0", requires=["lamp"])) == 200
+        index.add("room", wheel("room", "9.0"))  # a stranger's
+        assert dpip("block", "lamp==3.0", "--why", "steals").returncode == 0
+        asked = index.count("/simple/room/")
+        for wanted in (["room", "lamp==1.0"], ["-U", "room", "lamp"]):
+            done = dpip(
+                "install", "-v", *TARGETS[target], *wanted, PIP_INDEX_URL=index.url, VIRTUAL_ENV="",
+                PATH=f"{python}/bin:{os.environ['PATH']}", PYTHONUSERBASE=str(tmp_path / "saved"),
+            )  # fmt: skip
+            assert "dpip has done the job" in done.stderr, done.stderr
+        assert index.count("/simple/room/") == asked
+    place = tmp_path / "saved" if TARGETS[target] else python
+    assert "2.0" in next(place.rglob("lamp/__init__.py")).read_text()
+    assert "1.0" in next(place.rglob("room/__init__.py")).read_text()
+
+
+@pytest.mark.full_except("new")
+@pytest.mark.process
+@pytest.mark.parametrize("home", ["new", "existing", "in a mount"])
+def test_no_cache_dir_leaves_packages_only_in_a_home_that_is_wanted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, home: str
+) -> None:
+    for name in ("cache", "tmp", *["cache/home"] * (home == "existing")):
+        (tmp_path / name).mkdir()
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path / "cache/home"))
+    monkeypatch.setenv("TMPDIR", str(tmp_path / "tmp"))
+    with FixtureIndex() as index, contextlib.ExitStack() as stack:
+        if home == "in a mount":
+            stack.enter_context(mounted(tmp_path / "cache", "--bind", str(tmp_path / "cache")))
+        stack.callback(dpip, "node", "stop")
+        index.add("lamp", wheel("lamp", "1.0"))
+        Installs(tmp_path, index).without_pip("--no-cache-dir", "lamp")
+        assert any(tmp_path.rglob("*.whl")) == (home != "new")
+        assert (tmp_path / "cache/home").exists() == (home != "new")
+
+
+@pytest.mark.process
+def test_the_help_opens_with_dpips_own_options() -> None:
+    text = dpip("install", "--help").stdout
+    assert text.startswith("usage: dpip install")
+    assert text.index("--use-pip") < text.index("--no-node") < text.index("--force-reinstall")
 
 
 @pytest.mark.process

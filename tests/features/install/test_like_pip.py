@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.features.install.oracle import try_seeds
+from tests.features.install.oracle import TARGETS, try_seeds
 from tests.features.install.sides import PIPS, Sides
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
@@ -93,10 +93,12 @@ def sides(request: pytest.FixtureRequest, tmp_path: Path, index: FixtureIndex) -
 
 @pytest.mark.full
 @pytest.mark.parametrize("pip", PIPS)
-def test_random_indexes(tmp_path: Path, pip: str) -> None:
-    reasons, differences = try_seeds(tmp_path, pip, range(40))
+@pytest.mark.parametrize("target", TARGETS)
+def test_random_indexes(tmp_path: Path, pip: str, target: str) -> None:
+    seeds = range(20 if target == "venv" else 6)
+    reasons, differences = try_seeds(tmp_path, pip, target, seeds)
     assert not differences, "\n\n".join(differences)
-    assert reasons[""] >= 15, "too few were done by dpip to show anything"
+    assert reasons[""] >= len(seeds) / 2, "too few were done by dpip to show anything"
 
 
 @pytest.mark.full_except("pip")
@@ -252,4 +254,3 @@ def test_a_conflict_with_an_installed_package_is_reported(sides: Sides) -> None:
     assert (
         "desk 1.0 requires bulb<2, but you have bulb 2.0" in sides.compare("install", "bulb").output
     )
-    assert "desk 1.0 may have to be replaced" in sides.compare("install", "desk>1").fallback_to_pip

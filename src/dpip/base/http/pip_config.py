@@ -1,7 +1,7 @@
 """The configuration of the user's pip.
 
-pip has no stable Python API, so its command line is asked which files it reads; only its default
-index is read from a module, with a fallback. dpip itself contains no index URL.
+pip has no stable Python API. Its default index and the folders of its files are read from two small
+modules; if those have changed, its command line is asked. dpip itself contains no index URL.
 
 Three things make this more than reading those files:
 
@@ -54,6 +54,18 @@ except (ImportError, AttributeError):
 
 See https://github.com/pypa/pip/blob/main/src/pip/_internal/models/index.py
 """
+_FOLDERS = """
+import json, os, sys
+try:
+    from pip._internal.utils.appdirs import site_config_dirs, user_config_dir
+    old = os.path.join(os.path.expanduser("~"), "pip" if os.name == "nt" else ".pip")
+    user = [old, user_config_dir("pip")]
+    folders = {"global": site_config_dirs("pip"), "user": user, "site": [sys.prefix]}
+except (ImportError, TypeError):
+    folders = {}
+print("\\n" + json.dumps(folders))
+"""
+"""Prints the folders of pip's files by kind, in a tenth of the time that pip takes to start."""
 _SECTIONS = (":env:", "install", "download", "global")
 """By priority. As in `pip config list`, the variables are under ":env:"."""
 _KINDS = ("global", "user", "site", "env")
@@ -298,7 +310,23 @@ def is_on_node(url: str, node_url: str) -> bool:
 
 
 def pip_files(environ: Mapping[str, str]) -> dict[str, list[Path]]:
-    """Return the configuration files that pip looks for, by kind; pip edits the last of each.
+    """Return the configuration files that pip looks for, by kind; pip edits the last of each."""
+    python = environment_python(environ)
+    ask = partial(_run, [python, "-c", _FOLDERS], environ)
+    places = {name: value for name, value in environ.items() if name in _PLACES}
+    folders = json.loads(cached_output(python, [_FOLDERS], places, ask).splitlines()[-1])
+    if not folders:
+        return _files_from_command(python, environ)
+    files = {kind: [Path(each, PIP_FILE) for each in paths] for kind, paths in folders.items()}
+    if named := environ.get("PIP_CONFIG_FILE"):
+        files["env"] = [Path(named)]
+        if os.access(named, os.F_OK):
+            del files["user"]
+    return files
+
+
+def _files_from_command(python: Path, environ: Mapping[str, str]) -> dict[str, list[Path]]:
+    """Return `pip_files` by starting pip.
 
     `pip config debug` prints kinds, their files, and the values in those, each further indented:
 
@@ -306,7 +334,6 @@ def pip_files(environ: Mapping[str, str]) -> dict[str, list[Path]]:
           /etc/pip.conf, exists: True
             global.timeout: 60
     """
-    python = environment_python(environ)
 
     def ask() -> str:
         # Only the paths are kept, because values may be passwords.
@@ -484,7 +511,8 @@ def pip_of(python: Path) -> Path | None:
     patterns = ("lib/python*/*-packages/pip", "Lib/site-packages/pip")
     paths = [path for pattern in patterns for path in root.glob(pattern)]
     # Several Pythons may share a prefix. Then it is not known which pip belongs to this one.
-    return paths[0] if len(paths) == 1 else None
+    # conda has one folder under two names.
+    return paths[0] if len({path.resolve() for path in paths}) == 1 else None
 
 
 def user_environment(environ: Mapping[str, str]) -> dict[str, str]:

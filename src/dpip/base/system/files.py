@@ -264,3 +264,25 @@ def user_id() -> int:
         return 0
     else:
         return os.geteuid()
+
+
+def inherited_ownership(folder: "pathlib.Path") -> "tuple[int | None, bytes]":
+    """Return the group and the access control list that a folder forces on new files, if any."""
+    status = os.stat(folder)
+    group = status.st_gid if status.st_mode & stat.S_ISGID else None
+    if sys.platform == "linux":
+        try:
+            return group, os.getxattr(folder, "system.posix_acl_default")
+        except OSError:
+            pass
+    return group, b""
+
+
+def is_mount_point(folder: "pathlib.Path") -> bool:
+    """Return whether something is mounted at a folder, even a folder of the same file system."""
+    try:
+        with open("/proc/self/mounts", "rb") as mounts:
+            escaped = os.fsencode(os.path.realpath(folder)).replace(b" ", rb"\040")
+            return any(line.split(b" ")[1] == escaped for line in mounts)
+    except OSError:
+        return os.path.ismount(folder)

@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from dpip.client.environment import run
 from dpip.client.pip_commands import INSTALLS, LOCAL, command_name
 from dpip.client.target_environment import pip_command, pip_process
+from dpip.client.temporary_home import without_new_home
 from dpip.client.tool_run import run_through_node
 from dpip.client.without_node import (
     NO_NODE,
@@ -26,6 +28,22 @@ if TYPE_CHECKING:
 
 USE_PIP = "--use-pip"
 """The option with which pip does an install or a download that dpip could do by itself."""
+_HELP = """\
+usage: dpip {name} [--use-pip] [--no-node] [pip's options] REQUIREMENT...
+
+Gives the result of `pip {name}`, through the node. dpip does the job itself
+if it is certain what pip would do, and runs pip otherwise.
+
+options of dpip:
+  --use-pip   Let pip do the job; DPIP_USE_PIP=1 does the same
+  --no-node   Run plain pip, without the node, its cache and its rules
+  -v          Also say who does the job, dpip or pip, and why
+
+example:
+  dpip {name} -r requirements.txt
+
+All options of pip work too. This is pip's help:
+"""
 
 
 def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
@@ -36,6 +54,12 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     has_other_options = any(arg.startswith("-") for arg in argv[:-1])
     asks_help = argv[-1] in {"-h", "--help"} and not has_other_options
     command = pip_command(name, arguments, os.environ, only_help=asks_help)
+    if asks_help and name in {"install", "download"}:
+        sys.stdout.write(_HELP.format(name=name))
+        sys.stdout.flush()
+    elif name == "install" and command_table.repair_install(command, os.environ):
+        # The environment may have got its pip back.
+        command = pip_command(name, arguments, os.environ)
     uses_no_index = not name or name in LOCAL or asks_help
     if name == "cache":
         sys.stderr.write(
@@ -49,4 +73,6 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
             return run(*pip_process(args, environ))
         return command_table.run_install(args, environ, use_pip=USE_PIP in argv)
 
-    return run_through_node(command, "pip runs with your own settings", command_table, launch)
+    wants_no_cache = name == "install" and not {"--no-cache-dir", "--no-cache"}.isdisjoint(argv)
+    with without_new_home() if wants_no_cache else nullcontext():
+        return run_through_node(command, "pip runs with your own settings", command_table, launch)

@@ -7,6 +7,8 @@ it is not, it raises `FallbackToPip`, which it can do until the last step (decis
     commands.py      the choice between the two ways
     decision.py      what dpip handles; `options.py` lists the options
     environment.py   what the user's Python and its pip are like, as `probe.py` reports it
+    known_pips.py    which versions of pip dpip stands in for
+    destination.py   where pip would install
     fast_path.py     the fast path, step by step
     with_pip.py      pip's way, with bytecode from all cores
     workers.py       the processes that unpack and compile for both; they run `worker.py`

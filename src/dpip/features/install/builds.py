@@ -1,8 +1,7 @@
 """Builds are pip's: it makes the projects in folders, at URLs and in source archives.
 
-No command of pip hands over an editable wheel. So pip installs each of them, without its
-dependencies, into an empty prefix in the staging folder. That also leaves `direct_url.json` to pip.
-dpip reads the dependencies there, and in the end moves these files together with all others.
+pip is told to install each of them without its dependencies, but hands over the wheel and the text
+of `direct_url.json` instead (`pip_hooks.py`). dpip then installs that wheel like any other.
 
 If a build fails, pip gets the whole job, and reports the failure in its own words.
 """
@@ -10,25 +9,28 @@ If a build fails, pip gets the whole job, and reports the failure in its own wor
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.base.http.urls import without_credentials
 from dpip.client.environment import Children
-from dpip.client.target_environment import pip_process
-from dpip.features.install.distributions import PackageMetadata, installed_in
+from dpip.features.install.distributions import PackageMetadata
 from dpip.features.install.fetching import progress
 from dpip.features.install.options import FOR_BUILDS, FallbackToPip, GivenOption
 from dpip.features.install.signals import Stopped
+from dpip.features.install.wheels import read_wheel
 from dpip.resolver.installing import CoreMetadata, dependencies_in
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from dpip.features.install.environment import ExaminedCommand
+    from dpip.features.install.with_pip import KeptBuilds
     from dpip.resolver.search.facts import CandidateFile
 
 
@@ -44,24 +46,33 @@ def archive_requirement(name: str, file: CandidateFile) -> GivenOption:
     return GivenOption("", f"{name} @ {file.url.partition('#')[0]}{fragment}", "file")
 
 
+class BuiltWheel(NamedTuple):
+    """A wheel that pip has built, or has taken from a path or a URL."""
+
+    package: PackageMetadata
+    direct_url: str
+    """The text of direct_url.json."""
+
+
 class PipBuilds:
     """Runs pip in the staging `folder`. Its methods raise FallbackToPip, Stopped and OSError."""
 
-    def __init__(self, examined: ExaminedCommand, folder: Path) -> None:
-        self._command, self._options, self._python, _ = examined
+    def __init__(self, examined: ExaminedCommand, folder: Path, kept: KeptBuilds) -> None:
+        self._command, self._options, _, _ = examined
         self._folder = folder
-        self.trees: list[Path] = []
-        """The prefixes that pip has installed into."""
+        self._kept = kept
         self.warnings = ""
         """What pip has printed, such as that something is deprecated."""
 
-    def install(self, wanted: Sequence[GivenOption]) -> dict[str, PackageMetadata]:
-        """Install into a new prefix. Returns the packages by name."""
-        assert self._python.layout is not None, "`decision.py` has checked it"
-        tree = self._folder / f"built-{len(self.trees)}"
-        self.trees.append(tree)
-        self._run(wanted, "--no-compile", "--prefix", str(tree))
-        built = installed_in([str(tree / self._python.layout[0])])
+    def build(self, wanted: Sequence[GivenOption]) -> dict[str, BuiltWheel]:
+        """Return the wheels for some requirements, by the names of their projects."""
+        output = Path(tempfile.mkdtemp(dir=self._folder))
+        self._run(wanted, output=output)
+        built = {}
+        for path in output.glob("*.whl"):
+            package = read_wheel(path, to_install=True)
+            direct_url = path.with_suffix(".json").read_text("utf-8")
+            built[package.record.name] = BuiltWheel(package, direct_url)
         if len(built) != len(wanted):
             raise FallbackToPip("a build has not given one ordinary package")
         return built
@@ -80,7 +91,7 @@ class PipBuilds:
             described[record.name] = PackageMetadata(written=written, record=record, path=report)
         return described
 
-    def _run(self, wanted: Sequence[GivenOption], *more: str) -> None:
+    def _run(self, wanted: Sequence[GivenOption], *more: str, output: Path | None = None) -> None:
         given = [*(each for each in self._options.given if each.name in FOR_BUILDS), *wanted]
         # What was in a file stays in one: it may have a password, and all users can see arguments.
         lines = [
@@ -94,19 +105,37 @@ class PipBuilds:
             requirements.write_text("\n".join(lines), "utf-8-sig")
             arguments += ["--no-deps", "--ignore-installed", "--quiet", "--no-input"]
             arguments += ["--disable-pip-version-check", "-r", str(requirements), *more]
-            command = self._command
-            argv, environ = pip_process([*command.start, "install", *arguments], command.environ)
+            # Whatever its settings are, and even if a hook has no effect, pip changes nothing.
+            arguments += [
+                "--no-user",
+                "--target=",
+                "--prefix",
+                private,
+                "--root-user-action=ignore",
+            ]
+            argv = self._kept.pip_argv(self._command, ["install", *arguments], output)
             with (
-                progress(self._options, "building"),
+                progress(self._options, "building") as line,
                 Children() as children,
                 subprocess.Popen(
-                    argv, env=environ, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE
+                    argv,
+                    env=self._command.environ,
+                    stdout=subprocess.DEVNULL,
+                    stderr=subprocess.PIPE,
                 ) as pip,
             ):
                 children.add(pip)
-                _, output = pip.communicate()
+                line.show(0, 0, ", ".join(map(_shown, wanted)))
+                _, errors = pip.communicate()
         if children.signals:
             raise Stopped(children.signals[0])
         if pip.returncode:
             raise FallbackToPip("a build has failed")
-        self.warnings += output.decode(sys.getfilesystemencoding(), "replace")
+        self.warnings += errors.decode(sys.getfilesystemencoding(), "replace")
+
+
+def _shown(requirement: GivenOption) -> str:
+    """Return the name of a requirement, else its path or its URL without a password."""
+    if named := re.match(r"([\w.-]+)(\[.*?\])?\s*@", requirement.value):
+        return named[1]
+    return without_credentials(requirement.value)

@@ -80,12 +80,6 @@ class InstalledFiles:
         """Add a file that has no hash."""
         self._rows.append([name, "", ""])
 
-    def delete_metadata(self, filename: str) -> None:
-        """Delete a file beside the list, if it exists, and its row."""
-        self._record.with_name(filename).unlink(missing_ok=True)
-        name = f"{self._record.parent.name}/{filename}"
-        self._rows = [row for row in self._rows if row[0] != name]
-
     def save(self) -> None:
         """Write the list."""
         partial = self._record.with_name(f"{self._record.name}.tmp")

@@ -9,20 +9,24 @@ The cheap questions come first, so that a command for pip waits for little.
 from __future__ import annotations
 
 import sys
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
 from dpip.base.quantities import OFF
 from dpip.client.environment import OUTSIDE
-from dpip.features.install import decision
+from dpip.features.install import decision, known_pips
 from dpip.features.install.environment import (
     ExaminedCommand,
     PipCommand,
     PythonProbe,
     read_settings,
+    release_of_pip,
 )
 from dpip.features.install.options import FallbackToPip, parse_arguments, with_settings
 from dpip.features.install.signals import Stopped, stopping_on_signals
-from dpip.features.install.with_pip import run_pip
+from dpip.features.install.with_pip import KeptBuilds, run_pip
+from dpip.home import Home
+from dpip.settings import find_home
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -40,13 +44,13 @@ def run(argv: Sequence[str], environ: Mapping[str, str], *, use_pip: bool = Fals
     """
     use_pip = use_pip or environ.get(USE_PIP, "0").lower() not in {"", *OFF}
     try:
-        with stopping_on_signals():
-            return _choose(PipCommand(argv, environ), use_pip=use_pip)
+        with stopping_on_signals(), closing(KeptBuilds()) as builds:
+            return _choose(PipCommand(argv, environ), builds, use_pip=use_pip)
     except Stopped as stopped:
         return stopped.exit_code
 
 
-def _choose(command: PipCommand, *, use_pip: bool) -> int:
+def _choose(command: PipCommand, builds: KeptBuilds, *, use_pip: bool) -> int:
     """Try the fast path, else fall back to pip, which reuses what has been found out so far."""
     examined = None  # as long as dpip does not know all that pip is told
     try:
@@ -64,11 +68,14 @@ def _choose(command: PipCommand, *, use_pip: bool) -> int:
 
         examined = _examine(command, arguments, probe)
         decision.check_options(examined.options)
+        known_pips.check(examined.pip)
         decision.check_environment(examined.options, examined.python, examined.pip)
-        fast_path.run(examined)
+        fast_path.run(examined, builds)
     except FallbackToPip as reason:
         _explain(f"pip does the job: {reason}", command, examined)
-        return run_pip(command, examined)
+        if isinstance(reason, known_pips.PipTooNew) and not use_pip:
+            _mention_once(reason.version, command.environ)
+        return run_pip(command, examined, builds)
     _explain("dpip has done the job, because pip's result was certain", command, examined)
     return 0
 
@@ -84,10 +91,27 @@ def _check_arguments(command: PipCommand, arguments: PipOptions, *, use_pip: boo
 def _examine(command: PipCommand, arguments: PipOptions, probe: PythonProbe) -> ExaminedCommand:
     python = probe.answer()
     if python.pip is None:
+        if known_pips.is_untested(python.pip_version):
+            raise known_pips.PipTooNew(python.pip_version)
         raise FallbackToPip("dpip cannot examine this pip")
     settings = read_settings(arguments.command, python.pip, command.environ)
     return ExaminedCommand(
         command=command, options=with_settings(arguments, settings), python=python, pip=python.pip
+    )
+
+
+def _mention_once(version: str, environ: Mapping[str, str]) -> None:
+    """Tell the user that a pip is too new, unless a mark in the home says that this was done."""
+    release = ".".join(map(str, release_of_pip(version)))
+    mark = Home(find_home(environ=environ)).resolver_cache / f"mentioned-pip-{release}"
+    with suppress(OSError):
+        if mark.exists():
+            return
+        mark.parent.mkdir(exist_ok=True)
+        mark.touch()
+    sys.stderr.write(
+        f"dpip: pip {version} is too new for this version of dpip, so pip does the installs."
+        " Upgrade dpip to make them faster.\n"
     )
 
 

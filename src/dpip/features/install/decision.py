@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from dpip.features.install.environment import PipFacts, PythonFacts
     from dpip.features.install.options import PipOptions
 
-OLDEST_PIP, NEWEST_PIP = (23, 0), (26, 3)
-"""The releases that the tests compare dpip with. A newer one may have other defaults."""
+_FIRST_PIP_WITH = {"group": (25, 1), "uploaded-prior-to": (26, 0)}
+_FIRST_PIP_WITH_DURATIONS = (26, 1)
 OLDEST_PYTHON = (3, 10)
 """Before it, pip asks distutils where to install, which has configuration files of its own."""
 _IN_FILES = frozenset({*FOR_INDEXES, "require-hashes"})
@@ -39,6 +39,7 @@ def check_options(options: PipOptions) -> None:
             *FOR_TAGS,
             "requirement",
             "editable",
+            "group",
         }
         if not is_handled or is_misplaced:
             raise FallbackToPip(f"dpip does not handle {shown}")
@@ -47,13 +48,18 @@ def check_options(options: PipOptions) -> None:
 
 
 def check_environment(options: PipOptions, python: PythonFacts, pip: PipFacts) -> None:
-    """Check that dpip knows the pip, and for an install the environment."""
-    if not OLDEST_PIP <= pip.release <= NEWEST_PIP:
-        raise FallbackToPip(f"dpip does not know pip {pip.version}")
-    if options.command == "download" and not options.get("require-virtualenv"):
+    """Check that the pip has the options, and for an install that dpip knows the Python."""
+    for name, first in _FIRST_PIP_WITH.items():
+        if options.get(name) and pip.release < first:
+            raise FallbackToPip(f"pip {pip.version} does not have --{name}")
+    if options.get("uploaded-prior-to").startswith("P") and pip.release < _FIRST_PIP_WITH_DURATIONS:
+        raise FallbackToPip(f"pip {pip.version} needs a date for --uploaded-prior-to")
+    if options.get("require-virtualenv") and not python.is_virtual:
+        raise FallbackToPip("a virtual environment is required")
+    if options.command == "download":
         return
-    if python.layout is None:
-        raise FallbackToPip("the target is not a plain, writable virtual environment")
+    if any(map(options.get, FOR_TAGS)) and not options.get("target"):
+        raise FallbackToPip("an install for another platform needs --target")
     if python.version < OLDEST_PYTHON or python.compiler is None:
         raise FallbackToPip(
             "the Python is not CPython 3.10 or later, or keeps its bytecode elsewhere"
@@ -69,8 +75,11 @@ def check_sources(options: PipOptions, pip: PipFacts) -> None:
         is_exempt = scheme == "http" and (host in _LOOPBACK or trusting.is_trusted(url))
         if scheme != "https" and not is_exempt:
             raise FallbackToPip("an index is neither HTTPS nor a trusted host")
-    only_binary = set(options.values("only-binary"))
-    in_files = any(each.name == "only-binary" and each.place == "file" for each in options.given)
-    is_without_builds = options.get("no-deps") or (only_binary == {":all:"} and not in_files)
+    formats = [each for each in options.given if each.name in {"only-binary", "no-binary"}]
+    if len({each.name for each in formats if each.place == "setting"}) > 1:
+        raise FallbackToPip("the order of the settings only-binary and no-binary is not certain")
+    only_wheels = {(each.name, each.value) for each in formats} == {("only-binary", ":all:")}
+    in_files = any(each.place == "file" for each in formats)
+    is_without_builds = options.get("no-deps") or (only_wheels and not in_files)
     if any(map(options.get, FOR_TAGS)) and not is_without_builds:
         raise FallbackToPip("another platform needs --only-binary :all: or --no-deps")

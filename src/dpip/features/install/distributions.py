@@ -6,6 +6,8 @@ import json
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Self
 
+from msgspec.structs import replace
+
 from dpip.features.install.options import FallbackToPip
 from dpip.resolver.installing import dependencies_in, parse_metadata
 from dpip.simple.names import normalize
@@ -16,15 +18,22 @@ if TYPE_CHECKING:
     from dpip.resolver.installing import CoreMetadata
     from dpip.resolver.search.facts import Dependencies
 
+_IGNORED_BY_PIP = frozenset({"python", "wsgiref", "argparse"})
+"""Old Pythons had metadata for these, so pip never takes them to be installed."""
+
 
 class PackageMetadata(NamedTuple):
-    """What a distribution says about itself. `path` is its .dist-info folder, or its archive."""
+    """What a distribution says about itself. `path` is its .dist-info, .egg-info or archive."""
 
     written: CoreMetadata
     record: Dependencies
     path: Path
     has_headers: bool = False
     """Whether it is a wheel with C headers."""
+    is_purelib: bool = True
+    """Whether it is a wheel whose modules go to `purelib`, and not to `platlib`."""
+    is_unclear: bool = False
+    """Whether it is installed in a way that pips read differently, such as twice in one folder."""
 
     @classmethod
     def parse(cls, text: bytes, path: Path) -> Self:
@@ -32,36 +41,72 @@ class PackageMetadata(NamedTuple):
         written = parse_metadata(text, path.name)
         return cls(written=written, record=dependencies_in(written, path.name), path=path)
 
-    def direct_url(self) -> str:
-        """Return the path or URL that it was installed from (PEP 610), or an empty string."""
+    def direct_url(self) -> tuple[str, bool]:
+        """Return the URL that it was installed from, if any, and whether it is editable."""
         try:
-            return str(json.loads((self.path / "direct_url.json").read_bytes())["url"])
-        except (OSError, ValueError, LookupError, TypeError):
-            return ""
+            fields = json.loads((self.path / "direct_url.json").read_bytes())
+            return str(fields["url"]), bool(fields.get("dir_info", {}).get("editable"))
+        except (OSError, ValueError, LookupError, TypeError, AttributeError):
+            return "", False
 
 
 def installed_in(folders: Iterable[str]) -> dict[str, PackageMetadata]:
     """Return the distributions in some folders by name; of two, that in the earlier folder.
 
-    Raises FallbackToPip for those that pips would read in different ways, BadMetadata and OSError.
+    Raises FallbackToPip for those that dpip cannot read, BadMetadata and OSError.
     """
     distributions: dict[str, PackageMetadata] = {}
-    for folder in map(Path, folders):
+    unclear = set()
+    for folder in map(Path, dict.fromkeys(folders)):
         if folder.suffix == ".egg" or folder.is_file():
             raise FallbackToPip(f"packages are imported from {folder.name}")
-        entries = sorted(folder.iterdir()) if folder.is_dir() else []
-        for path in (each for each in entries if each.suffix.lower() == ".dist-info"):
-            package = PackageMetadata.parse((path / "METADATA").read_bytes(), path)
-            name = package.record.name
-            first = distributions.setdefault(name, package)
-            is_twice = first.path != path and first.path.parent == folder
-            if is_twice or package.record.repaired or not normalize(path.stem).startswith(name):
-                raise FallbackToPip(f"the installed {path.name} is not in order")
-        for path in (each for each in entries if each.suffix.lower() in {".egg-info", ".egg-link"}):
-            # An editable install by setuptools leaves one in the project, which pip passes over.
-            if (
-                normalize(path.stem.partition("-")[0]) not in distributions
-                or folder.name == "site-packages"
-            ):
-                raise FallbackToPip(f"{path.name} was installed in an old way")
-    return distributions
+        for path in sorted(folder.iterdir()) if folder.is_dir() else []:
+            if path.suffix.lower() == ".egg-link":
+                unclear.add(normalize(path.stem))
+            elif path.suffix.lower() in {".dist-info", ".egg-info"}:
+                package = _read_installed(path)
+                name = package.record.name
+                if not normalize(path.stem).startswith(name):
+                    raise FallbackToPip(f"the installed {path.name} is not in order")
+                first = distributions.setdefault(name, package)
+                if first.record.repaired or (first.path != path and first.path.parent == folder):
+                    unclear.add(name)
+    if missing := unclear - distributions.keys():
+        raise FallbackToPip(f"the project that {min(missing)}.egg-link names is not in use")
+    return {
+        name: package._replace(is_unclear=name in unclear)
+        for name, package in distributions.items()
+        if name not in _IGNORED_BY_PIP
+    }
+
+
+def _read_installed(path: Path) -> PackageMetadata:
+    if path.suffix.lower() == ".dist-info":
+        return PackageMetadata.parse((path / "METADATA").read_bytes(), path)
+    # distutils wrote a single file, and setuptools writes a folder.
+    written = parse_metadata((path / "PKG-INFO" if path.is_dir() else path).read_bytes(), path.name)
+    if (path / "requires.txt").is_file():
+        requirements, extras = _parse_requires((path / "requires.txt").read_text("utf-8"))
+        written = replace(
+            written,
+            requires_dist=written.requires_dist or tuple(requirements),
+            provides_extra=written.provides_extra or tuple(extras),
+        )
+    return PackageMetadata(written, dependencies_in(written, path.name), path)
+
+
+def _parse_requires(text: str) -> tuple[list[str], list[str]]:
+    """Return the requirements and extras in a requires.txt, whose sections are `[extra:marker]`."""
+    requirements = []
+    extras = []
+    conditions: list[str] = []
+    for line in map(str.strip, text.splitlines()):
+        if line.startswith("["):
+            extra, _, marker = line.strip("[]").partition(":")
+            conditions = [f"({marker})"] if marker else []
+            if extra:
+                extras.append(extra)
+                conditions.append(f'extra == "{extra}"')
+        elif line and not line.startswith("#"):
+            requirements.append(f"{line} ; {' and '.join(conditions)}" if conditions else line)
+    return requirements, extras

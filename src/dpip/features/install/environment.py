@@ -24,6 +24,23 @@ if TYPE_CHECKING:
     from dpip.features.install.options import PipOptions
 
 
+class Scheme(msgspec.Struct, frozen=True):
+    """The folders of an installation. They are relative to `root`, which gets the data files."""
+
+    root: str
+    """For `--prefix` and `--target`, it is relative to the folder that the option names."""
+    purelib: str
+    platlib: str
+    scripts: str
+    include: str = ""
+    """Empty if C headers go outside `root`, as with Debian's Python."""
+
+
+def release_of_pip(version: str) -> tuple[int, ...]:
+    """Return the first two numbers of a version."""
+    return tuple(map(int, re.findall(r"\d+", version)[:2]))
+
+
 class PipFacts(msgspec.Struct, frozen=True):
     """The pip that would run."""
 
@@ -36,11 +53,13 @@ class PipFacts(msgspec.Struct, frozen=True):
     global_files: list[str]
     user_files: list[str]
     site_file: str
+    schemes: dict[str, Scheme | None]
+    """For "environment", "user", "prefix" and "target"."""
 
     @property
     def release(self) -> tuple[int, ...]:
         """The first two numbers of the version."""
-        return tuple(map(int, re.findall(r"\d+", self.version)[:2]))
+        return release_of_pip(self.version)
 
 
 class CompilerFacts(msgspec.Struct, frozen=True):
@@ -62,9 +81,13 @@ class PythonFacts(msgspec.Struct, frozen=True):
     """Where it imports from."""
     sites: dict[str, str]
     """The folders into which pip may install, each with the one that all such files are below."""
-    layout: tuple[str, str] | None
+    is_virtual: bool
+    is_managed: bool
+    """Whether it, or the Python that it was made from, is marked as EXTERNALLY-MANAGED."""
     compiler: CompilerFacts | None
     pip: PipFacts | None
+    pip_version: str
+    """Known even if `pip` is None. Empty without a pip."""
 
 
 class PipCommand:

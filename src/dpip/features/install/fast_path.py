@@ -5,41 +5,50 @@
 3. Find the files that pip would choose, download them and check their hashes (`fetching.py`).
 4. Check that the wheels are ordinary ones (`wheels.py`).
 5. Unpack and compile each in a folder of its own (`preparing.py`, `bytecode.py`).
-6. Move everything into place (`staging.py`), and say what pip would say (`messages.py`).
+6. Remove old versions and move the new ones into place (`placing.py`), all or nothing
+   (`staging.py`), and say what pip would say (`messages.py`).
 
-Nothing is changed or printed before the last step. So any step may find that pip has to do the job,
-and every error means just that. The one exception is a full disk, where pip would stop half-way.
+Nothing is printed before the end, and the last step can be undone. So any step may find that pip
+has to do the job, and every error means just that. The one exception is a full disk, where pip
+would stop half-way.
 """
 
 from __future__ import annotations
 
 import csv
 import errno
+import json
 import os
+import re
 import sys
 import time
 from contextlib import closing
+from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
+from packaging.version import Version
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import local_path
+from dpip.base.system.files import user_id
 from dpip.base.units import counted, format_duration
 from dpip.cli.streams import print_summary
 from dpip.features.install import decision, messages, spelling
 from dpip.features.install.builds import PipBuilds, archive_requirement
-from dpip.features.install.bytecode import Compiler
+from dpip.features.install.destination import Destination, destination_of
 from dpip.features.install.distributions import installed_in
 from dpip.features.install.environment import python_version
 from dpip.features.install.fetching import PipFetcher, progress
 from dpip.features.install.options import FOR_TAGS, FallbackToPip
-from dpip.features.install.preparing import PreparedTrees
+from dpip.features.install.order import installation_order
+from dpip.features.install.placing import place_in_environment, place_in_target
+from dpip.features.install.preparing import NewWheel, prepare
 from dpip.features.install.requirements import WantedPackages
-from dpip.features.install.staging import commit, staging
+from dpip.features.install.staging import RepairFailed, Transaction, staging
+from dpip.features.install.uninstalling import files_of
 from dpip.features.install.wheels import read_wheel
-from dpip.features.install.workers import Workers
 from dpip.installer import wheel_install
 from dpip.resolver.errors import CannotWrite
 from dpip.resolver.formats.requirements_txt import apply_names
@@ -48,11 +57,12 @@ from dpip.resolver.search.facts import Requirement
 from dpip.simple.filenames import release_of
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from dpip.features.install.distributions import PackageMetadata
     from dpip.features.install.environment import ExaminedCommand
     from dpip.features.install.fetching import DownloadedFile
+    from dpip.features.install.with_pip import KeptBuilds
     from dpip.resolver import UserRequirement
     from dpip.resolver.installing import PipChoice
     from dpip.resolver.search.facts import CandidateFile, Dependencies
@@ -66,11 +76,14 @@ INFO, WARNING, ERROR = 0, -1, -2
 """The lowest verbosity at which pip prints a message. Each `-q` is one less."""
 
 
-def run(examined: ExaminedCommand) -> None:
-    """Carry out a command that `decision.py` has accepted. Raises FallbackToPip, CannotWrite."""
+def run(examined: ExaminedCommand, builds: KeptBuilds) -> None:
+    """Carry out a command that `decision.py` has accepted.
+
+    Raises FallbackToPip, CannotWrite and RepairFailed.
+    """
     began, options = time.monotonic(), examined.options
-    is_install = options.command == "install"
-    target = Path(examined.python.prefix if is_install else options.get("dest", ".")).expanduser()
+    destination = destination_of(examined) if options.command == "install" else None
+    target = destination.root if destination else Path(options.get("dest", ".")).expanduser()
     no_space = CannotWrite(
         f"no space left in {target}", hint="free disk space; nothing was changed"
     )
@@ -78,9 +91,16 @@ def run(examined: ExaminedCommand) -> None:
         wanted = WantedPackages(options, examined.pip, examined.command.environ)
         decision.check_options(wanted.options)
         decision.check_sources(wanted.options, examined.pip)
-        with staging(target) as folder:
-            job = _Job(examined._replace(options=wanted.options), wanted, folder)
-            count = job.install() if is_install else job.download(target)
+        waiting = progress(options, "waiting")
+        waiting.show(0, 0, f"another install into {target}")
+        with closing(waiting), staging(target) as transaction:
+            waiting.close()
+            job = _Job(examined._replace(options=wanted.options), wanted, transaction, builds)
+            count = job.install(destination) if destination else job.download(target)
+        if destination is None or destination.kind == "target":
+            target.mkdir(parents=True, exist_ok=True)  # pip does so even if it stays empty
+    except RepairFailed:
+        raise
     except OSError as error:
         if error.errno in _NO_SPACE:
             raise no_space from None
@@ -101,18 +121,28 @@ def run(examined: ExaminedCommand) -> None:
 
 
 class _Job:
-    """The steps of one command, which work in the staging `folder`."""
+    """The steps of one command, which work in the folder of a transaction."""
 
-    def __init__(self, examined: ExaminedCommand, wanted: WantedPackages, folder: Path) -> None:
+    def __init__(
+        self,
+        examined: ExaminedCommand,
+        wanted: WantedPackages,
+        transaction: Transaction,
+        builds: KeptBuilds,
+    ) -> None:
         self._examined = examined
         self._command, self._options, self._python, self._pip = examined
         self._wanted = wanted
-        self._builds = PipBuilds(examined, folder)
-        self._folder = folder
+        self._transaction = transaction
+        self._folder = transaction.folder
+        self._builds = PipBuilds(examined, self._folder, builds)
         self._installed: dict[str, PackageMetadata] = {}
+        """Empty if pip is told to ignore what is installed."""
         self._built: dict[str, PackageMetadata] = {}
+        self._direct_urls: dict[str, str] = {}
+        """The text of direct_url.json for each path or URL that is to be installed."""
         self._packages: dict[str, PackageMetadata] = {}
-        """Those two, and the wheels."""
+        """The installed and built packages, and the downloaded wheels. The last of these count."""
         self._spellings: dict[str, list[str]] = {}
         self.messages: list[tuple[str, int]] = []
         """What to print after success, each with its level."""
@@ -122,7 +152,7 @@ class _Job:
         if self._wanted.direct:
             raise FallbackToPip("a path or a URL is to be downloaded")
         choices, files = self._fetch(have=target)
-        commit([self._folder / "files-chosen"], target)
+        self._transaction.add(self._folder / "files-chosen")
         for file in files.values():
             was_there = file.path.parent == target
             words = "File was already downloaded" if was_there else "Saved"
@@ -131,29 +161,42 @@ class _Job:
             self._say(f"Successfully downloaded {' '.join(self._name(each) for each in choices)}")
         return len(choices)
 
-    def install(self) -> int:
-        """Install what the environment lacks; return the number of packages."""
-        self._installed = installed_in(self._python.path)
-        trees = PreparedTrees(self._python, self._pip, self._folder)
-        choices, wheels = self._fetch(self._build_direct())
+    def install(self, destination: Destination) -> int:
+        """Install what is missing or has to be replaced; return the number of packages."""
+        options = self._options
+        environment = installed_in(self._python.path)
+        if destination.kind != "target" and not options.get("ignore-installed"):
+            self._installed = environment
+        if destination.kind == "user" and not options.get("user"):
+            self._say(messages.DEFAULTING_TO_USER)
+        choices, files = self._fetch(self._build_direct())
         new = {}
         for choice in choices:
-            if installed := self._installed.get(choice.record.name):
-                self._say(
-                    f"Requirement already satisfied: {self._as_required(choice)}"
-                    f" in {_from_here(installed.path.parent)} ({choice.record.version})"
+            name = choice.record.name
+            if name in self._installed and self._installed[name].is_unclear:
+                raise FallbackToPip(f"{name} is installed twice, or in an old way")
+            if choice.file or name in self._direct_urls:
+                new[name] = NewWheel(
+                    package=self._packages[name],
+                    sha256=files[name].sha256 if name in files else "",
+                    spellings=self._spellings[name],
+                    is_requested=bool(choice.by_user),
+                    direct_url=self._direct_urls.get(name, ""),
                 )
             else:
-                new[choice.record.name] = choice
-        if not new:
-            return 0
-        if not self._options.get("no-deps") and self._options.get("warn-conflicts", "1"):
-            for line in messages.conflicts(self._packages, new, self._pip.markers):
-                self._say(line, ERROR)
-        self._prepare(new, wheels, trees)
-        commit([*trees.of_wheels, *self._builds.trees], Path(self._python.prefix))
-        listed = sorted((self._name(each), each.record.version) for each in new.values())
-        self._say(f"Successfully installed {' '.join(map('-'.join, listed))}")
+                self._say(
+                    f"Requirement already satisfied: {self._as_required(choice)}"
+                    f" in {_from_here(self._installed[name].path.parent)} ({choice.record.version})"
+                )
+        if new:
+            if not options.get("no-deps") and options.get("warn-conflicts", "1"):
+                afterwards = environment | {name: wheel.package for name, wheel in new.items()}
+                for line in messages.conflicts(afterwards, new, self._pip.markers):
+                    self._say(line, ERROR)
+            self._install_wheels(new, choices, destination)
+        is_root = os.name == "posix" and user_id() == 0
+        if is_root and not self._python.is_virtual and options.get("root-user-action") != "ignore":
+            self._say(messages.AS_ROOT, WARNING)
         return len(new)
 
     # Choosing and downloading
@@ -207,9 +250,14 @@ class _Job:
     ) -> PipRequest:
         options = self._options
         only_binary: list[str] = []
-        for value in options.values("only-binary"):
-            apply_names(value, only_binary, [])
-        to_upgrade = set(self._installed) if options.get("upgrade") else set()
+        no_binary: list[str] = []
+        for option in options.given:
+            if option.name == "only-binary":
+                apply_names(option.value, only_binary, no_binary)
+            elif option.name == "no-binary":
+                apply_names(option.value, no_binary, only_binary)
+        installed = {} if options.get("force-reinstall") else self._installed
+        to_upgrade = set(installed) if options.get("upgrade") else set()
         if options.get("upgrade-strategy") != "eager":
             to_upgrade &= {each.requirement.name for each in requirements}
         return PipRequest(
@@ -220,10 +268,13 @@ class _Job:
             markers=self._pip.markers,
             python=".".join(map(str, python_version(options) or self._python.version)),
             tags={tag: rank for rank, tag in enumerate(self._pip.tags)},
-            present={name: each.record for name, each in (self._installed | self._built).items()},
+            present={name: each.record for name, each in self._built.items()},
+            installed={name: each.record for name, each in installed.items()},
             to_upgrade=frozenset(to_upgrade),
             locked=self._wanted.locked,
             only_binary=frozenset(only_binary),
+            no_binary=frozenset(no_binary),
+            uploaded_before=_moment(options.get("uploaded-prior-to")),
             pre=bool(options.get("pre")),
             prefer_binary=bool(options.get("prefer-binary")),
             no_dependencies=bool(options.get("no-deps")),
@@ -238,29 +289,43 @@ class _Job:
         direct, options = self._wanted.direct, self._options
         if not direct:
             return []
-        if options.get("require-hashes") or (options.get("no-deps") and not self._wanted.named):
-            raise FallbackToPip("paths or URLs are to be installed with hashes, or alone")
+        if options.get("require-hashes") or any(map(options.get, FOR_TAGS)):
+            raise FallbackToPip("a path or a URL is wanted with hashes, or for another platform")
         # A build takes long, so this is checked beforehand as far as possible.
-        known = {each.direct_url().rstrip("/") for each in self._installed.values()}
+        origins = tuple(url for each in self._installed.values() if (url := each.direct_url()[0]))
         for wanted, _ in direct:
-            if _place(wanted) in known or wanted.requirement.name in self._installed:
-                raise FallbackToPip("a project from a path or a URL is installed already")
+            place = _place(wanted)
+            is_remote_source = not place.startswith("file:") and not place.endswith(".whl")
+            is_installed = wanted.requirement.name in self._installed
+            is_installed |= place.removeprefix("git+").startswith(origins)
+            if is_remote_source and is_installed and not options.get("force-reinstall"):
+                raise FallbackToPip("a project from a URL is installed, so pip may need no build")
             if wanted.editable and not self._makes_editable_wheel(wanted.requirement.url):
                 raise FallbackToPip("an editable project is a repository, or has no pyproject.toml")
-        built = self._builds.install([given for _, given in direct])
-        if replaced := built.keys() & self._installed.keys():
-            raise FallbackToPip(f"{min(replaced)} has to be replaced")
-        self._built |= built
-        by_place = {each.direct_url().rstrip("/"): name for name, each in built.items()}
+        built = self._builds.build([given for _, given in direct])
+        by_place = {json.loads(x.direct_url)["url"].rstrip("/"): name for name, x in built.items()}
         only = next(iter(built)) if len(built) == 1 else ""
         requirements = []
         for wanted, _ in direct:
             name = only or wanted.requirement.name or by_place.get(_place(wanted), "")
             if name not in built:
                 raise FallbackToPip("dpip cannot tell which package was built from which path")
+            self._built[name] = built[name].package
+            if not self._keeps_installed(wanted, built[name].package.record):
+                self._direct_urls[name] = built[name].direct_url
             named = Requirement(name, extras=wanted.requirement.extras)
             requirements.append(replace(wanted, requirement=named))
         return requirements
+
+    def _keeps_installed(self, wanted: UserRequirement, record: Dependencies) -> bool:
+        """Return whether pip skips a path or a URL, because that version is installed."""
+        installed = self._installed.get(record.name)
+        if installed is None or self._options.get("force-reinstall"):
+            return False
+        _, is_editable = installed.direct_url()
+        is_local_source = _place(wanted).startswith("file:") and not _place(wanted).endswith(".whl")
+        is_same = Version(installed.record.version) == Version(record.version)
+        return is_same and not is_editable and not is_local_source
 
     def _makes_editable_wheel(self, url: str) -> bool:
         """Otherwise pip clones into the environment, or runs `setup.py develop`."""
@@ -277,8 +342,10 @@ class _Job:
         if len(releases) != len(files) or lacks_hash or any(map(options.get, FOR_TAGS)):
             raise FallbackToPip(f"dpip cannot have {files[0].filename} built")
         wanted = [archive_requirement(name, file) for file, (name, _) in releases.items()]
-        build = self._builds.install if options.command == "install" else self._builds.describe
-        self._built |= build(wanted)
+        if options.command == "install":
+            self._built |= {name: each.package for name, each in self._builds.build(wanted).items()}
+        else:
+            self._built |= self._builds.describe(wanted)
         for file, (name, version) in releases.items():
             built = self._built.get(name)
             if not built or not admits(Requirement(name, f"=={version}"), built.record.version):
@@ -287,41 +354,50 @@ class _Job:
 
     # Installing
 
-    def _prepare(
-        self,
-        new: Mapping[str, PipChoice],
-        wheels: Mapping[str, DownloadedFile],
-        trees: PreparedTrees,
+    def _install_wheels(
+        self, new: Mapping[str, NewWheel], choices: Sequence[PipChoice], destination: Destination
     ) -> None:
-        """Unpack and compile the new packages on all cores. Those without a wheel were built."""
-        for name in wheels:
-            if self._packages[name].has_headers and len(set(self._spellings[name])) > 1:
-                raise FallbackToPip(
-                    f"the folder for the headers of {name} depends on the order of pip's work"
-                )
-        environ, done = self._command.environ, list[str]()
-        with (
-            progress(self._options, "installing") as line,
-            Workers(self._python.executable, environ) as workers,
-        ):
-            compiler = Compiler(workers, self._python, environ)
-
-            def prepare(name: str) -> None:
-                choice, wheel = new[name], wheels.get(name)
-                if wheel:
-                    files = trees.unpack(workers, choice, wheel.path, self._name(choice))
-                else:
-                    files = trees.take_built(choice, self._built[name].path)
-                if self._options.get("compile", "1"):
-                    compiler.compile(files, wheel.sha256 if wheel else "")
-                done.append(name)
-                line.show(len(new), len(done), name)
-
-            # The largest first, so that it does not come last and alone.
-            sizes = {name: wheel.path.stat().st_size for name, wheel in wheels.items()}
-            workers.for_each(sorted(new, key=lambda name: -sizes.get(name, 0)), prepare)
+        old = {
+            name: package
+            for name, package in self._installed.items()
+            if name in new and destination.uninstalls(package, self._python)
+        }
+        trees = prepare(new, self._examined, destination, self._folder)
+        self._warn_about_scripts(trees.values(), destination)
+        order = installation_order(choices, new, self._pip.markers)
+        if destination.kind == "target":
+            upgrades = bool(self._options.get("upgrade"))
+            warnings = place_in_target(
+                self._transaction, destination, order, trees, upgrades=upgrades
+            )
+        else:
+            assert self._python.compiler is not None, "`decision.py` has checked it"
+            suffix = self._python.compiler.suffix
+            removals = {
+                name: files_of(each.path, destination, suffix) for name, each in old.items()
+            }
+            warnings = place_in_environment(self._transaction, destination, order, trees, removals)
+        for warning in warnings:
+            self._say(f"WARNING: {warning}", WARNING)
+        for package in old.values():
+            self._say(f"Successfully uninstalled {package.written.name}-{package.record.version}")
+        listed = sorted((each.spellings[0], each.package.record.version) for each in new.values())
+        self._say(f"Successfully installed {' '.join(map('-'.join, listed))}")
 
     # Messages
+
+    def _warn_about_scripts(self, trees: Iterable[Path], destination: Destination) -> None:
+        if destination.kind in {"target", "prefix"} or self._options.get("no-warn-script-location"):
+            return
+        folder = destination.scheme.scripts
+        scripts = sorted({path.name for tree in trees for path in (tree / folder).glob("[!_]*")})
+        usual = [
+            str(Path(self._python.executable).parent),
+            *os.get_exec_path(self._command.environ),
+        ]
+        place = os.path.realpath(destination.root / folder)
+        if scripts and place not in map(os.path.realpath, usual):
+            self._say(messages.not_on_path(scripts, place), WARNING)
 
     def _name(self, choice: PipChoice) -> str:
         return self._spellings[choice.record.name][0]
@@ -332,6 +408,14 @@ class _Job:
 
     def _say(self, text: str, level: int = INFO) -> None:
         self.messages.append((text, level))
+
+
+def _moment(value: str) -> float | None:
+    """Return the time that `--uploaded-prior-to` names, as in 2026-01-31 or P7D for a week ago."""
+    if days := re.fullmatch(r"P([0-9]{1,4})D", value):
+        return time.time() - int(days[1]) * 86400
+    # As for pip, a time without a zone is local.
+    return datetime.fromisoformat(value).timestamp() if value else None
 
 
 def _place(wanted: UserRequirement) -> str:

@@ -7,6 +7,7 @@ keyring. Whatever fails is left to pip, which has its own ways to go on, and its
 
 from __future__ import annotations
 
+import threading
 import time
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
@@ -26,11 +27,12 @@ from dpip.features.install.options import FallbackToPip
 from dpip.home import Home
 from dpip.resolver import IndexConfig, Pin, ProxyKind, ResolveCache, Resolver
 from dpip.resolver.installing import MAX_TRANSFERS, PipSearch, hash_of, is_standard_page
-from dpip.resolver.search.facts import FactRequest
+from dpip.resolver.search.facts import FactRequest, split_page_key
 from dpip.settings import find_home
+from dpip.simple.filenames import release_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
     from pathlib import Path
 
     from dpip.base.http.transport import Request, Response
@@ -54,6 +56,26 @@ def progress(options: PipOptions, label: str, *, is_bytes: bool = False) -> Prog
     return Progress(label, unit="B" if is_bytes else "", quiet=is_off)
 
 
+class AwaitedPackages:
+    """Keeps the first unfinished one of some packages on a progress line. Thread-safe."""
+
+    def __init__(self, line: Progress, names: Iterable[str]) -> None:
+        self._line = line
+        self._names = list(names)
+        self._total = len(self._names)
+        self._lock = threading.Lock()
+        self._show()
+
+    def finish(self, name: str) -> None:
+        """Note that the work on a package is done."""
+        with self._lock:
+            self._names.remove(name)
+            self._show()
+
+    def _show(self) -> None:
+        self._line.show(self._total, self._total - len(self._names), next(iter(self._names), ""))
+
+
 class DownloadedFile(NamedTuple):
     """A file that has been verified."""
 
@@ -64,10 +86,15 @@ class DownloadedFile(NamedTuple):
 class _PipTransport(Transport):
     """Refuses the pages that pip passes over for their type, and the resolver would read."""
 
+    needs_upload_times = False
+    """pip reads them only from JSON, and fails without them."""
+
     def send(self, request: Request) -> Response:
         response = super().send(request)
         is_page = response.status == 200 and "text/html" in request.headers.get("Accept", "")
-        if is_page and not is_standard_page(response.headers.get("content-type", "")):
+        content_type = response.headers.get("content-type", "")
+        lacks_times = self.needs_upload_times and "json" not in content_type
+        if is_page and (lacks_times or not is_standard_page(content_type)):
             response.close()
             raise BadAnswer("a page has a Content-Type that pip does not read")
         return response
@@ -98,17 +125,24 @@ class PipFetcher:
             indexes, connection, timeout=float(options.get("timeout", PIP_TIMEOUT)), attempts=1,
             use_keyring=False, user_agent=f"pip/{pip.version} dpip/{__version__}",
         )  # fmt: skip
+        transport.needs_upload_times = bool(options.get("uploaded-prior-to"))
         # Each index is asked by name, see `page_key`. As with pip, it must confirm each page.
         config = IndexConfig(
             (), tuple(links), refresh=True, proxy=ProxyKind.FILTER, may_build=False,
             whole_up_to=WHOLE_UP_TO,
         )  # fmt: skip
         home = Home(find_home(environ=environ))
-        cache = ResolveCache(home.resolver_cache / FILE_NAME, warn=lambda _line: None)
+        # A page that is only confirmed shows no type, so those that must be JSON are kept apart.
+        filename = f"json-{FILE_NAME}" if transport.needs_upload_times else FILE_NAME
+        cache = ResolveCache(home.resolver_cache / filename, warn=lambda _line: None)
         self._resolving = progress(options, "resolving")
+        self._counts = (0, 0)
         self._resolver = Resolver(
-            config, cache, folder, time.time(), self._resolving.show, transport=transport
+            config, cache, folder, time.time(), self._count, transport=transport
         )
+
+    def _count(self, requested: int, received: int) -> None:
+        self._counts = (requested, received)
 
     def close(self) -> None:
         """Stop all requests."""
@@ -117,22 +151,39 @@ class PipFetcher:
     def choose(self, request: PipRequest, build: Build) -> list[PipChoice]:
         """Return pip's choices. `build` gives the dependencies of source archives."""
         search = PipSearch(request, self._resolver.facts)
+        self._download_locked(request)
         with self._resolving:
-            # A lock file offers no metadata, and its wheels are needed whole in any case.
-            locked = [file for name, file in request.locked.items() if name not in request.present]
-            get = self._resolver.downloads.get
-            wheels = [file for file in locked if file.kind == "wheel"]
-            in_parallel([partial(get, x.url, x.filename, x.sha256) for x in wheels], MAX_TRANSFERS)
             while isinstance(result := search.run(), FactRequest):
                 if result.metadata and result.metadata[0].kind == "sdist":
                     search.built.update(build(result.metadata))
                 else:
+                    awaited = [split_page_key(key)[0] for key in result.projects]
+                    awaited += [file.filename for file in result.metadata]
+                    self._resolving.show(*self._counts, awaited[0])
                     self._resolver.facts.fetch(result)
         for file in (choice.file for choice in result if choice.file):
             if unquote(urlsplit(file.url).path).rpartition("/")[2] != file.filename:
                 # pip goes by the URL.
                 raise FallbackToPip(f"the URL of {file.filename} has another name")
         return result
+
+    def _download_locked(self, request: PipRequest) -> None:
+        """Get the wheels of a lock file. It has no metadata, and they are needed whole anyway."""
+        wheels = {}
+        for name, file in request.locked.items():
+            installed = request.installed.get(name)
+            release = release_of(file.filename)
+            is_installed = installed and release and str(release[1]) == installed.version
+            if file.kind == "wheel" and not is_installed:
+                wheels[name] = file
+        with progress(self._options, "downloading") as line:
+            awaited = AwaitedPackages(line, wheels)
+
+            def get(name: str, file: CandidateFile) -> None:
+                self._resolver.downloads.get(file.url, file.filename, file.sha256)
+                awaited.finish(name)
+
+            in_parallel([partial(get, *each) for each in wheels.items()], MAX_TRANSFERS)
 
     def download(
         self, choices: Sequence[PipChoice], folder: Path, *, have: Path | None = None

@@ -17,6 +17,23 @@ CONFLICTS = (
     "ERROR: pip's dependency resolver does not currently take into account all the packages that"
     " are installed. This behaviour is the source of the following dependency conflicts."
 )
+AS_ROOT = (
+    "WARNING: Running pip as the 'root' user can result in broken permissions and conflicting"
+    " behaviour with the system package manager. It is recommended to use a virtual environment"
+    " instead. Use the --root-user-action option to suppress this warning."
+)
+DEFAULTING_TO_USER = "Defaulting to user installation because normal site-packages is not writeable"
+
+
+def not_on_path(scripts: Sequence[str], folder: str) -> str:
+    """Return the warning about scripts that a shell will not find."""
+    *others, last = scripts
+    subject = f"scripts {', '.join(others)} and {last} are" if others else f"script {last} is"
+    return (
+        f"WARNING: The {subject} installed in '{folder}' which is not on PATH.\n"
+        "Consider adding this directory to PATH or, if you prefer to suppress this warning,"
+        " use --no-warn-script-location."
+    )
 
 
 def warnings(choices: Sequence[PipChoice], *, with_extras: bool) -> Iterator[str]:

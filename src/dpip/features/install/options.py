@@ -20,31 +20,35 @@ def _names(text: str) -> dict[str, bool]:
 
 FOR_INDEXES = _names(
     "index-url= extra-index-url= no-index find-links= trusted-host= only-binary= prefer-binary pre"
+    " no-binary="
 )
 FOR_BUILDS = FOR_INDEXES | _names(
     "no-build-isolation use-pep517 cache-dir= no-cache-dir"
-    " cert= client-cert= proxy= keyring-provider= timeout= retries="
+    " cert= client-cert= proxy= keyring-provider= timeout= retries= uploaded-prior-to="
 )
 """What pip is told when it builds something for dpip."""
 _COMMON = FOR_BUILDS | _names(
     "requirement= constraint= no-deps require-hashes require-virtualenv quiet verbose progress-bar="
     " no-input no-color disable-pip-version-check no-python-version-warning exists-action="
+    " group="
 )
 FOR_TAGS = _names("platform= python-version= implementation= abi=")
 HANDLED = {
     "download": _COMMON | FOR_TAGS | _names("dest="),
     "install": _COMMON
+    | FOR_TAGS
     | _names(
         "editable= upgrade upgrade-strategy= compile warn-conflicts no-warn-script-location"
-        " root-user-action= break-system-packages"
+        " root-user-action= break-system-packages force-reinstall ignore-installed"
+        " user target= prefix="
     ),
 }
 """What dpip obeys, or what makes no difference to it, by command."""
 ELSEWHERE = _names("dry-run target= prefix= root=")
 """With these, pip does not install into the environment."""
 _FOR_PIP = _names(
-    "user ignore-installed force-reinstall ignore-requires-python no-binary= no-clean report= log="
-    " src= config-settings= group= build-constraint= uploaded-prior-to= all-releases= only-final="
+    "ignore-requires-python no-clean report= log= src= config-settings= build-constraint="
+    " all-releases= only-final="
 )
 """With these pip does the job, and dpip can still compile the bytecode."""
 _TAKES_VALUE = HANDLED["download"] | HANDLED["install"] | ELSEWHERE | _FOR_PIP | _names("hash=")
@@ -68,6 +72,8 @@ _VALUES = {
     "keyring-provider": "auto|disabled|import|subprocess",
     "exists-action": "[siwba]",
     "python-version": r"3\.\d\d?(\.\d\d?)?|3\d\d?",
+    "no-binary": r"[\w:][\w.,:-]*",
+    "only-binary": r"[\w:][\w.,:-]*",
     "hash": "sha256:[0-9a-f]{64}",
 }
 """The values that dpip knows, for options that do not take any text."""
@@ -84,7 +90,7 @@ Place = Literal["setting", "argument", "file"]
 
 
 class FallbackToPip(Exception):
-    """pip has to do the job. The text says why, as in "lamp 1.0 may have to be replaced"."""
+    """pip has to do the job. The text says why, as in "a build has failed"."""
 
 
 class GivenOption(NamedTuple):
@@ -189,10 +195,10 @@ def with_settings(options: PipOptions, sections: Iterable[Mapping[str, str]]) ->
         # Not a mistake: pip takes `no-compile = yes` to mean `compile = yes`.
         name = _ALIASES.get(key) or _NEGATIONS.get(key, key)
         is_for_other = any(name in each for each in HANDLED.values())
-        is_for_other &= name not in HANDLED[options.command] and name not in FOR_TAGS
+        is_for_other &= name not in HANDLED[options.command]
         if not value or key in {*_NO_OPTIONS, _REFRESH} or is_for_other:
             continue
-        if name != "only-binary":  # the only one that adds to an earlier section
+        if name not in {"only-binary", "no-binary"}:  # only these add to an earlier section
             from_settings = [each for each in from_settings if each.name != name]
         if name in _LISTS:
             from_settings += (GivenOption(name, each, "setting") for each in value.split())

@@ -47,21 +47,49 @@ def about_pip(question: "dict[str, str]") -> "dict[str, object]":
         "global_files": [os.path.join(each, name) for each in appdirs.site_config_dirs("pip")],
         "user_files": [os.path.join(each, name) for each in user_folders],
         "site_file": os.path.join(sys.prefix, name),
+        "schemes": schemes(os.path.dirname(pip.__file__)),
     }
 
 
-def layout() -> "list[str] | None":
-    """Return the folders for modules and scripts, relative to a plain virtual environment."""
-    paths = sysconfig.get_paths()
-    # On Fedora the two differ, but `lib64` is a link to `lib`.
-    has_one_site = os.path.realpath(paths["purelib"]) == os.path.realpath(paths["platlib"])
-    if sys.prefix == sys.base_prefix or paths["data"] != sys.prefix or not has_one_site:
+def scheme(name: str, base: str = "") -> "dict[str, str] | None":
+    """Return the fields of `Scheme` for one of sysconfig's, unless its folders are far apart.
+
+    This follows `get_scheme` in pip's `locations/_sysconfig.py`, which is too slow to import.
+    """
+    keys = ("installed_base", "base", "installed_platbase", "platbase", "prefix", "exec_prefix")
+    paths = sysconfig.get_paths(name, dict.fromkeys((*keys, "userbase"), base) if base else {})
+    if sys.prefix != sys.base_prefix:
+        version = f"python{sysconfig.get_python_version()}"
+        paths["include"] = os.path.join(base or sys.prefix, "include", "site", version)
+    inside = os.path.join(paths["data"], "")
+    folders = {
+        key: paths[key][len(inside) :].replace(os.sep, "/")
+        for key in ("purelib", "platlib", "scripts", "include")
+        if paths[key].startswith(inside)
+    }
+    if not {"purelib", "platlib", "scripts"} <= set(folders):
         return None
-    folders = [paths["purelib"], paths["scripts"]]
-    if not all(os.access(each, os.W_OK) for each in (sys.prefix, *folders)):
-        return None
-    relative = [os.path.relpath(each, sys.prefix).replace(os.sep, "/") for each in folders]
-    return None if any(each.startswith(".") for each in relative) else relative
+    return {"root": os.path.relpath(paths["data"], base) if base else paths["data"], **folders}
+
+
+def schemes(pip_folder: str) -> "dict[str, dict[str, str] | None]":
+    """Return where this pip installs: by default, and with each option for another place."""
+    preferred = getattr(sysconfig, "get_preferred_scheme", None)
+    if preferred is None or not getattr(sysconfig, "_PIP_USE_SYSCONFIG", True):
+        return {}  # pip asks distutils, which has configuration files of its own
+    for_prefix = preferred("prefix")
+    if for_prefix in {"osx_framework_library", "posix_local"}:
+        # The pips that know these schemes of Apple and Debian do not use them for --prefix.
+        with open(os.path.join(pip_folder, "_internal/locations/_sysconfig.py"), "rb") as source:
+            if f'scheme_name == "{for_prefix}"'.encode() in source.read():
+                for_prefix = "posix_prefix"
+    anywhere = os.path.abspath("/anywhere")
+    return {
+        "environment": scheme(preferred("prefix")),
+        "user": scheme(preferred("user")) if site.ENABLE_USER_SITE else None,
+        "prefix": scheme(for_prefix, anywhere),
+        "target": scheme(preferred("home"), anywhere),
+    }
 
 
 def compiler() -> "dict[str, str] | None":
@@ -89,11 +117,15 @@ def main() -> None:
         "prefix": sys.prefix,
         "path": sys.path,
         "sites": sites,
-        "layout": layout(),
+        "is_virtual": sys.prefix != sys.base_prefix,
+        "is_managed": os.path.isfile(
+            os.path.join(sysconfig.get_path("stdlib"), "EXTERNALLY-MANAGED")
+        ),
         "compiler": compiler(),
     }
     try:
         answer["pip"] = about_pip(json.loads(sys.argv[1]))
     except Exception:  # noqa: BLE001 - pip's modules may fail in any way
         answer["pip"] = None
+    answer["pip_version"] = getattr(sys.modules.get("pip"), "__version__", "")
     sys.stdout.write("\n" + json.dumps(answer))

@@ -53,14 +53,16 @@ class WantedPackages:
         self.ignored: list[Requirement] = []
         """Those whose marker is false."""
 
-        if not any(map(options.values, ("", "editable", "requirement"))):
+        if not any(map(options.values, ("", "editable", "requirement", "group"))):
             raise FallbackToPip("nothing is required")
         for path in options.values("constraint"):
             self._add_file(path, is_constraint=True)
-        for kind in ("", "editable"):
-            for each in options.given:
-                if each.name == kind:
-                    self._add(each)
+        for value in options.values(""):
+            self._add(GivenOption("", value, "argument"))
+        for value in options.values("group"):
+            self._add_group(value)
+        for value in options.values("editable"):
+            self._add(GivenOption("editable", value, "argument"))
         for path in options.values("requirement"):
             if _LOCK.fullmatch(Path(path).name):
                 self._add_lock(Path(path), options)
@@ -68,6 +70,8 @@ class WantedPackages:
                 self._add_file(path, is_constraint=False)
         self.options = options._replace(given=[*options.given, *self._in_files])
         """Those of the command, and then those in its files."""
+        if self.locked and any(map(self.options.get, ("no-binary", "uploaded-prior-to"))):
+            raise FallbackToPip("dpip does not know how pip filters the files of a lock")
 
     def _add(
         self, given: GivenOption, hashes: Sequence[str] = (), *, is_constraint: bool = False
@@ -91,6 +95,26 @@ class WantedPackages:
         else:
             self.named.append(replace(wanted, hashes=tuple(hashes)))
             self.lines.append(given.value)
+
+    def _add_group(self, value: str) -> None:
+        """Add the dependency group `[PATH:]NAME`, with the library that pip uses for it."""
+        from packaging import dependency_groups  # noqa: PLC0415 - slow, rarely needed
+
+        path, colon, name = value.rpartition(":")
+        if colon and Path(path).name != "pyproject.toml":
+            raise FallbackToPip(f"the group {name} is not in a pyproject.toml")
+        groups = tomllib.loads(self._read(path or "pyproject.toml")).get("dependency-groups")
+        if not isinstance(groups, dict):
+            raise FallbackToPip("the project has no dependency groups")
+        try:
+            lines = dependency_groups.resolve_dependency_groups(groups, name)
+        except (ExceptionGroup, TypeError, AttributeError):
+            raise FallbackToPip(f"the group {name} is missing or invalid") from None
+        for line in lines:
+            if "${" in line:
+                # A build gets the line in a requirements file, where pip would expand it.
+                raise FallbackToPip(f"the group {name} has a variable")
+            self._add(GivenOption("", line, "file"))
 
     def _add_file(self, path: str, *, is_constraint: bool, depth: int = 0) -> None:
         # What is read from a pipe would be missing for pip, should it have to do the job.

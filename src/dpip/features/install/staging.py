@@ -1,46 +1,166 @@
 """All or nothing: everything is prepared in a folder beside its place, and then renamed.
 
-Until `commit`, the target has no new file but that folder, which is removed in any case. `commit`
-only adds, so an error or a signal is undone by renaming back.
+Nothing is deleted or overwritten while an install is under way. Old files are moved into the
+staging folder, and new ones out of it. Each move is written to a journal before it is made, and
+deleting the journal completes the install. Whoever finds a journal undoes its moves, the last one
+first: the same command after an error or a signal, and the next command after a kill.
 
-A kill cannot be undone, but needs no journal either. A package counts as installed once its
-`.dist-info` is there, and these are moved last. So the same command installs what is still missing,
-and finds some of its files in place already, with the right content.
+Each move has a path of its own in the staging folder, and whether that path exists tells whether
+the move has been made. So the undoing can itself be interrupted and begun again.
+
+Between a kill and the repair, pip or uv may have installed something that relies on what they have
+found. Going back would then break their work. So the journal also lists the packages that dpip knew
+of. If there are others, only the package that was left half-way is put back.
+
+The journal has one JSON list on each line. Paths are relative to the destination.
+
+    ["site", PATH]            a folder with .dist-info folders
+    ["known", DIGEST, …]      the RECORD files that were there, or were to be installed
+    ["package", NAME]         the following moves replace this package; without a name, it is done
+    ["remove", STAGED, PATH]  PATH is moved to STAGED
+    ["add", STAGED, PATH]     STAGED is moved to PATH
 """
 
 from __future__ import annotations
 
 import contextlib
-import filecmp
+import errno
+import hashlib
+import itertools
+import json
 import os
 import shutil
+import site
+import stat
+import sys
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.system.locks import writing
+from dpip.base.errors import DpipError
+from dpip.base.system.files import inherited_ownership
+from dpip.base.system.locks import is_held, writing
+from dpip.base.system.places import environment_of
+from dpip.client.command_files import option_values
+from dpip.client.target_environment import STAGING_FOLDER, is_ours
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.signals import Stopped
+from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-    from pathlib import Path
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-FOLDER = ".dpip-staging"
+JOURNAL = f"{STAGING_FOLDER}/journal"
+_LOCK = f"{STAGING_FOLDER}.lock"
+
+
+class RepairFailed(DpipError):
+    """An install was interrupted, and the old versions could not be put back."""
+
+    slug = "repair-failed"
+    default_hint = (
+        "remove the cause and run `dpip install` again; or delete the folder .dpip-staging there,"
+        " and install with --force-reinstall"
+    )
+
+
+class Transaction:
+    """The changes of one command below the real path `root`. Raises FallbackToPip and OSError."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.folder = root / STAGING_FOLDER
+        self._numbers = itertools.count()
+
+    def watch(self, sites: Sequence[Path], staged_sites: Iterable[Path]) -> None:
+        """Note the packages that are in `sites` or will be, to tell them from those of others."""
+        if not all(each.is_relative_to(self.root) for each in sites):
+            raise FallbackToPip(f"the folder for packages is a link out of {self.root}")
+        entries = [["site", self._relative(each)] for each in sites]
+        self._write([*entries, ["known", *_packages_in([*sites, *staged_sites])]])
+
+    @contextlib.contextmanager
+    def package(self, name: str) -> Iterator[None]:
+        """Mark the changes in a block as those for one project."""
+        self._write([["package", name]])
+        yield
+        self._write([["package"]])
+
+    def remove(self, paths: Iterable[Path]) -> None:
+        """Remove files and folders. A package stops counting as installed before it loses any."""
+        moves = [
+            (self.folder / f"old-{next(self._numbers)}", path)
+            for path in sorted(paths, key=lambda path: ".dist-info" not in str(path))
+        ]
+        self._write_moves("remove", moves)
+        for staged, path in moves:
+            _move(path, staged)
+
+    def add(self, tree: Path) -> None:
+        """Merge the contents of a staged folder into the root. Its files replace existing ones."""
+        # A package counts as installed once its .dist-info is there.
+        moves = self._moves(tree, self.root)
+        self.replace(sorted(moves, key=lambda move: move[0].suffix == ".dist-info"))
+
+    def replace(self, moves: Sequence[tuple[Path, Path]]) -> None:
+        """Move staged files or folders to their paths, after removing whatever is there."""
+        for parent in {path.parent for _, path in moves}:
+            self.check_ownership(parent)
+        self.remove(path for _, path in moves if os.path.lexists(path))
+        self._write_moves("add", moves)
+        for staged, path in moves:
+            staged.rename(path)
+
+    def check_ownership(self, folder: Path) -> None:
+        """Check that staged files are like those that pip would create in a folder."""
+        if inherited_ownership(folder) != inherited_ownership(self.folder):
+            raise FallbackToPip(f"files in {folder} get another group or other permissions")
+
+    def _moves(self, tree: Path, folder: Path) -> Iterator[tuple[Path, Path]]:
+        """Yield the files of a tree, and whole folders where they are new, each with its place."""
+        for staged in tree.iterdir():
+            path = folder / staged.name
+            if staged.is_dir() and path.is_dir():
+                # It may be a link, as `man` is in images and `lib64` in virtual environments.
+                yield from self._moves(staged, path.resolve() if path.is_symlink() else path)
+            elif not os.path.lexists(path) or (staged.is_file() and path.is_file()):
+                yield staged, path
+            else:
+                raise FallbackToPip(f"{path} would be replaced by another kind of file")
+
+    def _write_moves(self, kind: str, moves: Sequence[tuple[Path, Path]]) -> None:
+        for _, path in moves:
+            if not _may_change(path, self.root):
+                raise FallbackToPip(f"dpip does not write to {path}")
+        self._write([[kind, *map(self._relative, move)] for move in moves])
+
+    def _write(self, entries: Sequence[list[str]]) -> None:
+        with (self.root / JOURNAL).open("a", encoding="ascii") as journal:
+            journal.writelines(f"{json.dumps(entry)}\n" for entry in entries)
+
+    def _relative(self, path: Path) -> str:
+        return str(path.relative_to(self.root))
 
 
 @contextlib.contextmanager
-def staging(target: Path) -> Iterator[Path]:
-    """Yield an empty folder in `target`. Another command of dpip waits until the block ends."""
-    folder, lock = target / FOLDER, target / f"{FOLDER}.lock"
+def staging(target: Path) -> Iterator[Transaction]:
+    """Yield a transaction, which is undone if the block fails. Raises RepairFailed and OSError.
+
+    Another command of dpip for the same folder waits until the block ends.
+    """
+    root = target.resolve()
+    lock = root / _LOCK
 
     def clean_up() -> None:
-        shutil.rmtree(folder, ignore_errors=True)
+        _roll_back(root)
         lock.unlink(missing_ok=True)
 
-    with _created(target), writing(lock):
+    with _created(root), writing(lock):
         try:
-            shutil.rmtree(folder, ignore_errors=True)  # that of a command that was killed
-            folder.mkdir()
-            yield folder
+            if _roll_back(root):
+                sys.stderr.write(f"dpip: repaired {target} after an interrupted install\n")
+            (root / STAGING_FOLDER).mkdir()
+            yield Transaction(root)
+            (root / JOURNAL).unlink(missing_ok=True)
         finally:
             try:
                 clean_up()
@@ -49,58 +169,140 @@ def staging(target: Path) -> Iterator[Path]:
                 raise
 
 
+def repair(argv: Sequence[str], environ: Mapping[str, str]) -> bool:
+    """Undo killed installs wherever `PYTHON -m pip install …` may work; return whether any were.
+
+    Python is not asked for these places, because its pip may be what needs the repair. Raises
+    RepairFailed.
+    """
+    python = Path([argv[0], *option_values(argv, "--python")][-1])
+    roots = [python if python.is_dir() else environment_of(python)]
+    if not (roots[0] / "pyvenv.cfg").exists():
+        roots += [environment_of(python.resolve()), Path(site.getuserbase())]
+    roots += map(Path, option_values(argv, "--target", "-t", "--prefix"))
+    roots += [Path(environ[name]) for name in ("PIP_TARGET", "PIP_PREFIX") if environ.get(name)]
+    # The Pythons of Debian and Fedora are in /usr, and install into /usr/local.
+    roots += [root / "local" for root in roots]
+    damaged = [
+        root
+        for root in roots
+        if os.access(root / STAGING_FOLDER, os.W_OK) and not is_held(root / _LOCK)
+    ]
+    for root in damaged:
+        # An OSError is about the new transaction, which is not needed here.
+        with contextlib.suppress(OSError), staging(root):
+            pass
+    return bool(damaged)
+
+
 @contextlib.contextmanager
 def _created(target: Path) -> Iterator[None]:
-    """Create a folder and its parents. After an error, remove those that were missing."""
+    """Create a folder and its parents. In the end, remove those that are new and still empty."""
     missing = [each for each in (target, *target.parents) if not each.exists()]
     try:
         target.mkdir(parents=True, exist_ok=True)
         yield
-    except BaseException:
+    finally:
         for each in missing:
             with contextlib.suppress(OSError):
                 each.rmdir()
-        raise
 
 
-def commit(trees: Sequence[Path], target: Path) -> None:
-    """Move the contents of some folders into `target`: all of them, or after an error none.
+def _roll_back(root: Path) -> bool:
+    """Undo the journal, and delete the staging folder. Returns whether there was a journal."""
+    has_journal = (root / JOURNAL).is_file()
+    if has_journal:
+        try:
+            for kind, staged, path in reversed(_moves_to_undo(root)):
+                _undo(kind, root / staged, root / path, root)
+            (root / JOURNAL).unlink()
+        except (OSError, ValueError, TypeError) as error:
+            raise RepairFailed(f"cannot undo an interrupted install in {root}: {error}") from None
+    shutil.rmtree(root / STAGING_FOLDER, ignore_errors=True)
+    return has_journal
 
-    Raises FallbackToPip if a file would replace one with other content, and OSError.
+
+def _moves_to_undo(root: Path) -> list[list[str]]:
+    if not is_ours(root / STAGING_FOLDER):
+        raise ValueError("it is that of another user")
+    sites = []
+    known = set()
+    moves: list[list[str]] = []
+    unfinished: list[str] = []
+    its_first_move = 0
+    # The last line is empty, or was cut off before its move was made.
+    for kind, *values in map(json.loads, (root / JOURNAL).read_text("ascii").split("\n")[:-1]):
+        if kind == "site":
+            sites.append(root.joinpath(*values))
+        elif kind == "known":
+            known.update(values)
+        elif kind == "package":
+            unfinished = values
+            its_first_move = len(moves)
+        else:
+            moves.append([kind, *values])
+    by_others = {name for digest, name in _packages_in(sites).items() if digest not in known}
+    if not by_others:
+        return moves
+    return moves[its_first_move:] if unfinished and by_others.isdisjoint(unfinished) else []
+
+
+def _packages_in(sites: Iterable[Path]) -> dict[str, str]:
+    """Return project names by a digest of their RECORD, which covers the name of the installer."""
+    packages = {}
+    for record in (path for folder in sites for path in folder.glob("*.dist-info/RECORD")):
+        digest = hashlib.sha256(record.read_bytes()).hexdigest()
+        packages[digest] = normalize(record.parent.name.partition("-")[0])
+    return packages
+
+
+def _undo(kind: str, staged: Path, path: Path, root: Path) -> None:
+    # A journal may have come with a repository, so it is trusted no further than a wheel.
+    staged = Path(os.path.normpath(staged.parent.resolve() / staged.name))
+    path = Path(os.path.normpath(path.parent.resolve() / path.name))
+    if root / STAGING_FOLDER not in staged.parents or not _may_change(path, root):
+        raise ValueError(f"its journal names {path}")
+    if kind == "remove" and os.path.lexists(staged):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        _move(staged, path)
+    elif kind == "add" and not os.path.lexists(staged):
+        try:
+            path.rename(staged)
+        except OSError as error:
+            if error.errno == errno.EXDEV:
+                shutil.rmtree(path)  # The kill was in an earlier layer of an image.
+            elif error.errno != errno.ENOENT:
+                raise
+            staged.mkdir()
+
+
+def _may_change(path: Path, root: Path) -> bool:
+    parts = path.relative_to(root).parts if path.is_relative_to(root) else ()
+    return (
+        bool(parts)
+        and not parts[0].lower().startswith(STAGING_FOLDER)
+        and parts[0].lower() != ".git"
+    )
+
+
+def _move(source: Path, destination: Path) -> None:
+    """Rename a file or a folder. A folder is moved file by file if it has to be.
+
+    That is so if the destination has a part of it already. And an overlay file system, as in a
+    container, refuses to rename a folder that comes from the image.
     """
-    merged, *others = trees
-    for tree in others:
-        for source, destination in list(_moves(tree, merged)):
-            source.rename(destination)
-    moves = sorted(_moves(merged, target), key=lambda move: move[0].suffix == ".dist-info")
     try:
-        for source, destination in moves:
-            source.rename(destination)
-    except BaseException:
-        for source, destination in reversed(moves):
-            if not os.path.lexists(source):
-                destination.rename(source)
-        raise
-
-
-def _moves(tree: Path, target: Path) -> Iterator[tuple[Path, Path]]:
-    """Yield the topmost files and folders of a tree that `target` lacks, each with its place."""
-    for source in tree.iterdir():
-        destination = target / source.name
-        if not os.path.lexists(destination):
-            yield source, destination
-        elif destination.is_symlink():
-            raise FallbackToPip(f"{source.name} would be written through a link")
-        elif source.is_dir() and destination.is_dir():
-            yield from _moves(source, destination)
-        elif not _is_same(source, destination):
-            # Which one stays depends on pip's order, and the old one could not be brought back.
-            raise FallbackToPip(f"{source.name} would replace another file of that name")
-
-
-def _is_same(new: Path, old: Path) -> bool:
-    """Packages of one namespace often share an `__init__.py`."""
-    if new.stat().st_mode != old.stat().st_mode:
-        return False
-    # Bytecode has the time of its source, and Python renews it if that is wrong.
-    return new.parent.name == "__pycache__" or filecmp.cmp(new, old, shallow=False)
+        source.replace(destination)
+    except OSError as error:
+        status = source.lstat()
+        is_refused = error.errno in {errno.EXDEV, errno.ENOTEMPTY, errno.EEXIST}
+        if not is_refused or not stat.S_ISDIR(status.st_mode) or destination.is_symlink():
+            raise
+        if not destination.exists():
+            destination.mkdir()
+            shutil.copystat(source, destination)
+            with contextlib.suppress(PermissionError):
+                shutil.chown(destination, status.st_uid, status.st_gid)
+        for child in source.iterdir():
+            _move(child, destination / child.name)
+        source.rmdir()

@@ -1,4 +1,4 @@
-"""Which wheels dpip installs itself, and the text of the scripts that pip would write for them.
+"""Which wheels dpip installs itself.
 
 pip has an answer for many a broken wheel, and it has changed over time. dpip knows only ordinary
 wheels. For those, `installer/wheel_install.py` writes the same files as pip.
@@ -6,13 +6,10 @@ wheels. For those, `installer/wheel_install.py` writes the same files as pip.
 
 from __future__ import annotations
 
-import ast
 import csv
 import os
 import re
-import textwrap
 import zipfile
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.features.install.distributions import PackageMetadata
@@ -21,16 +18,12 @@ from dpip.installer import wheel_install
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
-    from dpip.features.install.environment import PipFacts
+    from pathlib import Path
 
 _WHEEL_VERSION = re.compile(r"(?:[\w-]+:.*\n)*?Wheel-Version: 1\.0\r?(?:\n|$)")
 _DATA = re.compile(r"[^/]+\.data/(purelib|platlib|scripts|headers|data)/.+")
-_SCRIPT_NAME = re.compile(r"(?!(?:pip|easy_install)$)\w[\w.+-]*", re.ASCII)
-"""pip adds the version of Python to the names of these two."""
-_TEMPLATE = re.compile(
-    r"""script_template = textwrap\.dedent\(\s*(\"\"\".*?\"\"\")|SCRIPT_TEMPLATE = (r'''.*?''')""",
-    re.DOTALL,
-)
+_SCRIPT_NAME = re.compile(r"(?!easy_install$)\w[\w.+-]*", re.ASCII)
+"""pip adds the version of Python to the name of that one."""
 
 
 def read_wheel(path: Path, *, to_install: bool) -> PackageMetadata:
@@ -44,15 +37,19 @@ def read_wheel(path: Path, *, to_install: bool) -> PackageMetadata:
         package = PackageMetadata.parse(
             wheel_install.read_text(archive, f"{info}/METADATA").encode(), path
         )
+        fields = wheel_install.read_text(archive, f"{info}/WHEEL")
         if not normalize(info).startswith(package.record.name):
             oddity = f"its metadata is in {info}"
-        elif not _WHEEL_VERSION.match(wheel_install.read_text(archive, f"{info}/WHEEL")):
+        elif not _WHEEL_VERSION.match(fields):
             oddity = "its format is not 1.0"
         else:
             oddity = _oddity(archive, names, info) if to_install else ""
     if oddity:
         raise FallbackToPip(f"{path.name} is unusual: {oddity}")
-    return package._replace(has_headers=any(".data/headers/" in name for name in names))
+    return package._replace(
+        has_headers=any(".data/headers/" in name for name in names),
+        is_purelib=bool(re.search(r"(?im)^Root-Is-Purelib:[ \t]*true\r?$", fields)),
+    )
 
 
 def _oddity(archive: zipfile.ZipFile, names: list[str], info: str) -> str:
@@ -81,19 +78,3 @@ def _oddity(archive: zipfile.ZipFile, names: list[str], info: str) -> str:
     lines = [line for each in sections for line in each.splitlines() if line.strip()]
     is_plain = len(lines) == len(scripts) and "[DEFAULT]" not in text
     return "" if is_plain else "its entry points are not one on each line"
-
-
-def script_template(python: str, pip: PipFacts) -> str:
-    """Return the text of the scripts that a pip writes for a Python. Raises FallbackToPip, OSError.
-
-    It has changed several times, so it is read from that pip's source. Importing these modules
-    instead would take as long as starting pip.
-    """
-    of_distlib = Path(pip.folder, "_vendor/distlib/scripts.py").read_text("utf-8")
-    of_pip = Path(pip.folder, "_internal/operations/install/wheel.py").read_text("utf-8")
-    match = _TEMPLATE.search(of_pip if "script_template" in of_pip else of_distlib)
-    with Path(python).open("rb") as program:
-        is_wrapper = program.read(2) == b"#!"
-    if match is None or is_wrapper:
-        raise FallbackToPip("dpip does not know which scripts this pip writes")
-    return textwrap.dedent(ast.literal_eval(match[1] or match[2]))

@@ -13,9 +13,11 @@ from __future__ import annotations
 import contextlib
 import csv
 import sys
+import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base.safe_path import with_safe_path
 from dpip.client.environment import run
 from dpip.client.target_environment import pip_process
 from dpip.features.install.bytecode import LEGACY_RECORD, RECORD, Compiler, InstalledFiles
@@ -23,18 +25,56 @@ from dpip.features.install.options import ELSEWHERE
 from dpip.features.install.workers import Workers
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from dpip.features.install.environment import ExaminedCommand, PipCommand, PythonFacts
     from dpip.features.install.options import PipOptions
 
 
-def run_pip(command: PipCommand, examined: ExaminedCommand | None) -> int:
+class KeptBuilds:
+    """The wheels that pip builds during one command, so that it builds none of them twice."""
+
+    def __init__(self) -> None:
+        self._folder: tempfile.TemporaryDirectory[str] | None = None
+
+    def close(self) -> None:
+        """Delete them."""
+        if self._folder:
+            self._folder.cleanup()
+
+    def has_any(self) -> bool:
+        """Return whether a build has succeeded."""
+        return self._folder is not None and any(Path(self._folder.name).iterdir())
+
+    def pip_argv(
+        self, command: PipCommand, arguments: Sequence[str], output: Path | None = None
+    ) -> list[str]:
+        """Return the command line of a pip that reuses these wheels. Raises OSError.
+
+        With `output`, that pip keeps what it builds, and copies wheels there instead of installing.
+        """
+        if self._folder is None:
+            self._folder = tempfile.TemporaryDirectory(prefix="dpip-", ignore_cleanup_errors=True)
+        code = Path(__file__).with_name("pip_hooks.py").read_text("utf-8") + "\nmain()"
+        folders = [command.pip_folder, self._folder.name, output or ""]
+        return with_safe_path(command.python, "-c", code, *folders, *arguments)
+
+
+def run_pip(command: PipCommand, examined: ExaminedCommand | None, builds: KeptBuilds) -> int:
     """Run pip, compile what it has installed, and return its exit code."""
-    argv, environ = [*command.start, *command.arguments], command.environ
+    environ = command.environ
+
+    def run_with(*options: str) -> int:
+        arguments = [*command.arguments, *options]
+        if builds.has_any():
+            return run(builds.pip_argv(command, arguments), environ)
+        return run(*pip_process([*command.start, *arguments], environ))
+
     if examined is None or examined.python.compiler is None or not _compiles_here(examined.options):
-        return run(*pip_process(argv, environ))
+        return run_with()
     python = examined.python
     before = _records(python)
-    code = run(*pip_process([*argv, "--no-compile"], environ))
+    code = run_with("--no-compile")
     if code != 0:
         return code
     new = [

@@ -15,10 +15,14 @@ import gc
 import importlib.util
 import marshal
 import os
+import re
 import sys
 import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
 
 if TYPE_CHECKING or __package__:
     # Only tools import this file as a module of dpip, such as the one that writes the reference.
@@ -39,6 +43,14 @@ class PipScripts(wheel_install.ScriptWriter):
         super().__init__(python)
         self._pip_folder = pip_folder
         self._template = template
+
+    def names(self, entry_points: Collection[str]) -> dict[str, str]:
+        """Return the names; pip's own scripts are named after this Python, as in `pip3.12`."""
+        if "pip" not in entry_points:
+            return super().names(entry_points)
+        others = [name for name in entry_points if not re.fullmatch(r"pip\d+(\.\d+)?", name)]
+        major, minor = sys.version_info[:2]
+        return {**super().names(others), f"pip{major}": "pip", f"pip{major}.{minor}": "pip"}
 
     def first_line(self) -> bytes:
         """Return the plain path, even if it is one that the system cannot run."""
@@ -64,11 +76,11 @@ class PipScripts(wheel_install.ScriptWriter):
 
 
 def unpack(
-    *, wheel: str, tree: str, layout: list[str], scripts: list[str], is_requested: bool
+    *, wheel: str, tree: str, layout: list[str], scripts: list[str], **metadata: Any
 ) -> None:
     """Install a wheel into a folder. The lists are the arguments of `Layout` and `PipScripts`."""
     wheel_install.install(
-        wheel, tree, PipScripts(*scripts), wheel_install.Layout(*layout), is_requested=is_requested
+        wheel, tree, PipScripts(*scripts), wheel_install.Layout(*layout), **metadata
     )
 
 

@@ -19,6 +19,9 @@ One kind of contradiction is harmless. If a version requires what no index has, 
 has ruled out, pip rejects it at once in any order, and it leaves no trace. Such a version is
 treated as if it did not exist.
 
+An installed version is one more candidate. pip prefers it to all others, or with `--upgrade` to all
+that are not newer. Either way the candidates keep a fixed order, which is all that the proof needs.
+
 Extras need more. To pip, `lamp[red]` is a project of its own that requires one exact version of
 `lamp`, so a later requirement that excludes this version is a contradiction. A requirement with
 extras must therefore lead to the last choice by itself.
@@ -44,6 +47,7 @@ from dpip.resolver.search.facts import (
     page_key,
 )
 from dpip.resolver.search.pip_candidates import (
+    INSTALLED,
     PipCandidates,
     PipMayDiffer,
     SeenRequirements,
@@ -66,7 +70,7 @@ class PipChoice(msgspec.Struct, frozen=True):
     record: Dependencies
     """The name, version and requirements of the chosen release."""
     file: CandidateFile | None
-    """None for one of `PipRequest.present`."""
+    """None for one of `PipRequest.present`, and for an installed version that stays."""
     extras: frozenset[str]
     """All that are asked for, also those that it does not have."""
     requires: tuple[Requirement, ...]
@@ -156,31 +160,40 @@ class PipSearch:
     def _explore(self, project: _Project) -> FactRequest:
         """Follow each version of a project that pip may pin; return what is missing for that."""
         request, name = self._request, project.name
-        present = request.present.get(name)
-        if present is None or name in request.to_upgrade:
-            if pages := self._read_pages(project):
-                return FactRequest(pages)
-            assert project.candidates is not None
-            if present is None:
-                return self._explore_files(project, project.candidates)
-            if project.candidates.has_newer(project.seen, present.version):
-                raise PipMayDiffer(f"{name} {present.version} may have to be upgraded")
-        if not all(admits(each, present.version) for each in project.seen.all()):
-            raise PipMayDiffer(f"{name} {present.version} may have to be replaced")
-        self._follow(project, present)
-        return FactRequest()
+        if present := request.present.get(name):
+            if not all(admits(each, present.version) for each in project.seen.all()):
+                raise PipMayDiffer(f"{name} {present.version} may conflict with a requirement")
+            self._follow(project, present)
+            return FactRequest()
+        if name not in request.to_upgrade and self._is_satisfied(name, project.seen.all()):
+            # Like pip, ask no index about it.
+            self._follow(project, request.installed[name])
+            return FactRequest()
+        if pages := self._read_pages(project):
+            return FactRequest(pages)
+        assert project.candidates is not None
+        return self._explore_files(project, project.candidates)
+
+    def _is_satisfied(self, name: str, requirements: Sequence[Requirement]) -> bool:
+        installed = self._request.installed.get(name)
+        return installed is not None and all(admits(x, installed.version) for x in requirements)
 
     def _explore_files(self, project: _Project, candidates: PipCandidates) -> FactRequest:
         if project.possible is None:
             project.possible = candidates.possible(project.seen)
         pages, files = list[str](), []
         for file in project.possible:
+            if file is INSTALLED:
+                self._follow(project, self._request.installed[project.name])
+                continue
             if (record := self._record(file)) is None:
                 files.append(file)
                 continue
             if file not in self._accepted:
                 requires = [
-                    x for x in self._requires(record, ()) if x.name not in self._request.present
+                    x
+                    for x in self._requires(record, ())
+                    if x.name not in self._request.present and not self._is_satisfied(x.name, [x])
                 ]
                 if keys := [
                     key for x in requires for key in self._read_pages(self._project(x.name))
@@ -209,7 +222,7 @@ class PipSearch:
         request, name = self._request, project.name
         if project.candidates is not None:
             return ()
-        if request.require_hashes and name not in request.present:
+        if request.require_hashes:
             _check_hashes(project)
         pages = []
         if locked := request.locked.get(name):
@@ -273,6 +286,7 @@ class PipSearch:
         certain: dict[str, list[Requirement]] = {}
         ready: dict[str, tuple[bool, bool, float, bool, str]] = {}
         settled: dict[str, PipChoice] = {}
+        without_file = {**self._request.installed, **self._request.present}
 
         def add(requirement: Requirement) -> None:
             name, project = requirement.name, self._projects[requirement.name]
@@ -289,7 +303,7 @@ class PipSearch:
             name = min(ready, key=ready.__getitem__)
             del ready[name]
             file, extras = last[name], _extras(certain[name])
-            record = self._record(file) if file else self._request.present[name]
+            record = self._record(file) if file else without_file[name]
             assert record is not None, "the exploration has read it"
             requires = self._requires(record, extras)
             settled[name] = PipChoice(record, file, extras, requires, self._projects[name].by_user)
@@ -306,20 +320,30 @@ class PipSearch:
     def _best(self, project: _Project, known: Sequence[Requirement]) -> CandidateFile | None:
         if project.candidates is None or project.name in self._request.present:
             return None
-        return project.candidates.best(project.seen, known)
+        best = project.candidates.best(project.seen, known)
+        return None if best is INSTALLED else best
 
     def _last_choice(self, project: _Project) -> CandidateFile | None:
         """Return the best file for all requirements, after checking that extras lead to it."""
         seen = project.seen
         last = self._best(project, seen.sometimes)
         with_extras = [each for each in seen.all() if each.extras]
-        if last is None or project.candidates is None or not with_extras:
+        if project.candidates is None or not with_extras:
             return last
         # If the user's own requirement leads elsewhere at first, pip may forget to write REQUESTED.
         decisive = [*with_extras, *(each.requirement for each in project.by_user)]
-        # Before 23.3, what allows such a file for `lamp` does not allow it for `lamp[red]`.
-        is_early = project.candidates.is_prerelease(last) and not self._request.pre
-        is_exception = (is_early or last.yanked is not None) and len(seen.all()) > 1
+        is_exception = False
+        if last is not None and len(seen.all()) > 1:
+            # Before 23.3, what allows such a file for `lamp` does not allow it for `lamp[red]`.
+            is_early = project.candidates.is_prerelease(last) and not self._request.pre
+            is_exception = is_early or last.yanked is not None
+            # `--upgrade lamp[red]` does not apply to what others require as `lamp` or `lamp[big]`.
+            if project.name in self._request.to_upgrade and project.by_user:
+                only_extras = all(each.requirement.extras for each in project.by_user)
+                may_keep = any(
+                    self._is_satisfied(project.name, [x, *seen.always]) for x in seen.sometimes
+                )
+                is_exception |= only_extras and may_keep
         is_exception |= project.has_rejections and bool(project.by_user)
         if is_exception or any(self._best(project, [each]) != last for each in decisive):
             raise PipMayDiffer(f"pip may have to backtrack for the extras of {project.name}")

@@ -18,17 +18,20 @@ from dpip.resolver import names
 from dpip.resolver.markers import parser
 from dpip.resolver.markers.environment import admits_exactly
 from dpip.resolver.search.candidates import build_number
+from dpip.resolver.search.facts import CandidateFile
 from dpip.resolver.search.request import ALL
 from dpip.resolver.solver.version_set import Universe, clauses
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
-    from dpip.resolver.search.facts import CandidateFile, Dependencies, ProjectPage, Requirement
+    from dpip.resolver.search.facts import Dependencies, ProjectPage, Requirement
     from dpip.resolver.search.request import UserRequirement
 
 MAX_COMBINATIONS = 1000
 """Of the requirements on one project. Real projects have a dozen."""
+INSTALLED = CandidateFile("the installed version", "", "wheel")
+"""Stands for the installed version of a project among its files."""
 
 
 class PipMayDiffer(Exception):
@@ -51,13 +54,19 @@ class PipRequest(msgspec.Struct, frozen=True, kw_only=True):
     tags: Mapping[str, int]
     """The rank of each compatible tag, such as "py3-none-any"; 0 is the best."""
     present: Mapping[str, Dependencies] = msgspec.field(default_factory=dict)
-    """Projects that need no file: installed ones, and those built from a path or a URL."""
+    """Projects that are given as a path or a URL. No other version of them can be chosen."""
+    installed: Mapping[str, Dependencies] = msgspec.field(default_factory=dict)
+    """Installed projects. pip keeps each of them unless a requirement excludes its version."""
     to_upgrade: frozenset[str] = frozenset()
     """Those of them that pip would replace by a newer version."""
     locked: Mapping[str, CandidateFile] = msgspec.field(default_factory=dict)
     """Files that a lock file gives in place of all indexes."""
     only_binary: frozenset[str] = frozenset()
     """Names or ":all:", for which only wheels are used."""
+    no_binary: frozenset[str] = frozenset()
+    """Names or ":all:", for which only source archives are used."""
+    uploaded_before: float | None = None
+    """Seconds since the epoch. Files that were uploaded then or later are not used."""
     pre: bool = False
     """Whether pre-releases are allowed, as with `--pre`."""
     prefer_binary: bool = False
@@ -146,19 +155,31 @@ class PipCandidates:
         self._name = name
         self._request = request
         self._hashes = hashes
+        installed = request.installed.get(name)
         # One page is sorted already. Parsing its versions, maybe thousands, would be wasted.
-        key: Callable[[str], object] = names.version if len(pages) > 1 else str
+        is_sorted = len(pages) == 1 and (not installed or installed.version in pages[0].versions)
+        key: Callable[[str], object] = str if is_sorted else names.version
         places: dict[object, list[tuple[ProjectPage, int]]] = {}
         for page in pages:
             for position, text in enumerate(page.versions):
                 places.setdefault(key(text), []).append((page, position))
-        newest_first = list(places.values())
-        if len(pages) > 1:
-            newest_first.sort(key=lambda same: names.version(_text(*same[0])), reverse=True)
-        self._places = newest_first
-        self._universe = Universe([_text(*same[0]) for same in newest_first])
+        if installed:
+            places.setdefault(key(installed.version), [])
+        versions = list(places)
+        if not is_sorted:
+            versions.sort(key=lambda version: names.version(str(version)), reverse=True)
+        self._places = [places[version] for version in versions]
+        self._universe = Universe(list(map(str, versions)))
         self._files: dict[int, CandidateFile | None] = {}
         self._rejected = 0
+        self._installed = 0
+        """The set that has only the installed version; empty if there is none."""
+        if installed:
+            self._installed = 1 << (len(versions) - versions.index(key(installed.version)))
+        if request.uploaded_before is not None:
+            listed = (file for page in pages for files in page.files for file in files)
+            if any(x.upload_time is None and not x.url.startswith("file:") for x in listed):
+                raise PipMayDiffer(f"the index does not say when {name} was uploaded")
 
     def is_prerelease(self, file: CandidateFile) -> bool:
         """Return whether a file that was chosen is of a pre-release."""
@@ -193,19 +214,6 @@ class PipCandidates:
                 raise PipMayDiffer(f"pip may or may not take a pre-release of {self._name}")
         return files
 
-    def has_newer(self, seen: SeenRequirements, version: str) -> bool:
-        """Return whether pip may find something to upgrade a version to."""
-        prereleases = self._request.pre or any(map(_may_allow_prereleases, seen.all()))
-        newer = sum(
-            1 << number
-            for number in self._universe.members(self._allowed(seen, prereleases=True))
-            if names.version(self._universe.text(number)) > names.version(version)
-        )
-        # Without a final release to take, pip takes a pre-release.
-        if not prereleases and self._usable(self._allowed(seen, prereleases=False)):
-            newer &= ~self._universe.prereleases
-        return self._usable(newer)
-
     def _usable(self, versions: int) -> bool:
         return any(map(self._file, self._universe.members(versions)))
 
@@ -218,6 +226,7 @@ class PipCandidates:
 
     def _allowed(self, seen: SeenRequirements, *, prereleases: bool) -> int:
         allowed = self._universe.released & ~(0 if prereleases else self._universe.prereleases)
+        allowed |= self._installed  # pip keeps it even if it is a pre-release
         for requirement in seen.always:
             allowed &= self._universe.matching(requirement.specifier)
         return allowed
@@ -236,6 +245,37 @@ class PipCandidates:
         return list(dict.fromkeys(tried.values()))
 
     def _best(self, versions: int, seen: SeenRequirements) -> tuple[int, CandidateFile]:
+        if versions & self._installed:
+            newer = (
+                self._upgrade(versions, seen) if self._name in self._request.to_upgrade else None
+            )
+            return newer or (self._installed.bit_length() - 1, INSTALLED)
+        if best := self._best_listed(versions, seen):
+            return best
+        raise PipMayDiffer(
+            f"no version of {self._name} satisfies all that may require it,"
+            " so pip has to backtrack, or fails"
+        )
+
+    def _upgrade(self, versions: int, seen: SeenRequirements) -> tuple[int, CandidateFile] | None:
+        """Return the best listed file if it is newer than the installed version, else None."""
+        newer = ~(2 * self._installed - 1)
+        if not self._takes_prereleases(seen):
+            versions &= ~(self._installed & self._universe.prereleases)
+        best = self._best_listed(versions, seen)
+        if best is None:
+            # Without a final release to take, some pips take a pre-release.
+            is_certain = not self._usable(self._allowed(seen, prereleases=True) & newer)
+        else:
+            # Such an archive beats the installed version only while no older wheel is allowed.
+            is_certain = not (self._request.prefer_binary and best[1].kind == "sdist")
+        if not is_certain:
+            raise PipMayDiffer(f"pip may or may not upgrade {self._name}")
+        return best if best and newer >> best[0] & 1 else None
+
+    def _best_listed(
+        self, versions: int, seen: SeenRequirements
+    ) -> tuple[int, CandidateFile] | None:
         source_archives, yanked = [], []
         for number in self._universe.members(versions & ~self._rejected):
             if (file := self._file(number)) is None:
@@ -250,10 +290,7 @@ class PipCandidates:
             return source_archives[0]
         if len(yanked) == 1 and not self._rejected and seen.surely_include(is_pin):
             return yanked[0]
-        raise PipMayDiffer(
-            f"no version of {self._name} satisfies all that may require it,"
-            " so pip has to backtrack, or fails"
-        )
+        return None
 
     def _number(self, file: CandidateFile) -> int:
         return next(number for number, chosen in self._files.items() if chosen is file)
@@ -279,7 +316,14 @@ class PipCandidates:
             tags = map("-".join, product(wheel.pythons, wheel.abis, wheel.platforms))
             ranks = [request.tags[tag] for tag in map(str.lower, tags) if tag in request.tags]
         else:
-            ranks = [len(request.tags)] if request.only_binary.isdisjoint({ALL, self._name}) else []
+            ranks = [len(request.tags)]
+        if file.kind == self._excluded_kind():
+            return None
+        if (
+            request.uploaded_before is not None
+            and (file.upload_time or 0) >= request.uploaded_before
+        ):
+            return None
         if not ranks or not admits_exactly(request.python, file.requires_python):
             return None
         # A file that is listed without a SHA-256 may still turn out to have the right one.
@@ -287,6 +331,11 @@ class PipCandidates:
             return None
         return is_allowed, file.yanked is None, -min(ranks), build_number(file)
 
-
-def _text(page: ProjectPage, position: int) -> str:
-    return page.versions[position]
+    def _excluded_kind(self) -> str:
+        """Return "sdist", "wheel" or nothing. An option for this name overrides one for all."""
+        for name in (self._name, ALL):
+            if name in self._request.only_binary:
+                return "sdist"
+            if name in self._request.no_binary:
+                return "wheel"
+        return ""

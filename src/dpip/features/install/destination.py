@@ -1,0 +1,83 @@
+"""Where pip would install: into the environment, the user's site, a prefix or a target folder."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from dpip.features.install.options import FallbackToPip
+
+if TYPE_CHECKING:
+    from dpip.features.install.distributions import PackageMetadata
+    from dpip.features.install.environment import ExaminedCommand, PythonFacts, Scheme
+
+Kind = Literal["environment", "user", "prefix", "target"]
+_OPTIONS: tuple[Kind, ...] = ("user", "prefix", "target")
+
+
+class Destination(NamedTuple):
+    """The place of an install. Nothing outside `root` is changed."""
+
+    kind: Kind
+    root: Path
+    """As pip spells it, which shows in bytecode."""
+    scheme: Scheme
+
+    def sites(self) -> list[Path]:
+        """Return the real paths of the folders that get modules and .dist-info folders."""
+        names = [""] if self.kind == "target" else [self.scheme.purelib, self.scheme.platlib]
+        return list(dict.fromkeys((self.root / name).resolve() for name in names))
+
+    def uninstalls(self, old: PackageMetadata, python: PythonFacts) -> bool:
+        """Return whether pip removes an installed package when it installs another version here.
+
+        Raises FallbackToPip if it does so in a way that dpip does not.
+        """
+        folder = old.path.parent.resolve()
+        if python.is_virtual and not str(folder).startswith(os.path.realpath(python.prefix)):
+            return False  # It is inherited from the system, and only gets hidden.
+        if folder not in self.sites():
+            if self.kind == "user":
+                return False
+            raise FallbackToPip(f"{old.record.name} has to be removed from {folder}")
+        if old.path.suffix != ".dist-info" or not (old.path / "RECORD").is_file():
+            raise FallbackToPip(f"{old.path.name} has to be replaced, and has no RECORD")
+        if os.name == "nt":
+            # A program that has opened a file there could keep a change from being undone.
+            raise FallbackToPip(f"{old.record.name} has to be replaced, on Windows")
+        return True
+
+
+def destination_of(examined: ExaminedCommand) -> Destination:
+    """Return where a command installs. Raises FallbackToPip, also if pip would refuse."""
+    _, options, python, _ = examined
+    given = [kind for kind in _OPTIONS if options.get(kind)]
+    if len(given) > 1:
+        raise FallbackToPip(f"--{given[0]} is combined with --{given[1]}")
+    destination = _destination(given[0] if given else "environment", examined)
+    if destination.kind in {"prefix", "target"}:
+        return destination
+    if python.is_managed and not python.is_virtual and not options.get("break-system-packages"):
+        raise FallbackToPip("the Python is externally managed")
+    if not options.values("user") and not all(map(_is_writable, destination.sites())):
+        return _destination("user", examined)
+    return destination
+
+
+def _destination(kind: Kind, examined: ExaminedCommand) -> Destination:
+    scheme = examined.pip.schemes.get(kind)
+    if kind == "user" and (scheme is None or examined.python.is_virtual):
+        raise FallbackToPip("the environment is not writable, or --user may not work in it")
+    if scheme is None or (kind == "target" and scheme.root != "."):
+        raise FallbackToPip("dpip does not know the folders of this Python")
+    base = examined.options.get(kind) if kind in {"prefix", "target"} else ""
+    if base.startswith("~"):
+        raise FallbackToPip(f"pip may or may not expand the ~ of --{kind}")
+    return Destination(kind, Path(os.path.normpath(Path(base, scheme.root))), scheme)
+
+
+def _is_writable(folder: Path) -> bool:
+    """Return whether a folder can be written to, or be created."""
+    existing = next(each for each in (folder, *folder.parents) if os.access(each, os.F_OK))
+    return os.access(existing, os.W_OK)

@@ -1,0 +1,95 @@
+"""Which versions of pip dpip stands in for.
+
+The tests compare dpip with the oldest and the newest pip. But pip has a release each quarter, which
+many users get at once. So dpip also accepts the releases of the following year, if their source has
+the defaults and the kind of script template that dpip knows. The source is read and not imported,
+because importing it takes as long as starting pip.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+import textwrap
+from contextlib import suppress
+from pathlib import Path
+
+from dpip.features.install.environment import PipFacts, release_of_pip
+from dpip.features.install.options import FallbackToPip
+
+OLDEST_PIP = (23, 0)
+NEWEST_TESTED_PIP = (26, 3)
+NEWEST_PIP = (NEWEST_TESTED_PIP[0] + 1, NEWEST_TESTED_PIP[1])
+"""The first number of pip's version is the year."""
+DEFAULTS = {
+    "build_isolation": {"True"},
+    "compile": {"True"},
+    "format_control": {"format_control"},
+    "index_url": {"PyPI.simple_url"},
+    "release_control": {"release_control"},
+    "upgrade_strategy": {"'only-if-needed'"},
+    "warn_about_conflicts": {"True"},
+}
+"""The defaults of pip's options as source code, by `dest`. All others are off, or harmless."""
+_OFF = frozenset({"None", "False", "0", "''", "[]", "set()"})
+_HARMLESS = frozenset({
+    "cache_dir", "disable_pip_version_check", "keyring_provider", "progress_bar", "resume_retries",
+    "retries", "root_user_action", "src_dir", "timeout", "use_pep517", "warn_script_location",
+})  # fmt: skip
+"""Options whose defaults change no file that dpip writes."""
+_TEMPLATE = re.compile(
+    r"""script_template = textwrap\.dedent\(\s*(\"\"\".*?\"\"\")|SCRIPT_TEMPLATE = (r'''.*?''')""",
+    re.DOTALL,
+)
+_PLACEHOLDERS = {"module", "import_name", "func"}
+
+
+class PipTooNew(FallbackToPip):
+    """pip has to do the job, but a newer dpip could probably do it."""
+
+    def __init__(self, version: str) -> None:
+        super().__init__(f"dpip does not know pip {version}")
+        self.version = version
+
+
+def is_untested(version: str) -> bool:
+    """Return whether a version of pip is newer than those that dpip was compared with."""
+    return release_of_pip(version) > NEWEST_TESTED_PIP
+
+
+def check(pip: PipFacts) -> None:
+    """Raise FallbackToPip, or its subclass PipTooNew, unless dpip can stand in for a pip."""
+    if pip.release < OLDEST_PIP:
+        raise FallbackToPip(f"dpip does not know pip {pip.version}")
+    if not is_untested(pip.version):
+        return
+    with suppress(OSError, SyntaxError, ValueError):
+        if pip.release <= NEWEST_PIP and _defaults(pip) == DEFAULTS and script_template(pip):
+            return
+    raise PipTooNew(pip.version)
+
+
+def _defaults(pip: PipFacts) -> dict[str, set[str]]:
+    """Return the defaults in a pip's definitions of options, in the form of `DEFAULTS`."""
+    defaults: dict[str, set[str]] = {}
+    for module in ("cli/cmdoptions.py", "commands/install.py"):
+        tree = ast.parse(Path(pip.folder, "_internal", module).read_bytes())
+        for call in (node for node in ast.walk(tree) if isinstance(node, ast.Call)):
+            keywords = {keyword.arg: keyword.value for keyword in call.keywords}
+            if "default" in keywords and "help" in keywords:
+                name = ast.literal_eval(keywords["dest"]) if "dest" in keywords else ""
+                default = ast.unparse(keywords["default"])
+                if default not in _OFF and name not in _HARMLESS:
+                    defaults.setdefault(name, set()).add(default)
+    return defaults
+
+
+def script_template(pip: PipFacts) -> str:
+    """Return the text of the scripts that a pip writes; empty if unknown. Raises OSError."""
+    source = Path(pip.folder, "_internal/operations/install/wheel.py").read_text("utf-8")
+    if "script_template" not in source and not is_untested(pip.version):
+        # Older pips leave it to this library.
+        source = Path(pip.folder, "_vendor/distlib/scripts.py").read_text("utf-8")
+    match = _TEMPLATE.search(source)
+    template = textwrap.dedent(ast.literal_eval(match[1] or match[2])) if match else ""
+    return template if set(re.findall(r"%\((\w+)\)", template)) == _PLACEHOLDERS else ""
