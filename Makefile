@@ -176,7 +176,7 @@ parity: $(STAMP) ## The same for bug reports and COUNT=1000 random combinations
 # Installs on random indexes, by dpip and by the oldest and the newest pip.
 .PHONY: oracle
 oracle: $(STAMP) ## Compare dpip install with pip on random indexes
-	$(BIN)/python -m tests.features.install.oracle --count $(COUNT) --seed $(SEED)
+	$(BIN)/python -m tests.features.install.oracle --count $(COUNT) --seed $(SEED) $(OPTIONS)
 
 # Mutated requests, uploads, queries and recipes, for twenty minutes; before that, mutated
 # archives and blocks, a hundred kills of a process that writes to the block store, and a hundred

@@ -4,6 +4,7 @@
                                  [--parts setup,uv,download,install,use-pip,uv-bytecode,idle,…]
                                  [--indexes near,distant]
     python -m benchmarks.install --indexes near --cases web-service --parts setup,uv,idle
+    python -m benchmarks.install --short --indexes near --parts whole-python,pip-conf,upgrade
     python -m benchmarks.install --choices [--cases poetry,FILE]
 
 The near index is the one that pip is configured with. The distant one replays it, 50 ms away at
@@ -30,7 +31,17 @@ from statistics import median
 from typing import NamedTuple
 
 from benchmarks.projects import APPLICATIONS, PROJECTS
-from benchmarks.runs import RECORDING, Bench, StartedNode, Usage, live, recorded
+from benchmarks.runs import (
+    PIP_CONF,
+    RECORDING,
+    UPGRADE,
+    WHOLE_PYTHON,
+    Bench,
+    StartedNode,
+    Usage,
+    live,
+    recorded,
+)
 
 from dpip.base.http.pip_config import public_index
 from dpip.base.http.urls import index_root
@@ -61,6 +72,13 @@ PARTS = {
     "proposal": Part("pip download", "dpip resolve", {}, TWO_RUNS),
     "resolve": Part("uv pip compile", "dpip resolve", {"near": (1.2,)}, ("no node",)),
 }
+SITUATIONS = {
+    "whole-python": (WHOLE_PYTHON, (0.55, 0.2)),
+    "pip-conf": (PIP_CONF, (0.55, 0.2)),
+    "upgrade": (UPGRADE, (0.7, 0.35)),
+}
+"""Further parts for the web service, with their budgets. The upgrade is from pins that are half a
+year old to those of today."""
 FLOORS = (
     Part("uv sync", "uv from a folder", {}, ("no node",)),
     Part("pip download", "pip download from a folder", {}, ("no node",)),
@@ -225,6 +243,12 @@ def report(bench: Bench, index: str, args: argparse.Namespace) -> bool:
                 print("setup: skipped, because this is not the public index", file=sys.stderr)
             else:
                 comparison.print_rows(case, PARTS[name])
+        for name in filter(SITUATIONS.__contains__, parts if case.stem == "web-service" else ()):
+            situation, budgets = SITUATIONS[name]
+            pip = f"pip install # {situation}"
+            uv = f"uv pip install --compile-bytecode # {situation}"
+            comparison.print_rows(case, Part(pip, f"dpip install # {situation}", {"near": budgets}))
+            comparison.print_rows(case, Part(pip, uv, {}, TWO_RUNS))
         for part in FLOORS if "floor" in parts else ():
             comparison.print_rows(case, part)
     comparison.print_medians()
@@ -241,7 +265,7 @@ def main() -> int:
     parser.add_argument("--short", action="store_true", help="one project, one round")
     parser.add_argument("--choices", action="store_true", help="only compare what pip chooses")
     parser.add_argument("--cases", default=",".join(APPLICATIONS))
-    parser.add_argument("--parts", default=",".join([*PARTS, "idle", "floor"]))
+    parser.add_argument("--parts", default=",".join([*PARTS, *SITUATIONS, "idle", "floor"]))
     parser.add_argument("--indexes", default="near,distant")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--recording", type=Path, default=RECORDING)

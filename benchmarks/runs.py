@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from benchmarks import servers
 from benchmarks.projects import APPLICATIONS, PROJECTS, write_requirements
 from benchmarks.solver import PEERS
+from tests.features.install.sides import whole_python
 
 from dpip.base.http.pip_config import pip_indexes
 from dpip.client.setup import uv_values, uv_variables
@@ -34,6 +35,10 @@ if TYPE_CHECKING:
 DPIP = str(Path(sys.executable).parent / "dpip")
 UV = str(PEERS / "uv" / "bin" / "uv")
 RECORDING = Path.home() / ".cache" / "dpip-bench"
+WHOLE_PYTHON = "whole Python"
+PIP_CONF = "pip.conf"
+UPGRADE = "upgrade"
+"""Situations, which may follow the name of a tool, as in `pip install # upgrade`."""
 NAME_SERVER = """
 import _socket, _thread, time
 pending, real = set(), _socket.getaddrinfo
@@ -118,10 +123,13 @@ class Bench:
         self, tool: str, requirements: Path, node: StartedNode | None = None, cache: str = "cache"
     ) -> Usage:
         """Run a tool in a new environment. Its cache is empty, unless it has an absolute path."""
-        argv = [*self._command(tool, requirements, node), "-q", "--cache-dir", cache]
+        name = tool
+        tool, _, situation = name.partition(" # ")
+        wanted = self._pins(requirements, days_ago=0) if situation == UPGRADE else requirements
+        argv = [*self._command(tool, wanted, node), "-q", "--cache-dir", cache]
         with tempfile.TemporaryDirectory(dir=self._folder) as empty:
             environ = self.environ | {"DPIP_HOME": node.home if node else empty}
-            environ["VIRTUAL_ENV"] = _environment_with_pip(Path(empty, "venv"))
+            self._create_environment(Path(empty, "venv"), situation, requirements, environ)
             if "uv sync" in tool:
                 environ["UV_PROJECT_ENVIRONMENT"] = environ["VIRTUAL_ENV"]
                 shutil.copytree(self._locked(requirements), empty, dirs_exist_ok=True)
@@ -140,13 +148,57 @@ class Bench:
             error = Path(empty, "log").read_text() if process.returncode else ""
         processor, megabytes = used.ru_utime + used.ru_stime, used.ru_maxrss / 1024
         print(
-            f"{requirements.stem}: {tool}: {seconds:.2f} s, {processor:.2f} s processor,"
+            f"{requirements.stem}: {name}: {seconds:.2f} s, {processor:.2f} s processor,"
             f" {megabytes:.0f} MB{f', node {of_node:.2f} s' if node else ''}",
             *error[:300].split(),
             file=sys.stderr,
         )
         errors = tuple(line for line in error.splitlines() if line.startswith("ERROR: "))
         return Usage(seconds, processor + of_node, megabytes, result, errors)
+
+    def _create_environment(
+        self, path: Path, situation: str, requirements: Path, environ: dict[str, str]
+    ) -> None:
+        """Create the environment for a situation, and change `environ` so that tools use it."""
+        python = path / "bin" / "python"
+        if situation == WHOLE_PYTHON:
+            whole_python(path)
+            (path / "bin/pip").write_text(f"#!{python}\nimport pip\nraise SystemExit(pip.main())\n")
+            (path / "bin/pip").chmod(0o755)
+            environ |= {"PATH": f"{python.parent}:{environ['PATH']}", "UV_PYTHON": str(python)}
+            for variable in ("VIRTUAL_ENV", "CONDA_PREFIX"):
+                environ.pop(variable, None)
+        else:
+            venv.create(path, symlinks=True)
+            environ["VIRTUAL_ENV"] = str(path)
+        _add_pip(path)
+        if situation == PIP_CONF:
+            config = path.with_name("pip.conf")
+            config.write_text(f"[global]\nindex-url = {environ.pop('PIP_INDEX_URL')}\n")
+            environ["PIP_CONFIG_FILE"] = str(config)
+        elif situation == UPGRADE:
+            # pip installs the old versions from a folder, so that a cold node stays cold.
+            old = self._downloaded(self._pins(requirements, days_ago=183))
+            argv = [
+                str(python),
+                "-m",
+                "pip",
+                "install",
+                "-q",
+                "--no-deps",
+                *map(str, old.iterdir()),
+            ]
+            subprocess.run(argv, env=self.environ, check=True)
+
+    def _pins(self, requirements: Path, *, days_ago: int) -> Path:
+        """Return a file that pins the versions which were the newest some days ago."""
+        path = self._folder / f"{requirements.stem}-{days_ago}.txt"
+        if not path.exists():
+            day = time.strftime("%Y-%m-%d", time.gmtime(time.time() - days_ago * 86400))
+            argv = [UV, "pip", "compile", "-q", "--no-cache", "--default-index", self.index]
+            argv += ["--python", sys.executable, "--exclude-newer", day, "-o", str(path)]
+            subprocess.run([*argv, str(requirements)], env=self.environ, check=True)
+        return path
 
     def _command(self, tool: str, requirements: Path, node: StartedNode | None) -> tuple[str, ...]:
         index = ("--index-url", f"{node.url}/simple/" if node else self.index)
@@ -280,14 +332,12 @@ def _certificates(folder: Path) -> tuple[Path, Path]:
     return certificate, bundle
 
 
-def _environment_with_pip(path: Path) -> str:
-    venv.create(path, symlinks=True)
+def _add_pip(path: Path) -> None:
     (site,) = path.glob("lib/*/site-packages")
     for installed in Path(sysconfig.get_path("purelib")).glob("pip*"):
         if installed.name.partition("-")[0] == "pip":
             # No link: a project that requires pip would replace the one that runs the benchmark.
             shutil.copytree(installed, site / installed.name)
-    return str(path)
 
 
 def _result(folder: Path) -> frozenset[str]:

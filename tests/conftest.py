@@ -16,6 +16,7 @@ import gc
 import os
 import signal
 import sys
+import sysconfig
 from typing import TYPE_CHECKING, Any
 
 import loopback_only
@@ -125,7 +126,7 @@ def private_environment(
             monkeypatch.delenv(name)
     monkeypatch.setenv("DPIP_HOME", str(tmp_path / "dpip-home"))
     # Without an active environment, dpip uses the pip on PATH, which must not be the machine's.
-    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    monkeypatch.setenv("PATH", sysconfig.get_path("scripts"), prepend=os.pathsep)
     if request.node.get_closest_marker("outside") is not None:
         return
     monkeypatch.setenv("PIP_CONFIG_FILE", os.devnull)

@@ -36,3 +36,19 @@ jobs:
         run: |
           git config --global --add safe.directory "$PWD"
           PATH="$PATH:$MAMBA_ROOT_PREFIX/envs/tools/bin" SEED="$GITHUB_RUN_NUMBER" .ci/run ${{ matrix.level }}
+  oracle:
+    # `dpip install` accepts pips that are newer than itself, so a difference must be found early.
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    container:
+      image: python:3.11-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Compare dpip install with the newest pip, each night with other seeds
+        run: |
+          python -m venv /tmp/newest-pip
+          /tmp/newest-pip/bin/python -m pip install --upgrade --pre pip
+          make oracle COUNT=200 SEED="$((GITHUB_RUN_NUMBER * 200))" OPTIONS="--pips /tmp/newest-pip"

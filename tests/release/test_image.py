@@ -37,11 +37,14 @@ def base_archive() -> Path:
     return archive
 
 
-def test_the_image_serves_packages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("BUILDAH_ISOLATION", "chroot")
-    monkeypatch.setenv("BUILDAH_FORMAT", "docker")
+@pytest.fixture(scope="module")
+def buildah(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
+    """The command for a storage that has the images localhost/base and localhost/dpip."""
+    tmp_path = tmp_path_factory.mktemp("buildah")
+    # Cache mounts are kept in TMPDIR.
+    variables = ["BUILDAH_ISOLATION=chroot", "BUILDAH_FORMAT=docker", f"TMPDIR={tmp_path}"]
     storage = [f"--root={tmp_path}/images", f"--runroot={tmp_path}/run", "--storage-driver=vfs"]
-    buildah = [str(programs.require("buildah")), *storage]
+    buildah = ["env", *variables, str(programs.require("buildah")), *storage]
     base = run(*buildah, "from", "scratch")
     run(*buildah, "add", base, base_archive(), "/")
     # The build reaches the index as this machine does.
@@ -50,7 +53,26 @@ def test_the_image_serves_packages(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     upstream = pip_indexes("http://127.0.0.1:0").index_url
     arguments = ["--build-arg=BASE=localhost/base", f"--build-arg=PIP_INDEX_URL={upstream}"]
     run(*buildah, "build", *arguments, "--tag=localhost/dpip", programs.ROOT)
+    return buildah
 
+
+def test_the_dockerfile_of_the_guide_keeps_its_cache(buildah: list[str], tmp_path: Path) -> None:
+    guide = (programs.ROOT / "docs/how-to/install.md").read_text("utf-8")
+    (tmp_path / "Dockerfile").write_text(guide.partition("```dockerfile\n")[2].partition("```")[0])
+    (tmp_path / "requirements.txt").write_text("six")
+    with FixtureIndex() as index:
+        index.add("six", wheel("six", "1.0"))
+        arguments = ["--build-arg=BASE=localhost/base", f"--build-arg=PIP_INDEX_URL={index.url}"]
+        for _ in range(2):
+            run(*buildah, "build", "--layers=false", *arguments, "--tag=localhost/app", tmp_path)
+        assert sum(request.path.endswith(".whl") for request in index.requests) == 1
+    root = Path(run(*buildah, "mount", run(*buildah, "from", "localhost/app")))
+    [installer] = root.glob("opt/venv/lib/*/site-packages/six-1.0.dist-info/INSTALLER")
+    assert installer.read_text() == "dpip\n"
+    assert not [*root.rglob("six-*.whl"), *root.glob("opt/dpip/*")]
+
+
+def test_the_image_serves_packages(buildah: list[str], tmp_path: Path) -> None:
     config = json.loads(run(*buildah, "inspect", "--type=image", "localhost/dpip"))["Docker"][
         "config"
     ]

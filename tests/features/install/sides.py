@@ -46,6 +46,7 @@ from pip._internal.cli.main import main
 import pip._internal.commands.install, pip._internal.commands.download
 import pip._internal.resolution.resolvelib.resolver, pip._internal.operations.install.wheel
 import pip._internal.network.session, pip._internal.metadata.importlib
+print(sys.prefix, flush=True)
 for line in sys.stdin:
     words, variables, log = json.loads(line)
     if not (child := os.fork()):
@@ -105,10 +106,8 @@ def whole_python(prefix: Path) -> None:
     (prefix / "man").symlink_to("share/man")
     shutil.copy(sys.executable, prefix / "bin" / "python")
     for path in (*stdlib.iterdir(), *stdlib.parent.glob("libpython*")):
-        if path.name not in {"site-packages", "EXTERNALLY-MANAGED", "__pycache__"}:
+        if path.name not in {"site-packages", "EXTERNALLY-MANAGED"}:
             (prefix / "lib" / path.relative_to(stdlib.parent)).symlink_to(path)
-    # Python would otherwise add the bytecode of the standard library while a test runs.
-    (prefix / "lib" / stdlib.name / "__pycache__").symlink_to(stdlib / "__pycache__")
 
 
 @contextlib.contextmanager
@@ -196,6 +195,10 @@ class Sides:
             [self.python, "-Pc", _SERVER, pip.parent], cwd=self.folder, env=self.environ,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
         )  # fmt: skip
+        # A Python that misses its files while it starts, as during `reset`, takes the prefix that
+        # it was built with. pip would then install into the machine's own Python.
+        assert self._server.stdout is not None
+        assert self.prefix.samefile(self._server.stdout.readline().strip())
         return self
 
     def __exit__(self, *_: object) -> None:

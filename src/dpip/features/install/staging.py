@@ -51,6 +51,9 @@ if TYPE_CHECKING:
 
 JOURNAL = f"{STAGING_FOLDER}/journal"
 _LOCK = f"{STAGING_FOLDER}.lock"
+_RESERVE = f"{STAGING_FOLDER}/reserve"
+"""A file that is deleted before moves are undone: on a full disk, even renaming can fail."""
+_RESERVE_BYTES = 2**18
 
 
 class RepairFailed(DpipError):
@@ -75,6 +78,7 @@ class Transaction:
         """Note the packages that are in `sites` or will be, to tell them from those of others."""
         if not all(each.is_relative_to(self.root) for each in sites):
             raise FallbackToPip(f"the folder for packages is a link out of {self.root}")
+        (self.root / _RESERVE).write_bytes(os.urandom(_RESERVE_BYTES))
         entries = [["site", self._relative(each)] for each in sites]
         self._write([*entries, ["known", *_packages_in([*sites, *staged_sites])]])
 
@@ -213,7 +217,9 @@ def _roll_back(root: Path) -> bool:
     has_journal = (root / JOURNAL).is_file()
     if has_journal:
         try:
-            for kind, staged, path in reversed(_moves_to_undo(root)):
+            moves = _moves_to_undo(root)
+            (root / _RESERVE).unlink(missing_ok=True)
+            for kind, staged, path in reversed(moves):
                 _undo(kind, root / staged, root / path, root)
             (root / JOURNAL).unlink()
         except (OSError, ValueError, TypeError) as error:
@@ -223,8 +229,8 @@ def _roll_back(root: Path) -> bool:
 
 
 def _moves_to_undo(root: Path) -> list[list[str]]:
-    if not is_ours(root / STAGING_FOLDER):
-        raise ValueError("it is that of another user")
+    if (root / STAGING_FOLDER).is_symlink() or not is_ours(root / STAGING_FOLDER):
+        raise ValueError("its folder is a link, or belongs to another user")
     sites = []
     known = set()
     moves: list[list[str]] = []
