@@ -40,12 +40,13 @@ def test_priority_of_environments(environ: dict[str, str], chosen: str) -> None:
 
 
 def test_an_environment_that_only_path_selects(tmp_path: Path) -> None:
-    for name in (".venv", "opt"):
-        venv.create(name, symlinks=True)
+    venv.create("opt", symlinks=True)
     path = f"{tmp_path}/opt/bin:{Path(sys.executable).parent}"
     assert target_python({"PATH": path}) == tmp_path / "opt/bin/python"
     assert str(tmp_path / "opt/bin/python") in pip_command("list", ["list"], {"PATH": path})
-    assert target_python({"PATH": "opt/bin"}) == tmp_path / ".venv/bin/python"
+    assert target_python({"PATH": "opt/bin"}) == Path(sys.executable)
+    venv.create(".venv", symlinks=True)
+    assert target_python({"PATH": path}, for_pip=True) == tmp_path / ".venv/bin/python"
 
 
 @pytest.mark.parametrize(

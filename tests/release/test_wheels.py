@@ -131,7 +131,8 @@ def test_installation_as_a_tool(line: str) -> None:
     dpip = ["commands/dpip"]
     if line.startswith("uvx"):
         dpip = ["sh", "-c", line.replace("--version", '"$@"'), "sh"]
-    assert "no virtual environment" in run(*dpip, "install", "--no-index", "demo", code=7)
+    # Not the tool's own environment, but that of the pip on PATH.
+    assert f"Location: {TOOLS.parent}" in run(*dpip, "show", "pip")
     assert run(*dpip, "run", "--no-node", "sh", "-c", "command -v pip") == str(TOOLS / "pip")
     check_that_it_works(*dpip)
 

@@ -150,10 +150,10 @@ def _require_supported(python: Path) -> None:
 
 
 def target_python(environ: Mapping[str, str], *, for_pip: bool = False) -> Path | None:
-    """Return the Python of the active environment, else of `./.venv`, else dpip's own.
+    """Return the Python of the active environment, else of `./.venv`, of PATH, or dpip's own.
 
-    A virtual environment counts as active also if only PATH selects it. With `for_pip`, the Python
-    of any other `pip` on PATH comes before dpip's own; finding it may start a program.
+    Without `for_pip`, only a virtual environment counts on PATH. Finding the Python of any other
+    `pip` there may mean starting a program.
 
     Returns None instead of that of a tool environment. Raises NoEnvironment for a broken one.
     """
@@ -162,14 +162,13 @@ def target_python(environ: Mapping[str, str], *, for_pip: bool = False) -> Path 
     is_base = environ.get("CONDA_DEFAULT_ENV") == "base"
     if active := _python_in(environ.get("VIRTUAL_ENV")) or _python_in(None if is_base else conda):
         return active
-    program = _first_on_path(environ)
-    folder = environment_of(program) if program else None
-    if program and folder and folder != Path(sys.prefix) and (folder / "pyvenv.cfg").is_file():
-        return _python_of(program, environ) if for_pip else _python_in(str(folder))
     if is_ours(Path(".venv")) and (local := _python_in(".venv")):
         return local
-    if for_pip and program:
-        return _python_of(program, environ)
+    if program := _first_on_path(environ):
+        if for_pip:
+            return _python_of(program, environ)
+        if (environment_of(program) / "pyvenv.cfg").is_file():
+            return _python_in(str(environment_of(program)))
     own = None if is_tool_environment(Path(sys.prefix)) else Path(sys.executable)
     return _python_in(conda) or own
 

@@ -181,7 +181,7 @@ def test_indexes_come_from_pip_which_runs_once(
         assert "lib==2.0" in capsys.readouterr().out
         assert not asks(index, "app")
         assert asks(index, "lib")
-        assert asked == [("config", "debug")]
+        assert asked == [("-c", pip_config._FOLDERS)]
 
 
 @pytest.mark.parametrize("more", [["--no-cache"], ["--refresh"]])
