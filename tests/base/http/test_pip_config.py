@@ -72,7 +72,7 @@ def test_a_password_does_not_make_each_question_start_pip(
     monkeypatch.setenv("DPIP_CACHE_DIR", str(tmp_path / "cache"))
     environ = with_config(tmp_path, "[global]\nindex-url = http://me:s3cret@a.invalid/\n")
     first = pip_settings(environ)
-    monkeypatch.delattr(pip_config, "_run")
+    monkeypatch.setattr(pip_config, "_run", lambda *_: pytest.fail("pip was asked again"))
     assert pip_settings(environ) == first
     (kept,) = (tmp_path / "cache" / pip_config.FOLDER).iterdir()
     assert "s3cret" not in kept.read_text()
