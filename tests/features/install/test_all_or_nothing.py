@@ -108,7 +108,9 @@ def test_ctrl_c_at_the_very_end_leaves_no_staging_folder(
 def test_a_download_that_is_stopped_leaves_no_folder(
     sides: Sides, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(staging.Transaction, "add", lambda *_: signal.raise_signal(signal.SIGINT))
+    monkeypatch.setattr(
+        staging.FileTransaction, "add", lambda *_: signal.raise_signal(signal.SIGINT)
+    )
     assert sides.by_dpip("download", "lamp", "-d", "saved/wheels").code == 130
     assert not (sides.folder / "saved").exists()
 

@@ -46,7 +46,7 @@ from dpip.features.install.order import installation_order
 from dpip.features.install.placing import place_in_environment, place_in_target
 from dpip.features.install.preparing import NewWheel, prepare
 from dpip.features.install.requirements import WantedPackages
-from dpip.features.install.staging import RepairFailed, Transaction, staging
+from dpip.features.install.staging import FileTransaction, RepairFailed, staging
 from dpip.features.install.uninstalling import files_of
 from dpip.features.install.wheels import read_wheel
 from dpip.installer import wheel_install
@@ -127,7 +127,7 @@ class _Job:
         self,
         examined: ExaminedCommand,
         wanted: WantedPackages,
-        transaction: Transaction,
+        transaction: FileTransaction,
         builds: KeptBuilds,
     ) -> None:
         self._examined = examined

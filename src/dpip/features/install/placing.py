@@ -23,12 +23,12 @@ if TYPE_CHECKING:
 
     from dpip.features.install.destination import Destination
     from dpip.features.install.order import InstallationOrder
-    from dpip.features.install.staging import Transaction
+    from dpip.features.install.staging import FileTransaction
     from dpip.features.install.uninstalling import Removal
 
 
 def place_in_environment(
-    transaction: Transaction,
+    transaction: FileTransaction,
     destination: Destination,
     order: InstallationOrder,
     trees: Mapping[str, Path],
@@ -52,7 +52,7 @@ def place_in_environment(
 
 
 def place_in_target(
-    transaction: Transaction,
+    transaction: FileTransaction,
     destination: Destination,
     order: InstallationOrder,
     trees: Mapping[str, Path],

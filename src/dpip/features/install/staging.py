@@ -66,7 +66,7 @@ class RepairFailed(DpipError):
     )
 
 
-class Transaction:
+class FileTransaction:
     """The changes of one command below the real path `root`. Raises FallbackToPip and OSError."""
 
     def __init__(self, root: Path) -> None:
@@ -146,7 +146,7 @@ class Transaction:
 
 
 @contextlib.contextmanager
-def staging(target: Path) -> Iterator[Transaction]:
+def staging(target: Path) -> Iterator[FileTransaction]:
     """Yield a transaction, which is undone if the block fails. Raises RepairFailed and OSError.
 
     Another command of dpip for the same folder waits until the block ends.
@@ -163,7 +163,7 @@ def staging(target: Path) -> Iterator[Transaction]:
             if _roll_back(root):
                 sys.stderr.write(f"dpip: repaired {target} after an interrupted install\n")
             (root / STAGING_FOLDER).mkdir()
-            yield Transaction(root)
+            yield FileTransaction(root)
             (root / JOURNAL).unlink(missing_ok=True)
         finally:
             try:
