@@ -67,7 +67,9 @@ def main() -> None:
         tempfile.TemporaryDirectory(prefix="dpip-bench-") as folder,
         FixtureIndex() as index,
         Cluster(Path(folder)) as cluster,
-        node_process(Path(folder, "alone"), "--index-url", index.url) as alone,
+        node_process(
+            Path(folder, "alone"), "--index-url", index.url, DPIP_TRUSTED_PROXIES="127.0.0.1"
+        ) as alone,
     ):
         index.add("lamp", *(wheel("lamp", f"1.{number}") for number in range(50)))
         index.add("large", large)
