@@ -140,3 +140,14 @@ def test_a_laptop_imports_no_driver(tmp_path: Path) -> None:
         "assert not {'psycopg', 'obstore'} & sys.modules.keys()"
     )
     subprocess.run([sys.executable, "-c", code, tmp_path], check=True)
+
+
+def test_no_server_follows_a_database_made_from_an_old_copy(team: Team, postgres: Postgres) -> None:
+    server = team.start("one")
+    team.publish(server)
+    postgres.replace(team.database_url, postgres.database())
+    migrated = team.attempt("first", "node", "migrate")
+    team.run("first", "private", "token", "add", "later")
+    assert versions(server, "acme") == ["1.0"]
+    assert "gone back in time" in team.run("one", "status")
+    assert "a copy of the team's earlier database" in migrated.stderr

@@ -3,7 +3,8 @@
 The uploads are copied first, and then one transaction fills the database. If anything fails before
 its commit, the home is as it was. Just before the commit, `state.db` is marked as a cache, so that
 no crash leaves two places in which the state can be changed. A cache is complete, and can be moved
-to an empty database again: after such a crash, and after the loss of the database.
+to an empty database again: after such a crash, and after the loss of the database. It may be old,
+though, so a server that has later changes refuses the new database.
 """
 
 from __future__ import annotations
@@ -25,7 +26,13 @@ from dpip.store.content_store import ipfs_errors, open_team_bucket, open_uploads
 from dpip.store.home_check import check_home
 from dpip.store.postgres import schema
 from dpip.store.postgres.connections import Connections
-from dpip.store.postgres.database import BATCH, WRITE, read_position, write_cached_position
+from dpip.store.postgres.database import (
+    BATCH,
+    WRITE,
+    read_cached_position,
+    read_position,
+    write_cached_position,
+)
 from dpip.store.postgres.model import WrongDatabase, bucket_location
 from dpip.store.sql import insert_into
 from dpip.store.state import LostUpload, State, StateLost
@@ -191,7 +198,11 @@ def _fill(state: State, settings: Settings, identity: tuple[object, ...], key: b
     ):
         schema.create(database)
         database.execute("INSERT INTO dpip_team VALUES (?,?,?,?,?)", identity)
-        if not state.is_shared:
+        if state.is_shared:
+            cached, _ = read_cached_position(local)
+            origin = (cached.database_id, cached.change_number)
+            database.execute("INSERT INTO dpip_copied_from VALUES (?,?)", origin)
+        else:
             _store_config(local, settings, home, key)
         for table in (*schema.CACHED_TABLES, "notes"):
             database.execute(f"DELETE FROM {table}")  # Migrations insert some rows.

@@ -53,7 +53,6 @@ SELECT set_config('synchronous_commit', 'on', true)
 _POSITION = ", ".join(Position._fields)
 _SERIALS = frozenset({"own_rules", "known_serials"})
 """These tables only number the rules, so a server has nothing to apply when they change."""
-_FROM_THIS_SERVER = "run `dpip node migrate` on a server that still has its home"
 
 
 class TeamDatabase:
@@ -150,6 +149,7 @@ class TeamDatabase:
                     self._upgrade()
                     return False
                 transaction.timeout = self._connections.timeout
+                _require_no_loss(transaction, current, cached, rules_number)
                 changed = _changed_tables(transaction, cached, current)
                 # The cache is not locked meanwhile, because the event loop reads tokens from it.
                 for table, after in changed.items():
@@ -244,8 +244,6 @@ def _changed_tables(database: SqlConnection, cached: Position, current: Position
     """Return the tables to fetch, each with the change after which its rows are new; 0 for all."""
     if cached == current:
         return {}
-    if cached.database_id == current.database_id:
-        _require_change(database, cached)
     if (cached.database_id, cached.format) != (current.database_id, current.format):
         return dict.fromkeys(schema.CACHED_TABLES, 0)
     rows = database.execute(
@@ -261,14 +259,28 @@ def _changed_tables(database: SqlConnection, cached: Position, current: Position
     }
 
 
-def _require_change(database: SqlConnection, cached: Position) -> None:
-    """Raise WrongDatabase if PostgreSQL was restored, or has failed over to a lagging replica."""
-    query = "SELECT 1 FROM dpip_changes WHERE change_number=? AND change_id=?"
-    if not database.execute(query, (cached.change_number, cached.change_id)).fetchone():
+def _require_no_loss(
+    database: SqlConnection, current: Position, cached: Position, rules_number: int
+) -> None:
+    """Raise WrongDatabase if a database lacks changes that the cache has.
+
+    One from `dpip node restore` is accepted, because the team then waits for its owner's review.
+    """
+    if cached == current:
+        return
+    if cached.database_id == current.database_id:
+        # PostgreSQL may have been restored, or have failed over to a lagging replica.
+        query = "SELECT 1 FROM dpip_changes WHERE change_number=? AND change_id=?"
+        is_behind = not database.execute(query, (cached.change_number, cached.change_id)).fetchone()
+    else:
+        # `dpip node migrate` may have run in a home that has not been used for months.
+        query = "SELECT 1 FROM dpip_copied_from WHERE database_id=? AND change_number<?"
+        is_behind = bool(database.execute(query, (cached.database_id, rules_number)).fetchone())
+    if is_behind:
         raise WrongDatabase(
             "the database has gone back in time: it lacks changes that this server has",
-            hint=f"to keep them, create an empty database and {_FROM_THIS_SERVER}. To give them"
-            " up, start each server with an empty home",
+            hint="to keep them, create an empty database and run `dpip node migrate` on this"
+            " server. To give them up, start each server with an empty home",
         )
 
 
@@ -276,7 +288,8 @@ def _empty() -> WrongDatabase:
     return WrongDatabase(
         "the database has no team",
         hint="check the setting database_url. If the team is new or the database was lost,"
-        f" {_FROM_THIS_SERVER}, or run `dpip node restore FILE`",
+        " run `dpip node migrate` on a server that still has its home, or run"
+        " `dpip node restore FILE`",
     )
 
 

@@ -23,6 +23,7 @@ _TRANSLATION = {
 """SQLite's words that PostgreSQL lacks, or by which it means something else."""
 
 # The trigger takes the lock too, so that a change by hand with psql also reaches the servers.
+# `dpip_copied_from` has a row if the database was filled from a server's cache of an earlier one.
 _BOOKKEEPING = """
 CREATE TABLE dpip_team (
   database_id TEXT PRIMARY KEY, team_id TEXT NOT NULL, created DOUBLE PRECISION NOT NULL,
@@ -32,6 +33,7 @@ CREATE TABLE dpip_changes (
   change_number BIGSERIAL PRIMARY KEY, change_id TEXT NOT NULL DEFAULT md5(random()::text),
   table_name TEXT NOT NULL, is_deletion BOOLEAN NOT NULL
 );
+CREATE TABLE dpip_copied_from (database_id TEXT PRIMARY KEY, change_number BIGINT NOT NULL);
 CREATE FUNCTION dpip_note_change() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
   number BIGINT;

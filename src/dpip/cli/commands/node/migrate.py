@@ -17,7 +17,7 @@ from dpip.base.errors import AlreadyRunning, UsageError
 from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
-from dpip.home import check_format
+from dpip.home import Home, check_format
 from dpip.ipc.process import home_lock, read_record
 from dpip.store.home_check import REPAIR_HINT
 from dpip.store.postgres.model import WrongDatabase
@@ -52,6 +52,7 @@ def run(args: argparse.Namespace) -> int:
         return 0
     if read_record(loaded.home) is not None:
         raise AlreadyRunning("the node of this home is running", hint="run `dpip node stop` first")
+    was_cache = Home(loaded.home).cache_mark.exists()
     with home_lock(loaded.home), Progress("copying uploads", unit="B") as progress:
         migrated = move_to_postgres.migrate(loaded, progress.show)
     uploads, tokens = counted(migrated.uploads, "upload"), counted(migrated.tokens, "token")
@@ -62,6 +63,12 @@ def run(args: argparse.Namespace) -> int:
         "Start any number of servers with the same database_url and archive_url.",
         as_json=args.json,
     )
+    if was_cache:
+        sys.stderr.write(
+            "warning: this was a copy of the team's earlier database, without the changes since"
+            " this home last reached it\nhint: point all servers at the new database, and check"
+            " `dpip status` on each before you delete its home\n"
+        )
     for loss in migrated.lost_uploads:
         sys.stderr.write(f"warning: {loss}\n")
     if migrated.lost_uploads:
