@@ -6,6 +6,7 @@ import secrets
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from tests.ipfs.s3 import S3Server
@@ -14,6 +15,7 @@ from tests.ports import free_port
 from tests.servers.postgres import PASSWORD, Postgres, sql
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, Team, download, versions
 
+from dpip.base.errors import DiskFull
 from dpip.store.bucket import connect
 
 pytestmark = pytest.mark.process
@@ -151,3 +153,14 @@ def test_no_server_follows_a_database_made_from_an_old_copy(team: Team, postgres
     assert versions(server, "acme") == ["1.0"]
     assert "gone back in time" in team.run("one", "status")
     assert "a copy of the team's earlier database" in migrated.stderr
+
+
+def test_a_migration_that_failed_after_its_commit_is_finished(
+    blank: Team, postgres: Postgres
+) -> None:
+    with patch("dpip.store.move_to_postgres._save_settings", side_effect=DiskFull("full")):
+        assert blank.attempt("first", "node", "migrate").returncode
+    blank.run("first", "node", "migrate")
+    assert blank.run("first", "config", "get", "archive_url", **ALONE) == blank.archive_url
+    refused = blank.attempt("job", "node", "migrate", DPIP_DATABASE_URL=postgres.database())
+    assert "belongs to a team already" in refused.stderr

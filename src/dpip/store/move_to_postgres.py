@@ -9,7 +9,6 @@ though, so a server that has later changes refuses the new database.
 
 from __future__ import annotations
 
-import hashlib
 import secrets
 import time
 from contextlib import closing
@@ -33,7 +32,7 @@ from dpip.store.postgres.database import (
     read_position,
     write_cached_position,
 )
-from dpip.store.postgres.model import WrongDatabase, bucket_location
+from dpip.store.postgres.model import WrongDatabase, bucket_location, team_id_of
 from dpip.store.sql import insert_into
 from dpip.store.state import LostUpload, State, StateLost
 from dpip.store.state_schema import FORMAT
@@ -60,7 +59,7 @@ class Migrated:
     lost_uploads: list[LostUpload] = field(default_factory=list)
 
 
-def is_empty(settings: Settings) -> bool:
+def _is_empty(settings: Settings) -> bool:
     """Return whether the database has no tables. Raises DatabaseUnavailable."""
     query = "SELECT 1 FROM pg_tables WHERE schemaname=current_schema() LIMIT 1"
     with (
@@ -70,9 +69,9 @@ def is_empty(settings: Settings) -> bool:
         return database.execute(query).fetchone() is None
 
 
-def require_empty(settings: Settings) -> None:
+def _require_empty(settings: Settings) -> None:
     """Raise WrongDatabase if the database has tables, and DatabaseUnavailable."""
-    if not is_empty(settings):
+    if not _is_empty(settings):
         raise WrongDatabase(
             "the database is not empty, and nothing in it is overwritten",
             hint="create a new one with `createdb`. To add a server to a team that is there"
@@ -86,7 +85,7 @@ def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
     Raises WrongDatabase, DatabaseUnavailable, ObjectStoreUnavailable and the errors of `State`.
     """
     home = Home(settings.home)
-    require_empty(settings)
+    _require_empty(settings)
     database_id = secrets.token_hex(16)
     bucket = open_team_bucket(settings)
     with closing(State(home.root, without_database=True)) as state, ipfs_errors():
@@ -97,7 +96,7 @@ def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
             )
         is_new_team = not (state.is_shared or state.has_decisions())
         key = team_config.read_file(state, Home.node_key) or _key_of(home)
-        team_id = hashlib.sha256(key).hexdigest()
+        team_id = team_id_of(key)
         if bucket.team_id() not in {None, team_id}:
             # A job that runs this at each deployment must not hide the loss of the database.
             raise WrongDatabase(
@@ -106,17 +105,43 @@ def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
                 " with `dpip node restore FILE`. A new team needs another prefix in archive_url",
             )
         lost = _copy_uploads(state, settings, bucket, database_id, progress)
-        identity = (database_id, team_id, time.time(), FORMAT.version)
-        _fill(state, settings, (*identity, bucket_location(settings.archive_url)), key)
-        with disk_errors(home.root):
-            home.cache_mark.touch()
-        _save_settings(settings)
-        bucket.set_team_id(team_id)
+        _fill(state, settings, database_id, key)
+        _finish(settings, bucket, team_id)
         # The bucket has these now, and a damaged copy here would hide the intact one.
         on_disk = LocalArchives(home.uploads)
         for sha256 in state.listed_upload_hashes() - {loss.sha256 for loss in lost}:
             on_disk.delete(sha256)
         return Migrated(is_new_team, len(state.listed_uploads()), len(state.valid_tokens()), lost)
+
+
+def finish_if_migrated(settings: Settings) -> bool:
+    """Return whether the database has a team already, and this home nothing that it would replace.
+
+    If an earlier `migrate` was interrupted after its commit, this takes the remaining steps.
+    Raises DatabaseUnavailable, ObjectStoreUnavailable and the errors of `State`.
+    """
+    if _is_empty(settings):
+        return False
+    try:
+        with closing(State(settings.home, for_node=True)) as state:
+            state.require_database()
+            with state.connection() as cache:
+                position, _ = read_cached_position(cache)
+    except WrongDatabase:
+        return False
+    bucket = open_team_bucket(settings)
+    with ipfs_errors():
+        if bucket.team_id() is None:
+            _finish(settings, bucket, position.team_id)
+    return True
+
+
+def _finish(settings: Settings, bucket: TeamBucket, team_id: str) -> None:
+    """Take the steps after the commit. The mark in the bucket shows that all are done."""
+    with disk_errors(settings.home):
+        Home(settings.home).cache_mark.touch()
+    _save_settings(settings)
+    bucket.set_team_id(team_id)
 
 
 def _save_settings(settings: Settings) -> None:
@@ -186,9 +211,10 @@ def _copy_uploads(
     return checked.lost
 
 
-def _fill(state: State, settings: Settings, identity: tuple[object, ...], key: bytes) -> None:
+def _fill(state: State, settings: Settings, database_id: str, key: bytes) -> None:
     """Create the tables with the rows of a home, and make its `state.db` their cache."""
     home = Home(settings.home)
+    bucket = bucket_location(settings.archive_url)
     # Nobody else uses the database yet, so slow steps delay no one.
     timeout = max(settings.timeouts.database, 60.0)
     with (
@@ -197,7 +223,10 @@ def _fill(state: State, settings: Settings, identity: tuple[object, ...], key: b
         state.local_transaction() as local,
     ):
         schema.create(database)
-        database.execute("INSERT INTO dpip_team VALUES (?,?,?,?,?)", identity)
+        database.execute(
+            insert_into("dpip_team", ["database_id", "team_id", "created", "format", "bucket"]),
+            (database_id, team_id_of(key), time.time(), FORMAT.version, bucket),
+        )
         if state.is_shared:
             cached, _ = read_cached_position(local)
             origin = (cached.database_id, cached.change_number)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from typing import NamedTuple
 
 from dpip.base.errors import DpipError
@@ -40,6 +41,11 @@ class Position(NamedTuple):
     change_number: int = 0
     change_id: str = ""
     """Random, because a database that has gone back in time uses its numbers again."""
+
+
+def team_id_of(key: bytes) -> str:
+    """Return the ID of the team whose private key is in a PEM file with this content."""
+    return hashlib.sha256(key).hexdigest()
 
 
 def bucket_location(archive_url: str) -> str:

@@ -8,7 +8,6 @@ the node stopped.
 from __future__ import annotations
 
 import sys
-from contextlib import closing
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
@@ -20,13 +19,10 @@ from dpip.cli.output import Progress, print_result
 from dpip.home import Home, check_format
 from dpip.ipc.process import home_lock, read_record
 from dpip.store.home_check import REPAIR_HINT
-from dpip.store.postgres.model import WrongDatabase
-from dpip.store.state import State, require_postgres
+from dpip.store.state import require_postgres
 
 if TYPE_CHECKING:
     import argparse
-
-    from dpip.settings import Settings
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -46,7 +42,7 @@ def run(args: argparse.Namespace) -> int:
     require_postgres(loaded)
     from dpip.store import move_to_postgres  # noqa: PLC0415 - psycopg is optional
 
-    if not move_to_postgres.is_empty(loaded) and _is_server_of_team(loaded):
+    if move_to_postgres.finish_if_migrated(loaded):
         text = "Nothing has changed: the database has a team, and this home is one of its servers"
         print_result({"migrated": None}, text, as_json=args.json)
         return 0
@@ -74,13 +70,3 @@ def run(args: argparse.Namespace) -> int:
     if migrated.lost_uploads:
         sys.stderr.write(f"hint: {REPAIR_HINT}\n")
     return 0
-
-
-def _is_server_of_team(loaded: Settings) -> bool:
-    """Return whether the database has a team, and this home nothing that it would replace."""
-    try:
-        with closing(State(loaded.home, for_node=True)) as state:
-            state.require_database()
-    except WrongDatabase:
-        return False
-    return True
