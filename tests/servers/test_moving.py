@@ -164,3 +164,14 @@ def test_a_migration_that_failed_after_its_commit_is_finished(
     assert blank.run("first", "config", "get", "archive_url", **ALONE) == blank.archive_url
     refused = blank.attempt("job", "node", "migrate", DPIP_DATABASE_URL=postgres.database())
     assert "belongs to a team already" in refused.stderr
+
+
+def test_no_team_moves_without_the_uploads_in_its_earlier_bucket(blank: Team) -> None:
+    earlier = blank.archive_url.replace("?", "-earlier?")
+    before = ALONE | {"DPIP_ARCHIVE_URL": earlier}
+    old = blank.start("old", **before)
+    blank.publish(old, **before)
+    old.stop()
+    assert "has used before" in blank.attempt("old", "node", "migrate").stderr
+    blank.run("old", "config", "set", "archive_url", earlier)
+    assert blank.json("old", "node", "migrate")["migrated"]["lost_uploads"] == []

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from dpip.base import output, toml_files
+from dpip.base.errors import UsageError
 from dpip.base.system.databases import columns
 from dpip.home import Home, disk_errors
 from dpip.ipfs.archive import LocalArchives
@@ -193,6 +194,14 @@ def _copy_uploads(
     )
     if checked.unchecked:
         raise ObjectStoreUnavailable(checked.unchecked[0].problem)
+    for loss in checked.lost:
+        if source.find(loss.sha256) is None and bucket.is_listed_for_any_url(loss.sha256):
+            raise UsageError(
+                f"{loss.filename} is not in {bucket_location(earlier_bucket)}, but in a bucket that"
+                " this home has used before",
+                hint="name that one with `dpip config set archive_url URL`, and the new one in"
+                " DPIP_ARCHIVE_URL. If it is gone, delete the folder uploads/buckets in the home",
+            )
     lost_hashes = {loss.sha256 for loss in checked.lost}
     uploads = [each for each in state.listed_uploads() if each.sha256 not in lost_hashes]
     is_same_bucket = bucket_location(earlier_bucket) == bucket_location(settings.archive_url)

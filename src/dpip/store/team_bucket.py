@@ -75,6 +75,10 @@ class TeamBucket(BucketArchives):
             self._add_entry(sha256, ListEntry(filename, size, time.time(), etag="unverified"))
         return True
 
+    def is_listed_for_any_url(self, sha256: str) -> bool:
+        """Return whether this home has seen a file in this bucket, or in one that it had before."""
+        return any(self._list.parent.glob(f"*/{sha256[:2]}/{sha256}"))
+
     def remove(self, sha256: str, owner: str) -> None:
         """Delete a file now, unless somebody else claims it too."""
         with self._errors(may_be_missing=False):
