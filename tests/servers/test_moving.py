@@ -175,3 +175,19 @@ def test_no_team_moves_without_the_uploads_in_its_earlier_bucket(blank: Team) ->
     assert "has used before" in blank.attempt("old", "node", "migrate").stderr
     blank.run("old", "config", "set", "archive_url", earlier)
     assert blank.json("old", "node", "migrate")["migrated"]["lost_uploads"] == []
+
+
+def test_a_node_without_the_settings_changes_no_cache(team: Team) -> None:
+    team.start("one", **ALONE)
+    # The owner's shell has both variables, so this fills the home from the database.
+    team.run("one", "config", "list")
+    refused = team.attempt("one", "block", "lamp", "--why", "steals keys")
+    assert "database_url is not set" in refused.stderr
+
+
+def test_a_cache_is_neither_backed_up_nor_salvaged_without_its_database(team: Team) -> None:
+    team.run("one", "config", "list")
+    backup = team.attempt("one", "node", "backup", str(team.folder / "old.tar"), **ALONE)
+    (team.folder / "one" / "state.db").write_bytes(b"damaged" * 1000)
+    for done in (team.attempt("one", "node", "recover", **ALONE), backup):
+        assert "database_url is not set" in done.stderr

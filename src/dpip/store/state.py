@@ -200,10 +200,7 @@ class State:
 
     def _configured_database(self) -> TeamDatabase:
         if self.database is None:
-            raise WrongDatabase(
-                f"the state of {self._home.root} is in PostgreSQL, but database_url is not set",
-                hint="set it again. To go back to SQLite, restore a backup into a new home",
-            )
+            raise database_url_missing(self._home.root)
         return self.database
 
     def catch_up(self) -> None:
@@ -263,6 +260,9 @@ class State:
             self.catch_up()
         else:
             with self.local_transaction() as connection:
+                # A process that has the setting may have made the file a cache since it was opened.
+                if connection.execute("SELECT 1 FROM cached_database").fetchall():
+                    raise database_url_missing(self._home.root)
                 yield connection
 
     @contextlib.contextmanager
@@ -446,6 +446,15 @@ class State:
     def has_rule_entries(self) -> bool:
         """Return whether anything was ever blocked, allowed or in quarantine."""
         return bool(self.read("SELECT 1 FROM rulings UNION ALL SELECT 1 FROM quarantines LIMIT 1"))
+
+
+def database_url_missing(home: Path) -> WrongDatabase:
+    """Return the error for a process that lacks the setting, in a home that is only a cache."""
+    return WrongDatabase(
+        f"the state of {home} is in PostgreSQL, but database_url is not set",
+        hint="set it, and restart the node if it runs without it. To go back to SQLite, restore a"
+        " backup into a new home",
+    )
 
 
 def _discard_if_damaged(home: Home) -> None:

@@ -37,7 +37,7 @@ from dpip.store.from_cache import copy_quarantines
 from dpip.store.home_check import check_home
 from dpip.store.owner_log import Step
 from dpip.store.restores import MEMBERS_MARK, note_restore
-from dpip.store.state import State, StateLost
+from dpip.store.state import State, StateLost, database_url_missing
 from dpip.store.state_schema import FORMAT
 
 if TYPE_CHECKING:
@@ -70,10 +70,12 @@ def recover(
     """Replace a lost or damaged `state.db`; return None, and change nothing, if it is intact.
 
     The damaged file is renamed. `user` is logged, and `progress` counts the bytes of uploads.
-    Raises AlreadyRunning, HomeNotWritable, DiskFull and ObjectStoreUnavailable.
+    Raises AlreadyRunning, HomeNotWritable, DiskFull, ObjectStoreUnavailable and WrongDatabase.
     """
     paths = Home(home)
-    if paths.cache_mark.exists() and has_database(home):
+    if paths.cache_mark.exists():
+        if not has_database(home):
+            raise database_url_missing(home)
         # Half a cache must not pass for a whole one. This fills it again from PostgreSQL.
         with home_lock(home), closing(State(home, for_node=True)):
             return None

@@ -48,7 +48,7 @@ from dpip.store.backup.manifest import (
 from dpip.store.content_store import ipfs_errors, open_uploads
 from dpip.store.home_check import check_home
 from dpip.store.sqlite import from_sqlite
-from dpip.store.state import LISTED_UPLOADS, State, UploadRecord
+from dpip.store.state import LISTED_UPLOADS, State, UploadRecord, database_url_missing
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -140,6 +140,8 @@ def backup(
     """
     if has_database(home):
         State(home).close()  # A nightly job may have an empty home, which this fills.
+    elif Home(home).cache_mark.exists():
+        raise database_url_missing(home)  # The cache may be months old.
     if not home.is_dir():
         raise BackupFailed(f"home directory not found: {home}")
     if target.resolve().is_relative_to(home.resolve()):
