@@ -10,10 +10,11 @@ from unittest.mock import patch
 
 import pytest
 from tests.ipfs.s3 import S3Server
+from tests.node.nodes import dpip_process
 from tests.node.uploading import upload
 from tests.ports import free_port
 from tests.servers.postgres import PASSWORD, Postgres, sql
-from tests.servers.teams import ACME, ALONE, BAD_LAMP, Team, download, versions
+from tests.servers.teams import ACME, ALONE, BAD_LAMP, Team, download, get, versions
 
 from dpip.base.errors import DiskFull
 from dpip.store.bucket import connect
@@ -191,3 +192,19 @@ def test_a_cache_is_neither_backed_up_nor_salvaged_without_its_database(team: Te
     (team.folder / "one" / "state.db").write_bytes(b"damaged" * 1000)
     for done in (team.attempt("one", "node", "recover", **ALONE), backup):
         assert "database_url is not set" in done.stderr
+
+
+def test_a_server_with_only_the_bucket_serves_no_strangers_package(blank: Team) -> None:
+    running = blank.start("running", DPIP_DATABASE_URL="")
+    blank.run("first", "node", "migrate")
+    running.run_tasks("check of the bucket")
+    assert get(running, "/simple/acme/")[0] == get(running, "/readyz/database")[0] == 503
+    refused = dpip_process(
+        "node", "run", "--port=0", **blank.variables("new") | {"DPIP_DATABASE_URL": ""}
+    )
+    assert "database_url is not set" in refused.stderr
+
+    backup = str(blank.folder / "backup.tar")
+    blank.run("first", "node", "backup", backup)
+    blank.run("single", "node", "restore", backup, DPIP_DATABASE_URL="")
+    assert versions(blank.start("single", DPIP_DATABASE_URL=""), "lamp") == ["1.0", "2.0"]

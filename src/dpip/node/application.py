@@ -54,7 +54,11 @@ class NodeApplication:
             core.pages,
             rules=core.rules,
             remote_blocks=extensions.remote_blocks,
-            before_packages=[self.shared_home.require_current, *extensions.before_packages],
+            before_packages=[
+                self.shared_home.require_current,
+                core.readiness.forgotten_database.refuse_packages,
+                *extensions.before_packages,
+            ],
         )
         self._packages = PackageHandlers(core)
         self._serve_file = policy.protect(Access.FILES, self._packages.archives)

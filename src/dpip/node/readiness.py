@@ -21,6 +21,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import without_urls
 from dpip.base.units import format_duration
 from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
+from dpip.node.forgotten_database import ForgottenDatabase
 from dpip.store.uploads import ObjectStoreUnavailable
 
 if TYPE_CHECKING:
@@ -88,6 +89,7 @@ class Readiness:
     ) -> None:
         self._settings = settings
         self._team_database = stored.state.database
+        self.forgotten_database = ForgottenDatabase(settings)
         self._archives = stored.contents.files
         self._bucket: Problem | None = None
         self._index = index
@@ -135,7 +137,7 @@ class Readiness:
             log.info("ready again")
 
     async def check_bucket(self) -> None:
-        """Find out whether the bucket answers."""
+        """Find out whether the bucket answers, and whose it is."""
         try:
             if isinstance(self._archives, SharedArchiveStore):
                 await asyncio.to_thread(self._archives.check)
@@ -145,8 +147,12 @@ class Readiness:
             self._bucket = Problem("bucket", message, hint, str(error.strerror), is_degraded=True)
         else:
             self._bucket = None
+            await asyncio.to_thread(self.forgotten_database.check)
 
     def _database(self) -> Problem | None:
+        if error := self.forgotten_database.error():
+            message = "This server lacks the team's database, and serves no packages."
+            return Problem("database", message, error.hint, error.message)
         database = self._team_database
         if database is None or (failure := database.failure) is None:
             return None

@@ -98,6 +98,7 @@ def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
         is_new_team = not (state.is_shared or state.has_decisions())
         key = team_config.read_file(state, Home.node_key) or _key_of(home)
         team_id = team_id_of(key)
+        bucket.check()
         if bucket.team_id() not in {None, team_id}:
             # A job that runs this at each deployment must not hide the loss of the database.
             raise WrongDatabase(

@@ -40,8 +40,7 @@ class TeamBucket(BucketArchives):
     """The objects of the uploads. `owner` is the ID of a database. Methods raise OSError."""
 
     def team_id(self) -> str | None:
-        """Return the team that uses this prefix; None if none does."""
-        self.check()
+        """Return the team that uses this prefix; None if none does, or the bucket is missing."""
         with suppress(FileNotFoundError), self._errors():
             return bytes(self._bucket.get(_TEAM).bytes()).decode(errors="replace")
         return None
