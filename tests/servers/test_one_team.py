@@ -196,3 +196,20 @@ def test_a_sign_in_works_once_and_on_every_server(team: Team) -> None:
     assert visit(one, link).status == 403
     assert visit(one, "/simple/acme/").status == 404
     assert visit(one, "/simple/acme/", cookie).status == 200
+
+
+def test_rules_that_another_server_has_just_issued_are_no_loss(team: Team) -> None:
+    one, two = team.start("one"), team.start("two")
+    invitation = team.run("one", "invite", "alice", "--url", one.url)
+    assert versions(two, "lamp") == ["1.0", "2.0"]
+    # The second server still relies on its last look at the database when the member comes to it.
+    with patch("dpip.node.team_database.LEASE", 3600):
+        team.run("one", "block", "lamp==2.0", "--why", "steals keys")
+        for server in (one, two):
+            address = urlsplit(server.url).netloc
+            as_member = ALONE | {"DPIP_TEAM": invitation.replace(urlsplit(one.url).netloc, address)}
+            assert address in as_member["DPIP_TEAM"]
+            alice = team.start("alice", **as_member)
+            assert team.json("alice", "status", **as_member)["team"]["problem"] is None
+            alice.stop()
+    assert team.json("two", "team")["recovery"] is None

@@ -48,6 +48,8 @@ class RulesIssuer:
         self._state.even_if_full(self._teams.adopt_serials_of_earlier_dpip)
         self._lock = asyncio.Lock()
         """No rules are built while a receipt is only partly merged."""
+        self._catching_up = asyncio.Lock()
+        """Anybody can name an unknown serial, and so must not occupy more than one thread."""
         self._issue: _Issue | None = None
         """None while the node waits for its owner."""
         self._built_for: object = None
@@ -81,6 +83,14 @@ class RulesIssuer:
         """Return whether all rules from now on take account of those with a serial."""
         if self._issue is not None and serial == self._issue.receipt.serial:
             return True
+        if await asyncio.to_thread(self._teams.knows_serial, serial):
+            return True
+        if not self._state.is_shared:
+            return False
+        # A member can bring a serial from another server before this one has looked at the
+        # database again. That must not pass for a loss, after which the whole team would wait.
+        async with self._catching_up:
+            await asyncio.to_thread(self._state.require_database)
         return await asyncio.to_thread(self._teams.knows_serial, serial)
 
     async def take_back(self, returned: Receipt) -> None:
