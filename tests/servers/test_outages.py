@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+from unittest.mock import patch
+
 import psutil
 import pytest
 from tests.ipfs.s3 import S3Server
@@ -11,6 +16,8 @@ from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get
 from tests.simple.fixture_index import wheel
 from tests.timeouts import expiring
 from tests.waiting import until
+
+from dpip.store.bucket import BucketArchives
 
 pytestmark = pytest.mark.process
 NEWER = wheel("acme", "1.1")
@@ -111,3 +118,27 @@ def test_a_running_server_follows_no_database_that_would_lose_its_rules(
     assert upload(server, secret, NEWER)[0] == 503
     assert versions(server, "acme", secret) == ["1.0"]
     assert accident in team.run("one", "status")
+
+
+def test_requests_that_wait_for_the_bucket_delay_no_page(team: Team) -> None:
+    one, two = team.start("one"), team.start("two")
+    secret = team.publish(one)
+    waiting, is_back = [], threading.Event()
+    before_each_request = BucketArchives._errors
+
+    def hang(bucket: BucketArchives, **options: bool) -> Any:
+        waiting.append(bucket)
+        is_back.wait()
+        return before_each_request(bucket, **options)
+
+    with patch.object(BucketArchives, "_errors", hang), ThreadPoolExecutor(24) as clients:
+        try:
+            downloads = [clients.submit(download, server, ACME) for server in (one, two) * 8]
+            uploads = [clients.submit(upload, one, secret, NEWER) for _ in range(4)]
+            until(lambda: len(waiting) == 20)
+            for server in (one, two):
+                assert versions(server, "lamp") == ["1.0", "2.0"]
+        finally:
+            is_back.set()
+    assert {each.result()[0] for each in downloads} == {200}
+    assert {each.result()[0] for each in uploads} == {200}

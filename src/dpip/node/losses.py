@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from cachetools import LRUCache
 
+from dpip.base.storage_threads import to_storage_thread
 from dpip.simple.repository import UploadLost
 from dpip.store.home_check import REPAIR_HINT, Losses, check_uploads, current_losses
 from dpip.store.uploads import ObjectStoreUnavailable
@@ -67,7 +68,7 @@ class LossWatch:
             return
         # A bucket verifies what is read from it, so its files need not be downloaded twice.
         is_in_bucket = self._state.is_shared if stored is None else stored.path is None
-        if lost := await asyncio.to_thread(self._lost, sha256, quick=is_in_bucket):
+        if lost := await to_storage_thread(self._lost, sha256, quick=is_in_bucket):
             self._note(lost)
             raise UploadLost(f"the server has lost {lost[0]}", hint=REPAIR_HINT)
         if stored is not None:

@@ -34,6 +34,7 @@ from typing import TYPE_CHECKING
 from cachetools import FIFOCache, LRUCache
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
+from dpip.base.storage_threads import to_storage_thread
 from dpip.cache.files.archive_metadata import (
     NotAWheel,
     read_pkg_info,
@@ -182,7 +183,7 @@ class Files:
         if not (self._catalog.is_stored(sha256) or self._archives.find(sha256, path.filename)):
             return False
         try:
-            blake2b = await asyncio.to_thread(digest)
+            blake2b = await to_storage_thread(digest)
         except (OSError, DpipError):
             return True
         if blake2b == path.blake2b:
@@ -218,7 +219,7 @@ class Files:
         archive = self._find_stored(key, filename)
         if archive is None or archive.size == (size := self._size(archive)):
             return
-        if await asyncio.to_thread(archive.hash) == archive.sha256:
+        if await to_storage_thread(archive.hash) == archive.sha256:
             self._sizes[archive.sha256] = archive.size
         elif self._find_stored(key, filename) == archive:
             # Not replaced by the right file in the meantime.
@@ -359,7 +360,7 @@ class Files:
         try:
             async with asyncio.timeout(self._downloader.timeouts.object_store):
                 # The last byte, because any other read fetches more than it needs.
-                await asyncio.to_thread(archive.read, max(0, archive.size - 1))
+                await to_storage_thread(archive.read, max(0, archive.size - 1))
         except (RemoteStoreError, TimeoutError) as error:
             log.warning("the object store is unavailable: %s", error.strerror or "timed out")
             self._store_backoff_until = time.monotonic() + STORE_BACKOFF
@@ -578,7 +579,7 @@ class Files:
         record = self._record(key, filename)
         whole = self.whole(record.key, record.filename)
         stored = whole.archive if whole else await self._rebuild(record)
-        body = await asyncio.to_thread(
+        body = await to_storage_thread(
             read_pkg_info, stored or await self._fetch(record).wait_finished()
         )
         await self._store_metadata(record.key, body)
@@ -593,7 +594,7 @@ class Files:
             return body
         stored = self._catalog.metadata(key)
         try:
-            body = await asyncio.to_thread(read_wheel_metadata, filename, whole.archive)
+            body = await to_storage_thread(read_wheel_metadata, filename, whole.archive)
         except FileUnreadable:
             # If the wheel is in a bucket that is down, its index can stand in. The result is not
             # compared with the wheel, and so does not count as verified.
@@ -641,7 +642,7 @@ class Files:
                 return await self._metadata_by_range(record)
         # Offline, or if its host has deleted it, a wheel may still come from chunks or a peer.
         whole = await self._rebuild(record) or await self._fetch(record).wait_finished()
-        return await asyncio.to_thread(read_wheel_metadata, record.filename, whole)
+        return await to_storage_thread(read_wheel_metadata, record.filename, whole)
 
     async def _fetch_sidecar(self, record: FileRecord) -> bytes | None:
         """Return upstream's metadata file, or None if it is unavailable or wrong twice."""

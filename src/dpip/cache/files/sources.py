@@ -12,6 +12,7 @@ import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from dpip.base.storage_threads import to_storage_thread
 from dpip.simple.client import is_retryable
 from dpip.simple.page import Validators
 from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid, UpstreamUnavailable
@@ -164,14 +165,14 @@ class _BucketReader(BlobReader):
         if last_resort:
             return False
         record, max_size = self._request.record, self._request.max_size
-        imported = await asyncio.to_thread(
+        imported = await to_storage_thread(
             self._bucket.adopt, self._sha256, record.filename, max_size, record.required_blake2b
         )
         return imported is not None and StoredCopy(imported[0], str(imported[1]))
 
     async def close(self, used: int | None) -> None:
         if used == 0:
-            await asyncio.to_thread(self._bucket.share, self._sha256)
+            await to_storage_thread(self._bucket.share, self._sha256)
 
 
 @dataclass(slots=True)

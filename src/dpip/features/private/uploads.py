@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import without_credentials
+from dpip.base.storage_threads import to_storage_thread
 from dpip.features.private.packages import format_time
 from dpip.features.private.public_names import (
     NOT_CHECKED,
@@ -79,7 +80,7 @@ class PrivateUploads:
             )
         now = datetime.now(UTC)
         await self._private_files.mark([upload.sha256])
-        is_new = await asyncio.to_thread(self._store_and_list, upload, now, warning)
+        is_new = await to_storage_thread(self._store_and_list, upload, now, warning)
         # The owner may have downloaded the same file from the index that it is moving from.
         self._private_files.owner_files.discard(upload.sha256)
         if is_new:
@@ -111,7 +112,7 @@ class PrivateUploads:
             await self._check_complete(name, files)
         hashes = [file.sha256 for file in files]
         await self._private_files.mark(hashes)
-        await asyncio.to_thread(self._store_project, name, files, source, user)
+        await to_storage_thread(self._store_project, name, files, source, user)
         for sha256 in hashes:
             self._private_files.owner_files.discard(sha256)
         await self._apply(name)

@@ -21,7 +21,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, BinaryIO
 
@@ -38,6 +37,7 @@ from dpip.base.handlers.conditions import (
 )
 from dpip.base.handlers.requests import BadRequest, header, resources
 from dpip.base.handlers.responses import StreamedResponse, closing, holding_back_last
+from dpip.base.storage_threads import to_storage_thread
 from dpip.simple.codecs.rendering import is_file_key
 from dpip.simple.model import is_valid_filename
 from dpip.simple.repository import (
@@ -72,8 +72,6 @@ READ_SIZE = 2**18
 """Bytes of a file that each client being served holds in memory."""
 REMOTE_READ_SIZE = 2**16
 """Less, because the connection to a bucket has large buffers of its own."""
-_REMOTE_READS = ThreadPoolExecutor(16, "remote-file")
-"""Threads of their own, so that a bucket that hangs does not delay pages."""
 MAX_PART = 8 * 2**20
 """Bytes of a range that are held in memory. Whoever wants more is downloading the file."""
 
@@ -339,7 +337,7 @@ async def _cut(chunks: AsyncIterator[bytes], span: Span) -> AsyncGenerator[bytes
 
 
 async def _read_remote(file: BinaryIO, length: int) -> bytes:
-    reading = asyncio.get_running_loop().run_in_executor(_REMOTE_READS, file.read, length)
+    reading = to_storage_thread(file.read, length)
     try:
         return await asyncio.shield(reading)
     except asyncio.CancelledError:
