@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip
+from tests.node.nodes import dpip, node_process
 from tests.timeouts import expiring
 from tests.waiting import until
 
@@ -126,3 +126,9 @@ def test_a_node_that_cannot_be_asked_is_restarted_with_its_options(home: Path) -
     assert dpip("node", "restart").returncode == 0
     status = json.loads(dpip("status", "--json").stdout)
     assert (status["pid"] == old.pid, status["offline"]) == (False, True)
+
+
+def test_a_node_gets_the_time_to_stop_that_it_was_started_with(home: Path) -> None:
+    with node_process(home, "--offline", DPIP_STOP_TIMEOUT="1h") as server:
+        assert dpip("node", "stop", **expiring(node_stop=0)).returncode == 0
+        assert server.process.wait() == 0

@@ -81,7 +81,6 @@ from dpip.settings import (
     Settings,
     comparable,
     from_environment,
-    load,
     names,
     saved,
 )
@@ -567,7 +566,9 @@ def stop(home: Path) -> RunningNode:
     else:
         # The ID may be that of another process. On a connection, the node proves who it is.
         Admin(home, node).post("stop")
-    if _ends_within(timeouts.node_stop + _extra_time_to_stop(home), home, node):
+    # `node_stop` includes the default time for downloads.
+    extra_time = max(0.0, (node.stop_timeout or 0.0) - Settings(home).stop_timeout)
+    if _ends_within(timeouts.node_stop + extra_time, home, node):
         return node
     if may_signal(home, node):
         # Nothing is lost by that: a home is made to survive a crash.
@@ -579,13 +580,6 @@ def stop(home: Path) -> RunningNode:
         f"the node (process {node.pid}) did not stop in time",
         hint="check that this process is the node, and end it yourself",
     )
-
-
-def _extra_time_to_stop(home: Path) -> float:
-    """Return the seconds by which the setting `stop_timeout` exceeds its default."""
-    with contextlib.suppress(DpipError):  # A node must also stop if the settings are invalid.
-        return max(0.0, load({"home": home}).stop_timeout - Settings(home).stop_timeout)
-    return 0.0
 
 
 def _ends_within(seconds: float, home: Path, node: RunningNode) -> bool:

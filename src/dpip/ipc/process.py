@@ -43,6 +43,8 @@ class RunningNode(NamedTuple):
     variables: dict[str, str] | None = None
     code_state: str | None = None
     code_digest: str | None = None
+    stop_timeout: float | None = None
+    """The node's setting, in seconds. The command that stops it may have other variables."""
 
     def has_our_code(self) -> bool:
         """Return whether the node runs the same code as this process."""
@@ -94,7 +96,7 @@ def is_locked(home: Path) -> bool:
 
 
 @contextlib.contextmanager
-def node_record(home: Path, url: str) -> Iterator[None]:
+def node_record(home: Path, url: str, stop_timeout: float | None = None) -> Iterator[None]:
     """Write `node.json`, and delete it at the end."""
     path = Home(home).node_record
     variables = json.loads(os.environ.get(STARTED_WITH, "null"))
@@ -107,6 +109,7 @@ def node_record(home: Path, url: str) -> Iterator[None]:
         variables=variables,
         code_state=code_state(),
         code_digest=code_digest(),
+        stop_timeout=stop_timeout,
     )
     temporary = path.with_suffix(".tmp")
     with disk_errors(path):

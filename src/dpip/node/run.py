@@ -138,7 +138,9 @@ async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> No
 
         def ready(url: str) -> None:
             node.prepare(url)
-            until_stopped.enter_context(process.node_record(settings.home, url))
+            until_stopped.enter_context(
+                process.node_record(settings.home, url, settings.stop_timeout)
+            )
             log.info("ready at %s", url)
             on_ready(url)
             node.start_background(url)
