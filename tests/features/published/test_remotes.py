@@ -4,20 +4,27 @@ from __future__ import annotations
 
 import threading
 import time
+import urllib.error
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import TYPE_CHECKING
+from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import pytest
-from tests.features.published.test_following import ask, run
+from tests.features.published.test_following import ask, get, run
 from tests.ipfs.trees import has_all
+from tests.node.nodes import node
 from tests.ports import free_port
+from tests.timeouts import expiring
+from tests.waiting import until
 
 from dpip.features.published.tree import put_file
 from dpip.ipfs import ipns
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.cid import CID
+from dpip.ipfs.errors import Unavailable
 from dpip.ipfs.ipns.keys import PrivateKey
+from dpip.ipfs.remote import GatewayClient
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.traverse import walk
 
@@ -186,3 +193,34 @@ def test_publication_says_that_the_daemon_lacks_it(
         "is published in this home, but the IPFS daemon is not up to date"
         in capsys.readouterr().err
     )
+
+
+def test_a_block_that_nobody_has_is_waited_for_only_once(gateway: Gateway, tmp_path: Path) -> None:
+    has_failed, is_back = threading.Event(), threading.Event()
+
+    def search(_: GatewayClient, cid: CID) -> bytes:
+        if not has_failed.is_set():
+            raise Unavailable("timed out")
+        is_back.wait()
+        return gateway.store.get(cid)
+
+    def status() -> int:
+        with pytest.raises(urllib.error.HTTPError) as refused:
+            get(f"{follower.simple}demo/")
+        with refused.value:
+            return refused.value.code
+
+    index = f"only:{gateway.root}@{gateway.url}"
+    variables = {"DPIP_FOLLOWED_INDEXES": index, **expiring(page_retry=0)}
+    with (
+        patch("dpip.features.published.missing_blocks.LONG_SEARCH", 0),
+        patch.object(GatewayClient, "get", search),
+        node(tmp_path, "--index-url", f"{gateway.url}/404/", **variables) as follower,
+    ):
+        assert status() == 503
+        has_failed.set()
+        try:
+            assert status() == 503
+        finally:
+            is_back.set()
+        until(lambda: status() == 404)

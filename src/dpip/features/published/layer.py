@@ -15,6 +15,7 @@ from dpip.features.published.fallback_files import fallback_files, fallback_name
 from dpip.features.published.followed import FollowedIndex
 from dpip.features.published.indexes import Subscription, ipns_names
 from dpip.features.published.keep import Replicator
+from dpip.features.published.missing_blocks import WaitOnceBlockstore
 from dpip.features.published.refresh_heads import refresh
 from dpip.features.published.remotes import TeamGatewayHttp, open_remotes
 from dpip.features.published.snapshot_pages import SnapshotPages
@@ -22,7 +23,7 @@ from dpip.features.published.snapshot_rules import for_exact_version, with_added
 from dpip.features.published.subscribed import CACHE, SCHEME
 from dpip.ipfs import CID, CachedBlockstore, FailoverBlockstore
 from dpip.ipfs.errors import InvalidCid
-from dpip.ipfs.remote import GatewayBlockstore, GatewayClient, Remote, in_thread
+from dpip.ipfs.remote import GatewayClient, Remote, in_thread
 from dpip.node.explainer import Explainer, Refusal
 from dpip.node.index import UpstreamLayer
 from dpip.simple.model import is_valid_name
@@ -88,7 +89,7 @@ class FollowedLayer(UpstreamLayer, Explainer):
             remotes: list[Remote] = [self._peers]
             if of_team and self._team is not None:
                 remotes.insert(0, GatewayClient(TeamGatewayHttp(self._team.client)))
-            network = GatewayBlockstore(open_remotes(settings, gateways, *remotes))
+            network = WaitOnceBlockstore(open_remotes(settings, gateways, *remotes))
             self._closing.push_async_callback(asyncio.to_thread, network.close)
             source = CachedBlockstore(FailoverBlockstore([self._local, network]), CACHE)
         indexes, add_archives = [], not splits_archives(settings)
