@@ -142,3 +142,14 @@ def test_requests_that_wait_for_the_bucket_delay_no_page(team: Team) -> None:
             is_back.set()
     assert {each.result()[0] for each in downloads} == {200}
     assert {each.result()[0] for each in uploads} == {200}
+
+
+def test_a_new_connection_to_a_database_that_hangs_has_the_short_limit_too(
+    team: Team, postgres: Postgres
+) -> None:
+    server = team.start("one", **expiring(database_check=1))
+    assert versions(server, "lamp") == ["1.0", "2.0"]
+    postgres.stop()  # This ends the connections that the server keeps open.
+    postgres.start()
+    with postgres.frozen():
+        assert versions(server, "lamp") == ["1.0", "2.0"]

@@ -82,7 +82,6 @@ class Connections:
             # libpq's message repeats the URL, or the part of the password that it cannot read.
             hint = "check its query parameters; in the password, write % as %25"
             raise UsageError("setting database_url: not a valid URL", hint=hint) from None
-        self._options.setdefault("connect_timeout", math.ceil(timeout))
         self._options.setdefault("application_name", "dpip")
         self.timeout = timeout
         self._idle: list[psycopg.Connection[Any]] = []
@@ -91,6 +90,7 @@ class Connections:
     def transaction(self, begin: str, timeout: float | None = None) -> Iterator[Transaction]:
         """Yield a transaction that starts with the SQL in `begin`, and commit it.
 
+        `timeout` is for each statement, and for a new connection, which gets at least two seconds.
         Raises DatabaseUnavailable; the commit may have happened all the same. Raises UsageError for
         a value that PostgreSQL cannot store, such as text with a null character.
         """
@@ -128,8 +128,12 @@ class Connections:
         # An idle connection may be from before a restart of PostgreSQL.
         with suppress(IndexError, psycopg.OperationalError):
             return on(self._idle.pop())
+        options = {
+            "connect_timeout": math.ceil(timeout),
+            **self._options,
+            "client_encoding": "utf8",
+        }
         # Without prepared statements, nothing outlasts a transaction, as PgBouncer requires.
-        options = self._options | {"client_encoding": "utf8"}
         return on(psycopg.connect(autocommit=True, prepare_threshold=None, **options))
 
     @contextmanager

@@ -141,8 +141,11 @@ class TeamDatabase:
         """Bring the cache up to date; return False if that has to be tried again."""
         with self._cache() as cache:
             cached, rules_number = read_cached_position(cache)
+        # The short limit is for a server whose requests wait for this, and could do without it.
+        is_urgent = self.confirmed_at is not None and not self.is_unresponsive
+        timeout = self._check_timeout if is_urgent else self._connections.timeout
         with tempfile.SpooledTemporaryFile(2**24, dir=str(self._home.root)) as fetched:
-            with self._connections.transaction(_READ, self._check_timeout) as transaction:
+            with self._connections.transaction(_READ, timeout) as transaction:
                 current = read_position(transaction)
                 check_database(current, cached, self.bucket)
                 if current.format != FORMAT.version:
