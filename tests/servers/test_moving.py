@@ -194,6 +194,7 @@ def test_a_cache_is_neither_backed_up_nor_salvaged_without_its_database(team: Te
         assert "database_url is not set" in done.stderr
 
 
+@pytest.mark.full
 def test_a_server_with_only_the_bucket_serves_no_strangers_package(blank: Team) -> None:
     running = blank.start("running", DPIP_DATABASE_URL="")
     blank.run("first", "node", "migrate")

@@ -169,19 +169,16 @@ class State:
                 " would replace",
                 hint="move them to an empty database with `dpip node migrate`, or use a new home",
             )
+        if for_node and self.is_shared and self.database is None:
+            raise database_url_missing(self._home.root)
         try:
-            if for_node and self.is_shared:
-                self.require_database()
-            else:
-                self.catch_up()
+            self.catch_up()
         except DatabaseUnavailable as error:
-            if for_node:
-                if isinstance(error, WrongDatabase):
-                    raise
-            elif self.database_id():
-                log.warning("%s; using this server's last copy of it", error.message)
-            else:
+            if for_node and not isinstance(error, WrongDatabase):
+                return  # The node serves nothing until the database is back.
+            if for_node or not self.database_id():
                 raise
+            log.warning("%s; using this server's last copy of it", error.message)
 
     @property
     def version(self) -> object:

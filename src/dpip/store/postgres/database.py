@@ -81,7 +81,8 @@ class TeamDatabase:
         self.failure: DatabaseUnavailable | None = None
         """Why the last `update_cache` has failed."""
         self.is_unresponsive = False
-        """Whether it has failed slowly. Then only `update_cache` tries the database."""
+        """Whether the last `update_cache` has failed only after a long wait. Until the next one
+        succeeds, all other methods fail at once."""
 
     def close(self) -> None:
         """Close the connections."""
@@ -231,7 +232,10 @@ def read_position(database: SqlConnection) -> Position:
 
 
 def read_cached_position(cache: SqlConnection) -> tuple[Position, int]:
-    """Return the position of a cache, and the number of its last change other than of a serial."""
+    """Return the position of a cache, and its `rules_number`.
+
+    That is the `change_number` at which it last got anything but a new serial for the rules.
+    """
     row = cache.execute(f"SELECT {_POSITION}, rules_number FROM cached_database").fetchone()
     return (Position(*row[:-1]), row[-1]) if row else (Position(), 0)
 
