@@ -17,6 +17,7 @@ from tests.simple.fixture_index import wheel
 from tests.timeouts import expiring
 from tests.waiting import until
 
+from dpip.ipfs.archive import RemoteStoreError
 from dpip.store.bucket import BucketArchives
 
 pytestmark = pytest.mark.process
@@ -153,3 +154,16 @@ def test_a_new_connection_to_a_database_that_hangs_has_the_short_limit_too(
     postgres.start()
     with postgres.frozen():
         assert versions(server, "lamp") == ["1.0", "2.0"]
+
+
+def test_a_bucket_that_hangs_is_noticed_after_one_time_out(team: Team) -> None:
+    server = team.start("one")
+    both_prefixes = threading.Barrier(2)
+
+    def time_out(_: BucketArchives) -> None:
+        both_prefixes.wait(60)
+        raise RemoteStoreError(0, "timed out")
+
+    with patch.object(BucketArchives, "check", time_out):
+        server.run_tasks("check of the bucket")
+    assert b"dpip_bucket_up 0.0" in get(server, "/metrics")[1]

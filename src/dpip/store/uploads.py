@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.base.system.locks import writing
+from dpip.base.threads import in_parallel
 from dpip.home import disk_errors
 from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
 from dpip.store.postgres.model import DatabaseUnavailable
@@ -238,11 +239,8 @@ class _CacheAndUploadsInBucket(CacheAndUploads):
         return self._cache.adopt(*args, **options)
 
     def check(self) -> None:
-        # Both have to learn of an outage.
-        try:
-            self._uploads.check()
-        finally:
-            self._cache.check()
+        # Both have to learn of an outage, and the status should not wait for two time-outs.
+        in_parallel([self._uploads.check, self._cache.check], limit=2)
 
     def catch_up(self, stop: Callable[[], bool]) -> None:
         self._uploads.catch_up(stop)
