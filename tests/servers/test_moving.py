@@ -6,14 +6,17 @@ import secrets
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from tests.ipfs.s3 import S3Server
+from tests.node.nodes import dpip_process
 from tests.node.uploading import upload
 from tests.ports import free_port
 from tests.servers.postgres import PASSWORD, Postgres, sql
-from tests.servers.teams import ACME, ALONE, BAD_LAMP, Team, download, versions
+from tests.servers.teams import ACME, ALONE, BAD_LAMP, Team, download, get, versions
 
+from dpip.base.errors import DiskFull
 from dpip.store.bucket import connect
 
 pytestmark = pytest.mark.process
@@ -140,3 +143,69 @@ def test_a_laptop_imports_no_driver(tmp_path: Path) -> None:
         "assert not {'psycopg', 'obstore'} & sys.modules.keys()"
     )
     subprocess.run([sys.executable, "-c", code, tmp_path], check=True)
+
+
+def test_no_server_follows_a_database_made_from_an_old_copy(team: Team, postgres: Postgres) -> None:
+    server = team.start("one")
+    team.publish(server)
+    postgres.replace(team.database_url, postgres.database())
+    migrated = team.attempt("first", "node", "migrate")
+    team.run("first", "private", "token", "add", "later")
+    assert versions(server, "acme") == ["1.0"]
+    assert "gone back in time" in team.run("one", "status")
+    assert "a copy of the team's earlier database" in migrated.stderr
+
+
+def test_a_migration_that_failed_after_its_commit_is_finished(
+    blank: Team, postgres: Postgres
+) -> None:
+    with patch("dpip.store.move_to_postgres._save_settings", side_effect=DiskFull("full")):
+        assert blank.attempt("first", "node", "migrate").returncode
+    blank.run("first", "node", "migrate")
+    assert blank.run("first", "config", "get", "archive_url", **ALONE) == blank.archive_url
+    refused = blank.attempt("job", "node", "migrate", DPIP_DATABASE_URL=postgres.database())
+    assert "belongs to a team already" in refused.stderr
+
+
+def test_no_team_moves_without_the_uploads_in_its_earlier_bucket(blank: Team) -> None:
+    earlier = blank.archive_url.replace("?", "-earlier?")
+    before = ALONE | {"DPIP_ARCHIVE_URL": earlier}
+    old = blank.start("old", **before)
+    blank.publish(old, **before)
+    old.stop()
+    assert "has used before" in blank.attempt("old", "node", "migrate").stderr
+    blank.run("old", "config", "set", "archive_url", earlier)
+    assert blank.json("old", "node", "migrate")["migrated"]["lost_uploads"] == []
+
+
+def test_a_node_without_the_settings_changes_no_cache(team: Team) -> None:
+    team.start("one", **ALONE)
+    # The owner's shell has both variables, so this fills the home from the database.
+    team.run("one", "config", "list")
+    refused = team.attempt("one", "block", "lamp", "--why", "steals keys")
+    assert "database_url is not set" in refused.stderr
+
+
+def test_a_cache_is_neither_backed_up_nor_salvaged_without_its_database(team: Team) -> None:
+    team.run("one", "config", "list")
+    backup = team.attempt("one", "node", "backup", str(team.folder / "old.tar"), **ALONE)
+    (team.folder / "one" / "state.db").write_bytes(b"damaged" * 1000)
+    for done in (team.attempt("one", "node", "recover", **ALONE), backup):
+        assert "database_url is not set" in done.stderr
+
+
+@pytest.mark.full
+def test_a_server_with_only_the_bucket_serves_no_strangers_package(blank: Team) -> None:
+    running = blank.start("running", DPIP_DATABASE_URL="")
+    blank.run("first", "node", "migrate")
+    running.run_tasks("check of the bucket")
+    assert get(running, "/simple/acme/")[0] == get(running, "/readyz/database")[0] == 503
+    refused = dpip_process(
+        "node", "run", "--port=0", **blank.variables("new") | {"DPIP_DATABASE_URL": ""}
+    )
+    assert "database_url is not set" in refused.stderr
+
+    backup = str(blank.folder / "backup.tar")
+    blank.run("first", "node", "backup", backup)
+    blank.run("single", "node", "restore", backup, DPIP_DATABASE_URL="")
+    assert versions(blank.start("single", DPIP_DATABASE_URL=""), "lamp") == ["1.0", "2.0"]

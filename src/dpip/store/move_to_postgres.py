@@ -3,12 +3,12 @@
 The uploads are copied first, and then one transaction fills the database. If anything fails before
 its commit, the home is as it was. Just before the commit, `state.db` is marked as a cache, so that
 no crash leaves two places in which the state can be changed. A cache is complete, and can be moved
-to an empty database again: after such a crash, and after the loss of the database.
+to an empty database again: after such a crash, and after the loss of the database. It may be old,
+though, so a server that has later changes refuses the new database.
 """
 
 from __future__ import annotations
 
-import hashlib
 import secrets
 import time
 from contextlib import closing
@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from dpip.base import output, toml_files
+from dpip.base.errors import UsageError
 from dpip.base.system.databases import columns
 from dpip.home import Home, disk_errors
 from dpip.ipfs.archive import LocalArchives
@@ -25,8 +26,14 @@ from dpip.store.content_store import ipfs_errors, open_team_bucket, open_uploads
 from dpip.store.home_check import check_home
 from dpip.store.postgres import schema
 from dpip.store.postgres.connections import Connections
-from dpip.store.postgres.database import BATCH, WRITE, read_position, write_cached_position
-from dpip.store.postgres.model import WrongDatabase, bucket_location
+from dpip.store.postgres.database import (
+    BATCH,
+    WRITE,
+    read_cached_position,
+    read_position,
+    write_cached_position,
+)
+from dpip.store.postgres.model import WrongDatabase, bucket_location, team_id_of
 from dpip.store.sql import insert_into
 from dpip.store.state import LostUpload, State, StateLost
 from dpip.store.state_schema import FORMAT
@@ -53,7 +60,7 @@ class Migrated:
     lost_uploads: list[LostUpload] = field(default_factory=list)
 
 
-def is_empty(settings: Settings) -> bool:
+def _is_empty(settings: Settings) -> bool:
     """Return whether the database has no tables. Raises DatabaseUnavailable."""
     query = "SELECT 1 FROM pg_tables WHERE schemaname=current_schema() LIMIT 1"
     with (
@@ -63,9 +70,9 @@ def is_empty(settings: Settings) -> bool:
         return database.execute(query).fetchone() is None
 
 
-def require_empty(settings: Settings) -> None:
+def _require_empty(settings: Settings) -> None:
     """Raise WrongDatabase if the database has tables, and DatabaseUnavailable."""
-    if not is_empty(settings):
+    if not _is_empty(settings):
         raise WrongDatabase(
             "the database is not empty, and nothing in it is overwritten",
             hint="create a new one with `createdb`. To add a server to a team that is there"
@@ -79,7 +86,7 @@ def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
     Raises WrongDatabase, DatabaseUnavailable, ObjectStoreUnavailable and the errors of `State`.
     """
     home = Home(settings.home)
-    require_empty(settings)
+    _require_empty(settings)
     database_id = secrets.token_hex(16)
     bucket = open_team_bucket(settings)
     with closing(State(home.root, without_database=True)) as state, ipfs_errors():
@@ -90,7 +97,8 @@ def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
             )
         is_new_team = not (state.is_shared or state.has_decisions())
         key = team_config.read_file(state, Home.node_key) or _key_of(home)
-        team_id = hashlib.sha256(key).hexdigest()
+        team_id = team_id_of(key)
+        bucket.check()
         if bucket.team_id() not in {None, team_id}:
             # A job that runs this at each deployment must not hide the loss of the database.
             raise WrongDatabase(
@@ -99,17 +107,43 @@ def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
                 " with `dpip node restore FILE`. A new team needs another prefix in archive_url",
             )
         lost = _copy_uploads(state, settings, bucket, database_id, progress)
-        identity = (database_id, team_id, time.time(), FORMAT.version)
-        _fill(state, settings, (*identity, bucket_location(settings.archive_url)), key)
-        with disk_errors(home.root):
-            home.cache_mark.touch()
-        _save_settings(settings)
-        bucket.set_team_id(team_id)
+        _fill(state, settings, database_id, key)
+        _finish(settings, bucket, team_id)
         # The bucket has these now, and a damaged copy here would hide the intact one.
         on_disk = LocalArchives(home.uploads)
         for sha256 in state.listed_upload_hashes() - {loss.sha256 for loss in lost}:
             on_disk.delete(sha256)
         return Migrated(is_new_team, len(state.listed_uploads()), len(state.valid_tokens()), lost)
+
+
+def finish_if_migrated(settings: Settings) -> bool:
+    """Return whether the database has a team already, and this home nothing that it would replace.
+
+    If an earlier `migrate` was interrupted after its commit, this takes the remaining steps.
+    Raises DatabaseUnavailable, ObjectStoreUnavailable and the errors of `State`.
+    """
+    if _is_empty(settings):
+        return False
+    try:
+        with closing(State(settings.home, for_node=True)) as state:
+            state.require_database()
+            with state.connection() as cache:
+                position, _ = read_cached_position(cache)
+    except WrongDatabase:
+        return False
+    bucket = open_team_bucket(settings)
+    with ipfs_errors():
+        if bucket.team_id() is None:
+            _finish(settings, bucket, position.team_id)
+    return True
+
+
+def _finish(settings: Settings, bucket: TeamBucket, team_id: str) -> None:
+    """Take the steps after the commit. The mark in the bucket shows that all are done."""
+    with disk_errors(settings.home):
+        Home(settings.home).cache_mark.touch()
+    _save_settings(settings)
+    bucket.set_team_id(team_id)
 
 
 def _save_settings(settings: Settings) -> None:
@@ -161,6 +195,14 @@ def _copy_uploads(
     )
     if checked.unchecked:
         raise ObjectStoreUnavailable(checked.unchecked[0].problem)
+    for loss in checked.lost:
+        if source.find(loss.sha256) is None and bucket.is_listed_for_any_url(loss.sha256):
+            raise UsageError(
+                f"{loss.filename} is not in {bucket_location(earlier_bucket)}, but in a bucket that"
+                " this home has used before",
+                hint="name that one with `dpip config set archive_url URL`, and the new one in"
+                " DPIP_ARCHIVE_URL. If it is gone, delete the folder uploads/buckets in the home",
+            )
     lost_hashes = {loss.sha256 for loss in checked.lost}
     uploads = [each for each in state.listed_uploads() if each.sha256 not in lost_hashes]
     is_same_bucket = bucket_location(earlier_bucket) == bucket_location(settings.archive_url)
@@ -179,9 +221,10 @@ def _copy_uploads(
     return checked.lost
 
 
-def _fill(state: State, settings: Settings, identity: tuple[object, ...], key: bytes) -> None:
+def _fill(state: State, settings: Settings, database_id: str, key: bytes) -> None:
     """Create the tables with the rows of a home, and make its `state.db` their cache."""
     home = Home(settings.home)
+    bucket = bucket_location(settings.archive_url)
     # Nobody else uses the database yet, so slow steps delay no one.
     timeout = max(settings.timeouts.database, 60.0)
     with (
@@ -190,8 +233,15 @@ def _fill(state: State, settings: Settings, identity: tuple[object, ...], key: b
         state.local_transaction() as local,
     ):
         schema.create(database)
-        database.execute("INSERT INTO dpip_team VALUES (?,?,?,?,?)", identity)
-        if not state.is_shared:
+        database.execute(
+            insert_into("dpip_team", ["database_id", "team_id", "created", "format", "bucket"]),
+            (database_id, team_id_of(key), time.time(), FORMAT.version, bucket),
+        )
+        if state.is_shared:
+            cached, _ = read_cached_position(local)
+            origin = (cached.database_id, cached.change_number)
+            database.execute("INSERT INTO dpip_copied_from VALUES (?,?)", origin)
+        else:
             _store_config(local, settings, home, key)
         for table in (*schema.CACHED_TABLES, "notes"):
             database.execute(f"DELETE FROM {table}")  # Migrations insert some rows.

@@ -40,8 +40,7 @@ class TeamBucket(BucketArchives):
     """The objects of the uploads. `owner` is the ID of a database. Methods raise OSError."""
 
     def team_id(self) -> str | None:
-        """Return the team that uses this prefix; None if none does."""
-        self.check()
+        """Return the team that uses this prefix; None if none does, or the bucket is missing."""
         with suppress(FileNotFoundError), self._errors():
             return bytes(self._bucket.get(_TEAM).bytes()).decode(errors="replace")
         return None
@@ -74,6 +73,10 @@ class TeamBucket(BucketArchives):
             # No object has this ETag, so it is hashed before it is first read.
             self._add_entry(sha256, ListEntry(filename, size, time.time(), etag="unverified"))
         return True
+
+    def is_listed_for_any_url(self, sha256: str) -> bool:
+        """Return whether this home has seen a file in this bucket, or in one that it had before."""
+        return any(self._list.parent.glob(f"*/{sha256[:2]}/{sha256}"))
 
     def remove(self, sha256: str, owner: str) -> None:
         """Delete a file now, unless somebody else claims it too."""

@@ -53,7 +53,6 @@ SELECT set_config('synchronous_commit', 'on', true)
 _POSITION = ", ".join(Position._fields)
 _SERIALS = frozenset({"own_rules", "known_serials"})
 """These tables only number the rules, so a server has nothing to apply when they change."""
-_FROM_THIS_SERVER = "run `dpip node migrate` on a server that still has its home"
 
 
 class TeamDatabase:
@@ -82,7 +81,8 @@ class TeamDatabase:
         self.failure: DatabaseUnavailable | None = None
         """Why the last `update_cache` has failed."""
         self.is_unresponsive = False
-        """Whether it has failed slowly. Then only `update_cache` tries the database."""
+        """Whether the last `update_cache` has failed only after a long wait. Until the next one
+        succeeds, all other methods fail at once."""
 
     def close(self) -> None:
         """Close the connections."""
@@ -142,14 +142,18 @@ class TeamDatabase:
         """Bring the cache up to date; return False if that has to be tried again."""
         with self._cache() as cache:
             cached, rules_number = read_cached_position(cache)
+        # The short limit is for a server whose requests wait for this, and could do without it.
+        is_urgent = self.confirmed_at is not None and not self.is_unresponsive
+        timeout = self._check_timeout if is_urgent else self._connections.timeout
         with tempfile.SpooledTemporaryFile(2**24, dir=str(self._home.root)) as fetched:
-            with self._connections.transaction(_READ, self._check_timeout) as transaction:
+            with self._connections.transaction(_READ, timeout) as transaction:
                 current = read_position(transaction)
                 check_database(current, cached, self.bucket)
                 if current.format != FORMAT.version:
                     self._upgrade()
                     return False
                 transaction.timeout = self._connections.timeout
+                _require_no_loss(transaction, current, cached, rules_number)
                 changed = _changed_tables(transaction, cached, current)
                 # The cache is not locked meanwhile, because the event loop reads tokens from it.
                 for table, after in changed.items():
@@ -228,7 +232,10 @@ def read_position(database: SqlConnection) -> Position:
 
 
 def read_cached_position(cache: SqlConnection) -> tuple[Position, int]:
-    """Return the position of a cache, and the number of its last change other than of a serial."""
+    """Return the position of a cache, and its `rules_number`.
+
+    That is the `change_number` at which it last got anything but a new serial for the rules.
+    """
     row = cache.execute(f"SELECT {_POSITION}, rules_number FROM cached_database").fetchone()
     return (Position(*row[:-1]), row[-1]) if row else (Position(), 0)
 
@@ -244,8 +251,6 @@ def _changed_tables(database: SqlConnection, cached: Position, current: Position
     """Return the tables to fetch, each with the change after which its rows are new; 0 for all."""
     if cached == current:
         return {}
-    if cached.database_id == current.database_id:
-        _require_change(database, cached)
     if (cached.database_id, cached.format) != (current.database_id, current.format):
         return dict.fromkeys(schema.CACHED_TABLES, 0)
     rows = database.execute(
@@ -261,14 +266,28 @@ def _changed_tables(database: SqlConnection, cached: Position, current: Position
     }
 
 
-def _require_change(database: SqlConnection, cached: Position) -> None:
-    """Raise WrongDatabase if PostgreSQL was restored, or has failed over to a lagging replica."""
-    query = "SELECT 1 FROM dpip_changes WHERE change_number=? AND change_id=?"
-    if not database.execute(query, (cached.change_number, cached.change_id)).fetchone():
+def _require_no_loss(
+    database: SqlConnection, current: Position, cached: Position, rules_number: int
+) -> None:
+    """Raise WrongDatabase if a database lacks changes that the cache has.
+
+    One from `dpip node restore` is accepted, because the team then waits for its owner's review.
+    """
+    if cached == current:
+        return
+    if cached.database_id == current.database_id:
+        # PostgreSQL may have been restored, or have failed over to a lagging replica.
+        query = "SELECT 1 FROM dpip_changes WHERE change_number=? AND change_id=?"
+        is_behind = not database.execute(query, (cached.change_number, cached.change_id)).fetchone()
+    else:
+        # `dpip node migrate` may have run in a home that has not been used for months.
+        query = "SELECT 1 FROM dpip_copied_from WHERE database_id=? AND change_number<?"
+        is_behind = bool(database.execute(query, (cached.database_id, rules_number)).fetchone())
+    if is_behind:
         raise WrongDatabase(
             "the database has gone back in time: it lacks changes that this server has",
-            hint=f"to keep them, create an empty database and {_FROM_THIS_SERVER}. To give them"
-            " up, start each server with an empty home",
+            hint="to keep them, create an empty database and run `dpip node migrate` on this"
+            " server. To give them up, start each server with an empty home",
         )
 
 
@@ -276,7 +295,8 @@ def _empty() -> WrongDatabase:
     return WrongDatabase(
         "the database has no team",
         hint="check the setting database_url. If the team is new or the database was lost,"
-        f" {_FROM_THIS_SERVER}, or run `dpip node restore FILE`",
+        " run `dpip node migrate` on a server that still has its home, or run"
+        " `dpip node restore FILE`",
     )
 
 

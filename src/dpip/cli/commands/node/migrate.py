@@ -8,7 +8,6 @@ the node stopped.
 from __future__ import annotations
 
 import sys
-from contextlib import closing
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
@@ -17,16 +16,13 @@ from dpip.base.errors import AlreadyRunning, UsageError
 from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
-from dpip.home import check_format
+from dpip.home import Home, check_format
 from dpip.ipc.process import home_lock, read_record
 from dpip.store.home_check import REPAIR_HINT
-from dpip.store.postgres.model import WrongDatabase
-from dpip.store.state import State, require_postgres
+from dpip.store.state import require_postgres
 
 if TYPE_CHECKING:
     import argparse
-
-    from dpip.settings import Settings
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -46,12 +42,13 @@ def run(args: argparse.Namespace) -> int:
     require_postgres(loaded)
     from dpip.store import move_to_postgres  # noqa: PLC0415 - psycopg is optional
 
-    if not move_to_postgres.is_empty(loaded) and _is_server_of_team(loaded):
+    if move_to_postgres.finish_if_migrated(loaded):
         text = "Nothing has changed: the database has a team, and this home is one of its servers"
         print_result({"migrated": None}, text, as_json=args.json)
         return 0
     if read_record(loaded.home) is not None:
         raise AlreadyRunning("the node of this home is running", hint="run `dpip node stop` first")
+    was_cache = Home(loaded.home).cache_mark.exists()
     with home_lock(loaded.home), Progress("copying uploads", unit="B") as progress:
         migrated = move_to_postgres.migrate(loaded, progress.show)
     uploads, tokens = counted(migrated.uploads, "upload"), counted(migrated.tokens, "token")
@@ -62,18 +59,14 @@ def run(args: argparse.Namespace) -> int:
         "Start any number of servers with the same database_url and archive_url.",
         as_json=args.json,
     )
+    if was_cache:
+        sys.stderr.write(
+            "warning: this was a copy of the team's earlier database, without the changes since"
+            " this home last reached it\nhint: point all servers at the new database, and check"
+            " `dpip status` on each before you delete its home\n"
+        )
     for loss in migrated.lost_uploads:
         sys.stderr.write(f"warning: {loss}\n")
     if migrated.lost_uploads:
         sys.stderr.write(f"hint: {REPAIR_HINT}\n")
     return 0
-
-
-def _is_server_of_team(loaded: Settings) -> bool:
-    """Return whether the database has a team, and this home nothing that it would replace."""
-    try:
-        with closing(State(loaded.home, for_node=True)) as state:
-            state.require_database()
-    except WrongDatabase:
-        return False
-    return True
