@@ -13,7 +13,7 @@ from tests.node.uploading import upload
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.store.homes import add_uploads
 
-from dpip.features.private.selection import UploadedFile, narrowed
+from dpip.features.private.selection import UploadedFile, named_by, narrowed
 from dpip.store.databases import Databases
 
 
@@ -65,6 +65,8 @@ def test_the_last_use_of_tokens_and_invitations_outlasts_the_node(home: Path) ->
         ("acme --version *.dev* --keep 1", "acme-1.1.dev1"),
         ("* --older-than 90d", "acme-1.0 bolt-1.0"),
         ("* --older-than 90d --keep 1", "acme-1.0"),
+        ("acme --version *.dev* --version <1.1.dev2", "acme-1.1.dev1"),
+        ("acme-* --older-than 90d", ""),
         ("bolt --keep 0", "bolt-1.0"),
         ("*.rc* --older-than 1d", ""),
     ],
@@ -96,3 +98,20 @@ def test_a_release_is_as_old_as_its_last_file() -> None:
     early, limit, late = (datetime(year, 1, 1, tzinfo=UTC) for year in (2020, 2021, 2022))
     files = [UploadedFile(f"{at.year}.whl", "acme", "1.0", at, 1) for at in (early, late)]
     assert narrowed(files, before=limit) == []
+
+
+def test_months_are_not_taken_for_minutes() -> None:
+    assert "ambiguous" in dpip("private", "delete", "*", "--older-than", "6m").stderr
+
+
+def test_a_pattern_of_files_spares_a_project_with_a_longer_name() -> None:
+    now = datetime.now(UTC)
+    core = UploadedFile("acme_core-1.0.tar.gz", "acme-core", "1.0", now, 1)
+    utils = UploadedFile("acme_core_utils-1.0.tar.gz", "acme-core-utils", "1.0", now, 1)
+    assert named_by("acme_core-*", [core, utils]) == [core]
+
+
+def test_of_releases_with_one_upload_time_the_highest_are_kept() -> None:
+    imported = datetime(2020, 1, 1, tzinfo=UTC)
+    files = [UploadedFile(f"{each}.whl", "acme", each, imported, 1) for each in ("1", "10", "9")]
+    assert [file.version for file in narrowed(files, keep=1)] == ["1", "9"]

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, NamedTuple
 
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
+from packaging.version import Version
 
 from dpip.base.errors import UsageError
+from dpip.simple.filenames import parse_version
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
@@ -30,9 +33,12 @@ def named_by(pattern: str, files: Iterable[UploadedFile]) -> list[UploadedFile]:
     """Return the files whose name or whose project matches a pattern, as in a shell."""
     files = list(files)
     if any(mark in pattern for mark in "*?["):
-        # Projects come first: as a file name, `acme-*` would also match `acme-1.0.tar.gz`.
-        wanted = pattern.lower().replace("_", "-")
-        of_projects = [file for file in files if fnmatchcase(file.project, wanted)]
+        # The pattern is not normalized: `acme_core-*` means the files of acme-core, and must not
+        # match the project acme-core-utils.
+        of_projects = [file for file in files if fnmatchcase(file.project, pattern.lower())]
+        # As in a route, `acme-*` is a prefix of projects. It never means `acme-1.0.tar.gz`.
+        if re.fullmatch(r"[A-Za-z0-9-]+-\*", pattern):
+            return of_projects
         return of_projects or [file for file in files if fnmatchcase(file.filename, pattern)]
     return [
         file for file in files if file.filename == pattern or file.project == normalize(pattern)
@@ -42,28 +48,37 @@ def named_by(pattern: str, files: Iterable[UploadedFile]) -> list[UploadedFile]:
 def narrowed(
     files: Sequence[UploadedFile],
     *,
-    versions: str | None = None,
+    versions: Sequence[str] = (),
     before: datetime | None = None,
     keep: int = 0,
 ) -> list[UploadedFile]:
     """Return the files that meet all conditions. Raises UsageError.
 
-    `versions` is a specifier such as `<2` (PEP 440), or a pattern such as `*.dev*`. Of the releases
-    that match, the `keep` most recently uploaded ones of each project are left out. So are those
-    with a file from `before` or later: half a release would install on some platforms only.
+    Each of `versions` is a specifier such as `<2` (PEP 440), or a pattern such as `*.dev*`. Of the
+    releases that match, the `keep` most recently uploaded ones of each project are left out. So are
+    those with a file from `before` or later: half a release would install on some platforms only.
     """
-    if versions is not None:
-        files = [file for file in files if _has_version(file.version, versions)]
+    for wanted in versions:
+        files = [file for file in files if _has_version(file.version, wanted)]
     last_upload: dict[str, dict[str, datetime]] = defaultdict(dict)
     for file in sorted(files, key=lambda file: file.uploaded):
         last_upload[file.project][file.version] = file.uploaded
     chosen = {
         (project, version)
         for project, releases in last_upload.items()
-        for version in sorted(releases, key=releases.__getitem__, reverse=True)[keep:]
+        for version in _latest_first(releases)[keep:]
         if before is None or releases[version] < before
     }
     return [file for file in files if (file.project, file.version) in chosen]
+
+
+def _latest_first(uploaded: dict[str, datetime]) -> list[str]:
+    """Sort versions by their upload times. Imported releases may all have the same time."""
+
+    def order(version: str) -> tuple[datetime, Version]:
+        return uploaded[version], parse_version(version) or Version("0")
+
+    return sorted(uploaded, key=order, reverse=True)
 
 
 def _has_version(version: str, wanted: str) -> bool:

@@ -74,9 +74,10 @@ def _delete(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     text = "A file, a project, or a pattern for either, such as 'acme-*' or '*.dev*'"
     add("patterns", nargs="+", metavar="NAME", help=text)
-    add("--version", metavar="RANGE", help="Only these versions, such as '<2' or '*.dev*'")
+    text = "Only these versions, such as '<2' or '*.dev*'; if repeated, all must match"
+    add("--version", action="append", metavar="RANGE", help=text)
     text = "Only releases that were uploaded longer ago than this, such as 90d"
-    add("--older-than", type=period, metavar="DURATION", help=text)
+    add("--older-than", type=_age, metavar="DURATION", help=text)
     text = "Keep the N most recently uploaded matching releases of each project"
     add("--keep", type=int, metavar="N", help=text)
     add("--dry-run", action="store_true", help="List what would be deleted, and change nothing")
@@ -137,6 +138,15 @@ def period(text: str) -> timedelta:
     if not 1 <= (length := duration(text)) <= MAX_PERIOD.total_seconds():
         raise argparse.ArgumentTypeError(f"{text!r} is not between a second and 100 years")
     return timedelta(seconds=length)
+
+
+def _age(text: str) -> timedelta:
+    """Read `--older-than`. Whoever means months by `6m` would lose nearly all releases."""
+    if text.strip().endswith("m"):
+        raise argparse.ArgumentTypeError(
+            f"{text!r} is ambiguous: write months as days, such as 180d, or minutes as in 6min"
+        )
+    return period(text)
 
 
 def run(args: argparse.Namespace) -> int:

@@ -69,4 +69,4 @@ def _choose(files: list[UploadedFile], args: argparse.Namespace) -> list[Uploade
             hint="choose some with --version or --older-than, or confirm it with --keep 0",
         )
     before = args.older_than and datetime.now(UTC) - args.older_than
-    return narrowed(sorted(named), versions=args.version, before=before, keep=args.keep or 0)
+    return narrowed(sorted(named), versions=args.version or (), before=before, keep=args.keep or 0)
