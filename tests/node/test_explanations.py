@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 import urllib3
 from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.simple.fixture_index import Archive, FixtureIndex, noise, wheel
+from tests.store.homes import add_uploads
 
 pytestmark = pytest.mark.process
 
@@ -48,3 +49,33 @@ def test_the_json_api_has_the_source_url_for_renovate(tmp_path: Path) -> None:
         assert index.count("/packages/") == 0
         info = http.request("GET", url).json()["info"]
     assert info["project_urls"] == {"Source": "https://git.example/lamp"}
+
+
+def test_links_in_the_json_api_are_no_way_to_reach_files(tmp_path: Path) -> None:
+    private = wheel("acme", "1.0")
+    home = add_uploads(tmp_path / "home", private)
+    assert dpip("block", "evil==1.0", "--why", "steals", "--home", str(home)).returncode == 0
+    with (
+        FixtureIndex() as index,
+        node(home, "--index-url", index.url) as running,
+        urllib3.PoolManager() as http,
+    ):
+
+        def answer(name: str, headers: dict[str, str] | None = None) -> bytes:
+            return http.request("GET", f"{running.url}/pypi/{name}/json", headers=headers).data
+
+        index.switches.metadata = index.switches.ranges = False
+        index.add("lamp", wheel("lamp", "1.0"))
+        index.add("evil", wheel("evil", "1.0"))
+        index.add("spark", Archive("spark-1.0.tar.gz", noise(1_000_001)))
+        assert b"lamp-1.0" in answer("lamp", {"Sec-Fetch-Site": "cross-site"})
+        assert b"spark-1.0" in answer("spark")
+        assert b"evil-1.0" not in answer("evil")
+        assert index.count("/packages/") == 0
+
+        # The index lists the hash of a private file, which it does not have.
+        index.add("bait", replace(private, filename="bait-1.0-py3-none-any.whl"))
+        index.switches.wrong_bytes = True
+        for_stranger = answer("bait", {"X-Forwarded-For": "192.0.2.1"})
+        assert private.sha256.encode() in for_stranger
+        assert b"project_urls" not in for_stranger

@@ -3,7 +3,7 @@ from __future__ import annotations
 from tests.simple.asking import request_for
 
 from dpip.base.errors import DpipError
-from dpip.node.access.access_control import CROSS_SITE
+from dpip.base.handlers.requests import CROSS_SITE
 from dpip.node.monitoring.refusals import (
     MAX_REQUESTS,
     RecentRequests,

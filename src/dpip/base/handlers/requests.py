@@ -19,6 +19,8 @@ GET = ("GET", "HEAD")
 POST = ("POST",)
 PUBLIC_URL = "dpip.public_url"
 """Key in the scope of a request that came through a reverse proxy: the server's URL there."""
+CROSS_SITE = "dpip.cross_site"
+"""Key in a request's scope: whether the request comes from another web site."""
 _RESOURCES = "dpip.resources"
 
 

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import PUBLIC_URL, base_path, header
+from dpip.base.handlers.requests import CROSS_SITE, PUBLIC_URL, base_path, header
 from dpip.base.http.addresses import is_inside, parse_address, parse_networks
 from dpip.simple.upload import token_from_header
 
@@ -35,8 +35,6 @@ if TYPE_CHECKING:
     from dpip.base.handlers.responses import Handler
     from dpip.settings import Settings
 
-CROSS_SITE = "dpip.cross_site"
-"""Key in a request's scope: whether the request comes from another web site."""
 _SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 _PROXIED = (b"forwarded", b"x-forwarded-", b"x-real-ip", b"via")
 """Prefixes of headers that proxies add."""

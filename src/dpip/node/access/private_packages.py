@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING
 
 from starlette.responses import Response
 
-from dpip.base.handlers.requests import header
+from dpip.base.handlers.requests import CROSS_SITE, header
 from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, ReaderBlocks
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.ipfs import CID, RAW, inline
 from dpip.ipfs.errors import InvalidCid
-from dpip.node.access.access_control import CROSS_SITE, Readers
+from dpip.node.access.access_control import Readers
 from dpip.node.access.decoys import decoy_for, renamed_page, renaming_errors
 from dpip.node.access.sessions import has_session, has_token
 from dpip.simple.repository import FileNotFound

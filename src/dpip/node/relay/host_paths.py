@@ -19,9 +19,9 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import CROSS_SITE
 from dpip.base.http.urls import decoded_location, location_of
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, FOLLOWED_PROJECT
-from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.access.sessions import has_token
 from dpip.node.default_indexes import JSON_API
 from dpip.node.extended_pages import ExtendedPages

@@ -22,7 +22,7 @@ from packaging.version import Version
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import PUBLIC_URL, header
+from dpip.base.handlers.requests import CROSS_SITE, PUBLIC_URL, header
 from dpip.simple.archive_metadata import parse_metadata
 from dpip.simple.codecs.rendering import file_key, served_urls
 from dpip.simple.filenames import parse_version
@@ -43,6 +43,8 @@ if TYPE_CHECKING:
 ReadMetadata = Callable[[str, str], Awaitable[bytes]]
 """Returns the metadata file of the archive that has a key and a name."""
 
+MAX_SDIST_FOR_LINKS = 1_000_000
+"""Bytes of the largest source distribution that is downloaded only for its project's URLs."""
 UNKNOWN_TIME = "1970-01-01T00:00:00Z"
 """Used if the upload time is unknown, because clients require one."""
 UNKNOWN_VULNERABILITIES = "unknown: this answer is from dpip, not from the index"
@@ -83,7 +85,9 @@ class JsonResponses:
         files = (await page.decode()).files
         # A mirror asks about all projects, and would make the node read metadata for each.
         is_mirror = (header(request, b"user-agent") or "").startswith("bandersnatch")
-        links = {} if version or is_mirror else await self._project_links(files)
+        # Reading metadata may start a download, which a page of another web site must not do.
+        wants_links = not (version or is_mirror or request.get(CROSS_SITE))
+        links = await self._project_links(files) if wants_links else {}
         return await self.respond(request, page, served_urls(files), version, links)
 
     async def _project_links(self, files: Sequence[File]) -> dict[str, Any]:
@@ -91,6 +95,8 @@ class JsonResponses:
         if self._read_metadata is None or not files:
             return {}
         file = await asyncio.to_thread(_newest_file, files)
+        if not _has_cheap_metadata(file):
+            return {}
         try:
             body = await self._read_metadata(file_key(file), file.filename)
         except DpipError:
@@ -244,6 +250,12 @@ def _newest_file(files: Sequence[File]) -> File:
     """Return a file of the newest release; a wheel if possible, whose metadata is cheap to get."""
     newest = _newest({version_in(file.filename) or "" for file in files})
     return max(files, key=lambda file: (version_in(file.filename) == newest, file.is_wheel))
+
+
+def _has_cheap_metadata(file: File) -> bool:
+    """Return whether the metadata of a file can be expected without a large download."""
+    # A wheel has a metadata file, or is read by range requests. Other files are downloaded whole.
+    return file.is_wheel or (file.size is not None and file.size <= MAX_SDIST_FOR_LINKS)
 
 
 def _newest(versions: Iterable[str]) -> str:
