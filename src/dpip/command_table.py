@@ -125,7 +125,9 @@ NEED_PRIMARY: frozenset[str] = frozenset(
 
 CHANGE_RULES: frozenset[str] = frozenset(
     {"setup", "join", "leave", "block", "rules route", "config set", "config unset"}
-    | {"private", "mirror", "index", "node restore", "node recover"}
+    | {"private", "mirror", "index", "snapshot", "node restore", "node recover"}
+    # These two follow an edit of config.toml, which has made the mark invalid.
+    | {"node start", "node restart"}
 )
 """Commands after which `Home.no_rules_mark` is updated, because no node may be running."""
 

@@ -132,7 +132,7 @@ def test_after_an_uninstall_uv_works_and_pip_conf_says_what_to_delete(
 
 
 @pytest.mark.full_except("block")
-@pytest.mark.parametrize("rule", ["block", "cooldown", "route", "upload", "team"])
+@pytest.mark.parametrize("rule", ["block", "cooldown", "route", "upload", "team", "editor"])
 def test_with_rules_no_tool_bypasses_an_uninstalled_node(
     tmp_path: Path, installation: Path, rule: str
 ) -> None:
@@ -141,6 +141,9 @@ def test_with_rules_no_tool_bypasses_an_uninstalled_node(
     if rule == "upload":
         with node(find_home(), port=0) as running:
             assert upload(running, token(running), wheel("acme", "1.0"))[0] == 200
+    elif rule == "editor":
+        config = Home(find_home()).config
+        config.write_text(f'cooldown = "7d"\n{config.read_text()}')
     elif rule == "team":
         with node(tmp_path / "server", port=0) as server:
             installed(installation, "join", dpip("invite", "--home", str(server.home)).stdout)

@@ -39,7 +39,10 @@ node_runs() {
 
 has_no_rules() {
     # A home that was deleted has taken its rules with it, but not those of its team.
-    test -z "$team" && { test -f "$no_rules_mark" || ! test -e "$dpip_home"; }
+    test -z "$team" || return 1
+    test -e "$dpip_home" || return 0
+    # These two files can get rules without any command of dpip, for example in an editor.
+    test -f "$no_rules_mark" && ! test "$config" -nt "$no_rules_mark" && ! test -e "$mirror_config"
 }
 
 remove_proxy_key() {
@@ -97,6 +100,8 @@ class ShellCheck(NamedTuple):
             "dpip_home": self.home.shared.root,
             "node_record": self.home.node_record,
             "no_rules_mark": self.home.no_rules_mark,
+            "config": self.home.config,
+            "mirror_config": self.home.mirror_config,
             "team": "yes" if self.is_member else "",
             "undo": "dpip leave; dpip setup --undo" if self.is_member else "dpip setup --undo",
             "uv_toml": self.uv_toml,
