@@ -83,8 +83,8 @@ def test_tools_name_dpip_until_the_next_shell_starts_the_node(user: Path, way: s
     # After a reboot, another process may have the node's ID.
     record = Home(find_home()).node_record
     record.write_text(json.dumps(json.loads(record.read_text()) | {"pid": os.getpid()}) + "\n")
-    # This shell lacks the proxy that leads to the index, and has a setting of its own.
-    bare = ("env", "-i", f"HOME={user}", "DPIP_OFFLINE=1")
+    # This shell lacks the proxy that leads to the index, and has settings of its own.
+    bare = ("env", "-i", f"HOME={user}", "DPIP_OFFLINE=1", "PYTHONHOME=/another")
     shell = run(*bare, "/bin/sh", "-euc", ". ~/.profile")
     assert (shell.returncode, shell.stdout) == (0, "")
     assert "+ demo==1.0" in run("env", *of_uv, *UV_INSTALL).stderr

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 _SCRIPT = r"""
 say() { printf 'dpip: %s\n' "$@" >&2; }
 
+is_installed() { "$python" -P -m dpip --version > /dev/null 2>&1; }
+
 node_runs() {
     test -f "$node_record" && read -r record < "$node_record" || return 1
     pid=${record#*'"pid": '}; pid=${pid%%,*}
@@ -56,7 +58,8 @@ remove_proxy_key() {
 test -O "$0" || exit 1
 test -x "$python" && test -f "$module" && node_runs && exit 1
 
-if "$python" -P -m dpip --version > /dev/null 2>&1; then
+# Variables for another Python can break dpip's own, which would then seem to be uninstalled.
+if is_installed || { unset PYTHONHOME PYTHONPATH; is_installed; }; then
     "$python" -P -m dpip node start --for-shell --home "$dpip_home" < /dev/null > /dev/null
     exit 1
 fi
