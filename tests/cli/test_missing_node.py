@@ -180,3 +180,15 @@ def test_a_changed_setting_restarts_the_service(
     url = "https://repo.invalid/simple/"
     assert "Restarted the node" in dpip("config", "set", "index_url", url).stderr
     assert f"upstream: {url}" in dpip("status").stdout
+
+
+@pytest.mark.full
+def test_the_note_after_an_uninstall_has_all_steps(installation: Path) -> None:
+    installed(installation, "setup")
+    record = read_record(find_home())
+    assert record is not None
+    installation.unlink()
+    note = in_new_shell("true").stderr
+    assert "`UV_PROXY_INDEX= uv tool install --no-config .`" in note
+    assert "marked as replaced" in note
+    assert f"`kill {record.pid}`" in note
