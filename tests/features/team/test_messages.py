@@ -7,6 +7,7 @@ import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 from tests.cli.test_setup import DPIP, PIP, PROJECT, in_new_shell, index, run, user
@@ -18,6 +19,7 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
+from dpip.cli.commands.setup import SetupRecord
 from dpip.settings import find_home
 
 __all__ = ["index", "user"]
@@ -133,3 +135,17 @@ def test_blocks_apply_to_a_job_without_dpip(
         assert done.returncode != 0
         assert "steals" in done.stdout + done.stderr
     assert index.count("/simple/acme") == 0
+
+
+@pytest.mark.full
+def test_a_member_leaves_although_its_earlier_port_is_taken(server: LocalNode) -> None:
+    assert dpip("join", invitation(server)).returncode == 0
+    record = SetupRecord.of(find_home())
+    with record.saved():
+        # The server's port stands in for the default one, which a test must not use.
+        record.settings["port"] = [urlsplit(server.url).port, record.port]
+    assert dpip("node", "stop").returncode == 0
+    assert in_new_shell("true").returncode == 0
+    left = dpip("leave")
+    assert left.returncode == 0, left.stderr
+    assert not dpip("config", "get", "team").stdout.strip()

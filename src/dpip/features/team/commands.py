@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.config_lines import restore
-from dpip.base.errors import DpipError, HomeTooOld, UsageError
+from dpip.base.errors import DpipError, HomeTooOld, PortTaken, UsageError
 from dpip.base.http.addresses import is_loopback
 from dpip.base.http.pip_config import PipMissing, public_index_url
 from dpip.base.http.public_hosts import PublicHosts
@@ -304,7 +304,12 @@ def _leave(_: argparse.Namespace) -> Result:
     if record.is_for_team:
         record.is_for_team = False
         setup.undo(home, record, restored)
-    config.apply(home, "team", config.change(home, "team", None))
+    try:
+        config.apply(home, "team", config.change(home, "team", None))
+    except PortTaken:
+        # The undo has brought back the default port, which another user's node may have. The node
+        # stays stopped, and the next install starts it on a free port.
+        config.change(home, "team", None)
     changes.change(home, leave_team, user=changes.user_name())
     about_setup = _remove_credentials(record) if has_own_setup else []
     with Databases(home) as databases:
