@@ -96,6 +96,7 @@ class TestRunningNode:
         assert "-i http://__token__:TOKEN@127.0.0.1:" in text(running, "/project/acme-tool/")
         command = f"uv add --index team={running.url}/private/ acme-tool==1.0"
         assert command in text(running, "/project/acme-tool/")
+        assert "With a token alone, blocks" in text(running, "/project/acme-tool/")
         assert "TOKEN" not in text(running, "/project/pyyaml/")
 
     def test_search(self, running: LocalNode) -> None:
