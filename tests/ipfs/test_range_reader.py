@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import io
+import random
 from collections.abc import Iterator
-
-from tests.simple.fixture_index import noise
 
 from dpip.ipfs.archive import MIN_READ, RangeReader
 
-CONTENT, PIECE = noise(10 * MIN_READ), 4096
+CONTENT, PIECE = random.Random(1).randbytes(10 * MIN_READ), 4096
 
 
 def test_a_download_takes_only_what_its_client_has_read() -> None:
@@ -23,7 +22,7 @@ def test_a_download_takes_only_what_its_client_has_read() -> None:
             yield CONTENT[offset : offset + PIECE]
 
     with io.BufferedReader(RangeReader(read, len(CONTENT))) as file:
-        beginning = file.read(3 * MIN_READ)
+        beginning = b"".join(file.read(MIN_READ) for _ in range(3))
         assert max(sent) < 3 * MIN_READ
         assert beginning + file.read() == CONTENT
         assert requests == [0, MIN_READ, 7 * MIN_READ]
