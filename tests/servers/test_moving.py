@@ -209,3 +209,12 @@ def test_a_server_with_only_the_bucket_serves_no_strangers_package(blank: Team) 
     blank.run("first", "node", "backup", backup)
     blank.run("single", "node", "restore", backup, DPIP_DATABASE_URL="")
     assert versions(blank.start("single", DPIP_DATABASE_URL=""), "lamp") == ["1.0", "2.0"]
+
+
+def test_no_upload_goes_to_a_bucket_that_only_has_the_same_name(team: Team) -> None:
+    server = team.start("one")
+    secret = team.run("one", "private", "token", "add", "ci", "--project=acme")
+    connect(team.archive_url).delete("uploads/team")
+    assert upload(server, secret, ACME)[0] == 503
+    team.run("one", "node", "migrate")
+    assert upload(server, secret, ACME)[0] == 200

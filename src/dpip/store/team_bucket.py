@@ -119,6 +119,14 @@ class TeamUploadStore(UploadStore):
     def adding(self, state: State, files: Sequence[NewFile]) -> Iterator[None]:
         """Store files in the bucket, for a block that lists them in the database."""
         state.require_database()
+        with self._bucket_errors():
+            if self._bucket.team_id() is None:
+                # Another endpoint may have a bucket of the same name, where no other server looks.
+                raise ObjectStoreUnavailable(
+                    "this server's bucket lacks the mark of the team",
+                    hint="check the endpoint in archive_url. If the bucket was lost and created"
+                    " again, run `dpip node migrate`",
+                )
         for file in files:
             self._store(state, file)
         try:

@@ -218,6 +218,10 @@ class Refusals:
         requests = self._requests(since, client)
         files = missing_files(requests)
         projects = missing_projects(requests)
+        errors = {each.error for each in refused(requests) if each.project in projects}
+        is_closed = upstream.is_offline or self._index.has_snapshots()
+        if errors and errors <= UNKNOWN and not (files or is_closed):
+            return ""  # The command's own index has answered that it has no such project.
         # No download would bring what a rule withholds.
         if not files and await asyncio.to_thread(self._left_out, projects) is not None:
             return ""
