@@ -83,8 +83,8 @@ def test_tools_name_dpip_until_the_next_shell_starts_the_node(user: Path, way: s
     # After a reboot, another process may have the node's ID.
     record = Home(find_home()).node_record
     record.write_text(json.dumps(json.loads(record.read_text()) | {"pid": os.getpid()}) + "\n")
-    # This shell lacks the proxy that leads to the index, and has a setting of its own.
-    bare = ("env", "-i", f"HOME={user}", "DPIP_OFFLINE=1")
+    # This shell lacks the proxy that leads to the index, and has settings of its own.
+    bare = ("env", "-i", f"HOME={user}", "DPIP_OFFLINE=1", "PYTHONHOME=/another")
     shell = run(*bare, "/bin/sh", "-euc", ". ~/.profile")
     assert (shell.returncode, shell.stdout) == (0, "")
     assert "+ demo==1.0" in run("env", *of_uv, *UV_INSTALL).stderr
@@ -132,7 +132,7 @@ def test_after_an_uninstall_uv_works_and_pip_conf_says_what_to_delete(
 
 
 @pytest.mark.full_except("block")
-@pytest.mark.parametrize("rule", ["block", "cooldown", "route", "upload", "team"])
+@pytest.mark.parametrize("rule", ["block", "cooldown", "route", "upload", "team", "editor"])
 def test_with_rules_no_tool_bypasses_an_uninstalled_node(
     tmp_path: Path, installation: Path, rule: str
 ) -> None:
@@ -141,6 +141,9 @@ def test_with_rules_no_tool_bypasses_an_uninstalled_node(
     if rule == "upload":
         with node(find_home(), port=0) as running:
             assert upload(running, token(running), wheel("acme", "1.0"))[0] == 200
+    elif rule == "editor":
+        config = Home(find_home()).config
+        config.write_text(f'cooldown = "7d"\n{config.read_text()}')
     elif rule == "team":
         with node(tmp_path / "server", port=0) as server:
             installed(installation, "join", dpip("invite", "--home", str(server.home)).stdout)
@@ -177,3 +180,15 @@ def test_a_changed_setting_restarts_the_service(
     url = "https://repo.invalid/simple/"
     assert "Restarted the node" in dpip("config", "set", "index_url", url).stderr
     assert f"upstream: {url}" in dpip("status").stdout
+
+
+@pytest.mark.full
+def test_the_note_after_an_uninstall_has_all_steps(installation: Path) -> None:
+    installed(installation, "setup")
+    record = read_record(find_home())
+    assert record is not None
+    installation.unlink()
+    note = in_new_shell("true").stderr
+    assert "`UV_PROXY_INDEX= uv tool install --no-config .`" in note
+    assert "marked as replaced" in note
+    assert f"`kill {record.pid}`" in note

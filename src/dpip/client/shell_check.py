@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 _SCRIPT = r"""
 say() { printf 'dpip: %s\n' "$@" >&2; }
 
+is_installed() { "$python" -P -m dpip --version > /dev/null 2>&1; }
+
 node_runs() {
     test -f "$node_record" && read -r record < "$node_record" || return 1
     pid=${record#*'"pid": '}; pid=${pid%%,*}
@@ -39,7 +41,10 @@ node_runs() {
 
 has_no_rules() {
     # A home that was deleted has taken its rules with it, but not those of its team.
-    test -z "$team" && { test -f "$no_rules_mark" || ! test -e "$dpip_home"; }
+    test -z "$team" || return 1
+    test -e "$dpip_home" || return 0
+    # These two files can get rules without any command of dpip, for example in an editor.
+    test -f "$no_rules_mark" && ! test "$config" -nt "$no_rules_mark" && ! test -e "$mirror_config"
 }
 
 remove_proxy_key() {
@@ -53,7 +58,8 @@ remove_proxy_key() {
 test -O "$0" || exit 1
 test -x "$python" && test -f "$module" && node_runs && exit 1
 
-if "$python" -P -m dpip --version > /dev/null 2>&1; then
+# Variables for another Python can break dpip's own, which would then seem to be uninstalled.
+if is_installed || { unset PYTHONHOME PYTHONPATH; is_installed; }; then
     "$python" -P -m dpip node start --for-shell --home "$dpip_home" < /dev/null > /dev/null
     exit 1
 fi
@@ -66,9 +72,13 @@ else
     say "dpip was uninstalled. pip and uv fail without its node, rather than bypass your rules."
     result=1
 fi
-say "To undo the set-up, install dpip again and run \`$undo\`. Or do it by hand:" \
-    "  in $files, delete the lines that are marked as added by \`dpip setup\`;" \
+say "To undo the set-up, install dpip again and run \`$undo\`." \
+    "Without the node, install it with \`UV_PROXY_INDEX= uv tool install --no-config .\`" \
+    "in its clone. Or undo the set-up by hand:" \
+    "  in $files, delete the lines that are marked as added by \`dpip setup\`," \
+    "  and restore your own lines that are marked as replaced;" \
     "  then delete $scripts, and run \`unset UV_PROXY_INDEX\`."
+node_runs && say "The node is still running. To stop it, run \`kill $pid\`."
 exit $result
 """
 
@@ -97,6 +107,8 @@ class ShellCheck(NamedTuple):
             "dpip_home": self.home.shared.root,
             "node_record": self.home.node_record,
             "no_rules_mark": self.home.no_rules_mark,
+            "config": self.home.config,
+            "mirror_config": self.home.mirror_config,
             "team": "yes" if self.is_member else "",
             "undo": "dpip leave; dpip setup --undo" if self.is_member else "dpip setup --undo",
             "uv_toml": self.uv_toml,

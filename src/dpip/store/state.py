@@ -169,19 +169,16 @@ class State:
                 " would replace",
                 hint="move them to an empty database with `dpip node migrate`, or use a new home",
             )
+        if for_node and self.is_shared and self.database is None:
+            raise database_url_missing(self._home.root)
         try:
-            if for_node and self.is_shared:
-                self.require_database()
-            else:
-                self.catch_up()
+            self.catch_up()
         except DatabaseUnavailable as error:
-            if for_node:
-                if isinstance(error, WrongDatabase):
-                    raise
-            elif self.database_id():
-                log.warning("%s; using this server's last copy of it", error.message)
-            else:
+            if for_node and not isinstance(error, WrongDatabase):
+                return  # The node serves nothing until the database is back.
+            if for_node or not self.database_id():
                 raise
+            log.warning("%s; using this server's last copy of it", error.message)
 
     @property
     def version(self) -> object:
@@ -200,10 +197,7 @@ class State:
 
     def _configured_database(self) -> TeamDatabase:
         if self.database is None:
-            raise WrongDatabase(
-                f"the state of {self._home.root} is in PostgreSQL, but database_url is not set",
-                hint="set it again. To go back to SQLite, restore a backup into a new home",
-            )
+            raise database_url_missing(self._home.root)
         return self.database
 
     def catch_up(self) -> None:
@@ -263,6 +257,9 @@ class State:
             self.catch_up()
         else:
             with self.local_transaction() as connection:
+                # A process that has the setting may have made the file a cache since it was opened.
+                if connection.execute("SELECT 1 FROM cached_database").fetchall():
+                    raise database_url_missing(self._home.root)
                 yield connection
 
     @contextlib.contextmanager
@@ -446,6 +443,15 @@ class State:
     def has_rule_entries(self) -> bool:
         """Return whether anything was ever blocked, allowed or in quarantine."""
         return bool(self.read("SELECT 1 FROM rulings UNION ALL SELECT 1 FROM quarantines LIMIT 1"))
+
+
+def database_url_missing(home: Path) -> WrongDatabase:
+    """Return the error for a process that lacks the setting, in a home that is only a cache."""
+    return WrongDatabase(
+        f"the state of {home} is in PostgreSQL, but database_url is not set",
+        hint="set it, and restart the node if it runs without it. To go back to SQLite, restore a"
+        " backup into a new home",
+    )
 
 
 def _discard_if_damaged(home: Home) -> None:
