@@ -1,12 +1,13 @@
-"""Whether dpip's own way gives pip's result for public projects, on the index that pip uses.
+"""Whether the fast path gives pip's result for public projects, on the index that pip uses.
 
     python -m benchmarks.like_pip [--cases poetry,FILE] [--pips pip,old-pip] [--wheels 200]
                                   [--python PATH]
 
-First the files that dpip would choose are compared with those of `pip install --dry-run`; where it
-would leave the job to pip, the reason is printed. Then the wheels that the projects use most are
-installed one by one in both ways, and compared file for file. The exit code is 1 if anything
-differs. This measures no time, and needs no node. Source archives are built, as by pip.
+First dpip installs each project's requirements into an empty environment, and the files that it has
+chosen are compared with those of `pip install --dry-run`. Where it would leave the job to pip, the
+reason is printed. Then the wheels that the projects use most are installed one by one in both ways,
+and compared file for file. The exit code is 1 if anything differs. This measures no time, and needs
+no node. Source archives are built, as by pip.
 Most of the projects need Python 3.12, and the oldest pip needs 3.11 or earlier.
 """
 
@@ -18,7 +19,7 @@ import sys
 import tempfile
 from collections import Counter
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 from urllib.parse import unquote, urlsplit
 
@@ -28,29 +29,30 @@ from benchmarks.runs import RECORDING, live
 from tests.features.install.sides import Sides
 
 from dpip.features.install.fetching import PipFetcher
-from dpip.features.install.options import FallbackToPip
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from dpip.resolver.installing import PipChoice
 
-CHOSEN = "the files are chosen"
 
+def install_with_dpip(sides: Sides, case: Path) -> tuple[dict[str, str], str]:
+    """Install a project's requirements. Return the pins by file name, and any reason for pip."""
+    pins: dict[str, str] = {}
+    choose = PipFetcher.choose
 
-def choices_of_dpip(sides: Sides, case: Path) -> tuple[dict[str, str], str]:
-    """Return the pins by file name; or none, and why pip would do the job."""
-    found: dict[str, str] = {}
-
-    def note(_: object, choices: Sequence[PipChoice], *_more: object, **_named: object) -> None:
-        found.update(
+    def noting(*args: Any) -> list[PipChoice]:
+        choices = choose(*args)
+        pins.update(
             (x.file.filename, f"{x.record.name}=={x.record.version}") for x in choices if x.file
         )
-        raise FallbackToPip(CHOSEN)
+        return choices
 
-    with patch.object(PipFetcher, "download", note):
-        reason = sides.by_dpip("download", "-d", "saved", "-r", str(case)).fallback_to_pip
-    return found, "" if reason == CHOSEN else reason
+    # The files are not read back, because some environments have several gigabytes.
+    with patch.object(PipFetcher, "choose", noting), patch.object(sides, "files", dict):
+        reason = sides.by_dpip("install", "--no-compile", "-r", str(case)).fallback_to_pip
+    sides.reset()
+    return pins, reason
 
 
 def choices_of_pip(sides: Sides, case: Path) -> set[str]:
@@ -63,10 +65,10 @@ def choices_of_pip(sides: Sides, case: Path) -> set[str]:
 
 def compare_choices(sides: Sides, cases: Sequence[Path], used: Counter[str]) -> bool:
     """Print a table, and count the wheels in `used`; return whether all choices were pip's."""
-    print("| project | dpip's own way |\n|---|---|")
+    print("| project | the fast path |\n|---|---|")
     taken, is_same = 0, True
     for case in cases:
-        ours, reason = choices_of_dpip(sides, case)
+        ours, reason = install_with_dpip(sides, case)
         result = f"no: {reason}"
         if not reason:
             different = ours.keys() ^ choices_of_pip(sides, case)
@@ -74,7 +76,7 @@ def compare_choices(sides: Sides, cases: Sequence[Path], used: Counter[str]) -> 
             taken, is_same = taken + 1, is_same and not different
             used.update(pin for filename, pin in ours.items() if filename.endswith(".whl"))
         print(f"| {case.stem} | {result} |", flush=True)
-    print(f"\n{taken} of {len(cases)} take dpip's own way.")
+    print(f"\n{taken} of {len(cases)} take the fast path.")
     return is_same
 
 
