@@ -167,3 +167,11 @@ def test_a_bucket_that_hangs_is_noticed_after_one_time_out(team: Team) -> None:
     with patch.object(BucketArchives, "check", time_out):
         server.run_tasks("check of the bucket")
     assert b"dpip_bucket_up 0.0" in get(server, "/metrics")[1]
+
+
+def test_without_the_bucket_the_metadata_of_an_upload_gets_503_too(team: Team) -> None:
+    """pip asks for it first, and nginx tries another server only after this status."""
+    server = team.start("one")
+    team.publish(server)
+    with patch.object(BucketArchives, "_errors", side_effect=RemoteStoreError(0, "timed out")):
+        assert get(server, f"/files/{ACME.sha256}/{ACME.filename}.metadata")[0] == 503

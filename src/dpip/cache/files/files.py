@@ -352,9 +352,7 @@ class Files:
         # Upstream cannot help, so the store is tried after all: it may be back.
         if is_backing_off and await self._is_readable(whole.archive):
             return whole
-        raise UpstreamUnavailable(
-            f"cannot read {filename}: {reason}", hint="see the node's log", retry_after=0
-        )
+        raise _store_unavailable(filename)
 
     async def _is_readable(self, archive: StoredArchive) -> bool:
         try:
@@ -595,11 +593,14 @@ class Files:
         stored = self._catalog.metadata(key)
         try:
             body = await to_storage_thread(read_wheel_metadata, filename, whole.archive)
-        except FileUnreadable:
+        except FileUnreadable as error:
             # If the wheel is in a bucket that is down, its index can stand in. The result is not
             # compared with the wheel, and so does not count as verified.
-            if whole.archive.path is not None or "://" not in self._record(key, filename).url:
+            if whole.archive.path is not None:
                 raise
+            if "://" not in self._record(key, filename).url:
+                log.warning("%s", error.message)
+                raise _store_unavailable(filename) from None
             return stored or await self._fetch_metadata(self._record(key, filename))
         except NotAWheel:
             # The page promises a metadata file, and installers fail if it is missing.
@@ -675,6 +676,11 @@ class Files:
 
 def _has_hash(body: bytes, sha256: str | None) -> bool:
     return sha256 is not None and hashlib.sha256(body).hexdigest() == sha256.lower()
+
+
+def _store_unavailable(filename: str) -> UpstreamUnavailable:
+    message = f"cannot read {filename}: the object store is unavailable"
+    return UpstreamUnavailable(message, hint="see the node's log", retry_after=0)
 
 
 def _is_metadata(body: bytes, sha256: str | None) -> bool:
