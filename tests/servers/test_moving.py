@@ -218,3 +218,12 @@ def test_no_upload_goes_to_a_bucket_that_only_has_the_same_name(team: Team) -> N
     assert upload(server, secret, ACME)[0] == 503
     team.run("one", "node", "migrate")
     assert upload(server, secret, ACME)[0] == 200
+
+
+def test_common_mistakes_with_the_bucket_are_named(blank: Team) -> None:
+    def error(**variables: str) -> str:
+        return blank.attempt("new", "node", "migrate", **variables).stderr
+
+    misspelt = blank.archive_url.replace("team-", "taem-")
+    assert "the bucket does not exist" in error(DPIP_ARCHIVE_URL=misspelt)
+    assert "the credentials are wrong" in error(AWS_SECRET_ACCESS_KEY="wrong")

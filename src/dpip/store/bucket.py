@@ -212,7 +212,7 @@ class BucketArchives:
             self._bucket.list("check").collect()
         except (BaseError, FileNotFoundError) as error:
             self._backoff_until = time.monotonic() + BACKOFF
-            self._outage = f"{self._url}: {_summary(error)}"
+            self._outage = f"{self._url}: {_explained(error)}"
             raise RemoteStoreError(errno.EIO, self._outage) from None
         self._backoff_until = 0.0
         self._outage = ""
@@ -417,7 +417,7 @@ class BucketArchives:
             if may_be_missing and isinstance(error, FileNotFoundError):
                 raise FileNotFoundError(errno.ENOENT, f"{self._url}: not found") from None
             self._backoff_until = time.monotonic() + BACKOFF
-            raise RemoteStoreError(errno.EIO, f"{self._url}: {_summary(error)}") from None
+            raise RemoteStoreError(errno.EIO, f"{self._url}: {_explained(error)}") from None
 
 
 def connect(url: str, timeout: float = READ_TIMEOUT) -> ObjectStore:
@@ -449,3 +449,16 @@ def connect(url: str, timeout: float = READ_TIMEOUT) -> ObjectStore:
 def _summary(error: Exception) -> str:
     """Return an error's first line without the server's response, which may repeat credentials."""
     return str(error).partition("\n")[0].partition("<")[0].rstrip(": ")
+
+
+def _explained(error: Exception) -> str:
+    """Return the summary of a failed request; for a common mistake, after its likely cause."""
+    summary = _summary(error)
+    causes = {
+        "404 Not Found": "the bucket does not exist",
+        "403 Forbidden": "the credentials are wrong or lack a permission",
+        # Without credentials, the library asks the cloud's metadata service for a role.
+        "/latest/api/token": "AWS_ACCESS_KEY_ID is not set, and the machine's role is unavailable",
+    }
+    cause = next((cause for sign, cause in causes.items() if sign in summary), None)
+    return f"{cause} ({summary})" if cause else summary
