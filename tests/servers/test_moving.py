@@ -227,3 +227,10 @@ def test_common_mistakes_with_the_bucket_are_named(blank: Team) -> None:
     misspelt = blank.archive_url.replace("team-", "taem-")
     assert "the bucket does not exist" in error(DPIP_ARCHIVE_URL=misspelt)
     assert "the credentials are wrong" in error(AWS_SECRET_ACCESS_KEY="wrong")
+
+
+def test_migrate_says_that_it_has_marked_a_replaced_bucket(team: Team) -> None:
+    bucket = connect(team.archive_url)
+    bucket.delete([each["path"] for each in bucket.list().collect()])
+    assert "Marked the bucket" in team.run("first", "node", "migrate")
+    assert "Nothing has changed" in team.run("first", "node", "migrate")

@@ -13,7 +13,7 @@ import secrets
 import time
 from contextlib import closing
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from dpip.base import output, toml_files
 from dpip.base.errors import UsageError
@@ -116,26 +116,27 @@ def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
         return Migrated(is_new_team, len(state.listed_uploads()), len(state.valid_tokens()), lost)
 
 
-def finish_if_migrated(settings: Settings) -> bool:
-    """Return whether the database has a team already, and this home nothing that it would replace.
+def finish_if_migrated(settings: Settings) -> Literal["unchanged", "finished"] | None:
+    """Take the last steps of `migrate` again, if it was interrupted or the bucket was replaced.
 
-    If an earlier `migrate` was interrupted after its commit, this takes the remaining steps.
+    Returns None if the database has no team yet, or this home has a state that it would replace.
     Raises DatabaseUnavailable, ObjectStoreUnavailable and the errors of `State`.
     """
     if _is_empty(settings):
-        return False
+        return None
     try:
         with closing(State(settings.home, for_node=True)) as state:
             state.require_database()
             with state.connection() as cache:
                 position, _ = read_cached_position(cache)
     except WrongDatabase:
-        return False
+        return None
     bucket = open_team_bucket(settings)
     with ipfs_errors():
         if bucket.team_id() is None:
             _finish(settings, bucket, position.team_id)
-    return True
+            return "finished"
+    return "unchanged"
 
 
 def _finish(settings: Settings, bucket: TeamBucket, team_id: str) -> None:

@@ -42,8 +42,10 @@ def run(args: argparse.Namespace) -> int:
     require_postgres(loaded)
     from dpip.store import move_to_postgres  # noqa: PLC0415 - psycopg is optional
 
-    if move_to_postgres.finish_if_migrated(loaded):
+    if outcome := move_to_postgres.finish_if_migrated(loaded):
         text = "Nothing has changed: the database has a team, and this home is one of its servers"
+        if outcome == "finished":
+            text = "Marked the bucket as the team's. Check its uploads with `dpip store verify`."
         print_result({"migrated": None}, text, as_json=args.json)
         return 0
     if read_record(loaded.home) is not None:
