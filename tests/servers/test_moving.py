@@ -234,3 +234,7 @@ def test_migrate_says_that_it_has_marked_a_replaced_bucket(team: Team) -> None:
     bucket.delete([each["path"] for each in bucket.list().collect()])
     assert "Marked the bucket" in team.run("first", "node", "migrate")
     assert "Nothing has changed" in team.run("first", "node", "migrate")
+
+
+def test_a_block_on_a_stopped_server_does_not_ask_to_start_it(team: Team) -> None:
+    assert "applies on all servers" in team.run("first", "block", "lamp", "--why", "steals keys")

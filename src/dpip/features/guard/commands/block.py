@@ -118,10 +118,15 @@ def _add(entry: RuleEntry, home: Path, *, is_member: bool) -> list[str]:
     if action is not Action.ALLOW and not is_member:
         with Databases(home) as databases:
             is_restored = restores.is_waiting(databases.state)
+            has_other_servers = databases.state.is_shared
         if is_restored:
             lines.append("This node was restored: members get this only after `dpip team resume`.")
         elif (admin := Admin.find(home)) is None:
-            lines.append("No node is running: members and peers get this after `dpip node start`.")
+            lines.append(
+                "This is in the team's database, and applies on all servers that reach it."
+                if has_other_servers
+                else "No node is running: members and peers get this after `dpip node start`."
+            )
         elif action is Action.BLOCK and admin.get("is_private", subject=subject):
             lines.append("The package is not public here, so only members are told, and no peers.")
     if action is Action.BLOCK:
