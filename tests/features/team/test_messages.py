@@ -149,3 +149,9 @@ def test_a_member_leaves_although_its_earlier_port_is_taken(server: LocalNode) -
     left = dpip("leave")
     assert left.returncode == 0, left.stderr
     assert not dpip("config", "get", "team").stdout.strip()
+
+
+def test_an_invitation_has_the_public_url_of_the_running_node(tmp_path: Path) -> None:
+    with node(tmp_path / "server", port=0, DPIP_PUBLIC_URL="https://packages.example") as running:
+        invited = dpip("invite", "--home", str(running.home), DPIP_PUBLIC_URL="")
+    assert invited.stdout.endswith("@packages.example\n")

@@ -85,7 +85,10 @@ def _invite(args: argparse.Namespace) -> Result:
         # with an invitation the node is no longer restarted for other ones.
         control.ensure_running(loaded)
     admin = control.admin(loaded.home)
-    url, key = (args.url or own_url(loaded, admin.node.url)).rstrip("/"), admin.get("key")
+    # A service may have DPIP_PUBLIC_URL, which the administrator's shell lacks.
+    public_url = loaded.public_url or admin.get("settings")["public_url"]
+    url = (args.url or public_url or own_url(loaded, admin.node.url)).rstrip("/")
+    key = admin.get("key")
     try:
         Invitation.parse(Invitation(url, key, f"dpip-{'x' * 43}").text)
     except UsageError:
