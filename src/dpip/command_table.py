@@ -259,10 +259,11 @@ def status_of_transfers() -> list[Callable[[dict[str, Any], Settings], list[str]
 def doctor_of_home() -> list[Callable[[Settings], DoctorReport]]:
     """Return the checks of the home. They run before all others, and may start the node."""
     from dpip.features.guard.doctor import examine_rules
+    from dpip.features.team.commands import examine_index
     from dpip.features.team.status import examine_team
 
     # The team comes first, as for `dpip status`.
-    return [examine_team, examine_rules]
+    return [examine_team, examine_index, examine_rules]
 
 
 def doctor_gaps() -> DoctorReport:

@@ -155,3 +155,23 @@ def test_an_invitation_has_the_public_url_of_the_running_node(tmp_path: Path) ->
     with node(tmp_path / "server", port=0, DPIP_PUBLIC_URL="https://packages.example") as running:
         invited = dpip("invite", "--home", str(running.home), DPIP_PUBLIC_URL="")
     assert invited.stdout.endswith("@packages.example\n")
+
+
+@pytest.mark.full
+def test_doctor_fails_while_pip_bypasses_the_team_for_the_old_index(
+    server: LocalNode, user: Path
+) -> None:
+    config = user / ".config" / "pip" / "pip.conf"
+    config.parent.mkdir(parents=True)
+    with FixtureIndex() as old:
+        config.write_text(PIP.format(url=old.url))
+        assert dpip("join", "--no-setup", invitation(server)).returncode == 0
+        done = dpip("doctor", DPIP_PORT="0")
+        assert done.returncode == 1
+        assert "problem: plain pip bypasses the team's" in done.stdout
+
+        assert dpip("setup").returncode == 0
+        after = in_new_shell(*DPIP, "doctor")
+        assert after.returncode == 0, after.stdout
+        assert "bypasses" not in after.stdout
+        assert f"still come from {old.url}" in after.stdout

@@ -27,11 +27,12 @@ from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.invitation import Invitation
 from dpip.base.units import format_days
 from dpip.cache.upstream_index import upstream_of
+from dpip.cli.additions import DoctorReport
 from dpip.cli.arguments import add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
 from dpip.client import changes, control
-from dpip.client.setup import SHELLS, current_uv_way, read, write
+from dpip.client.setup import SHELLS, current_uv_way, plain_tools, read, write
 from dpip.features.guard.guarantees import GAPS_HINT
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.private.commands import add_token, period
@@ -132,7 +133,7 @@ def _join(args: argparse.Namespace) -> Result:
     if wants_setup:
         setup.set_up(loaded, record, dry_run=True)
     own_index = upstream_of(loaded).index_url
-    has_other_index = answer.index not in {"", index_id(index_root(own_index) or "")}
+    has_other_index = _has_other_index(answer, own_index)
     team_index = _index_with_id(answer.index, loaded) if has_other_index else None
     switches_index = team_index is not None and _agrees_to_switch(own_index, team_index)
     with Databases(loaded.home) as databases:
@@ -172,6 +173,37 @@ def _join(args: argparse.Namespace) -> Result:
         "overridden": overridden,
         "has_other_index": has_other_index and not switches_index,
     }, lines
+
+
+def examine_index(loaded: Settings) -> DoctorReport:
+    """Tell `dpip doctor` whether a member still uses its old index, or its pip bypasses the team.
+
+    Each alone may be a choice, and is a warning: the rules apply with any index behind the node,
+    and `dpip join --no-setup` leaves pip alone. Both together fail the check: that pip gets neither
+    the team's rules nor its packages.
+    """
+    if not loaded.team:
+        return DoctorReport({"has_other_index": False}, [])
+    lines = []
+    has_other_index = False
+    # `examine_team` reports it if the team's node does not answer.
+    with suppress(DpipError):
+        if not loaded.offline:
+            own_index = upstream_of(loaded).index_url
+            answer = asyncio.run(_ask_rules(Invitation.parse(loaded.team), loaded))
+            if has_other_index := _has_other_index(answer, own_index):
+                lines.append(_about_other_index(own_index, _index_with_id(answer.index, loaded)))
+    node_url = setup.SetupRecord.of(loaded.home).node or control.running(loaded.home).url
+    pip = next(each for each in plain_tools(Path.cwd(), os.environ, node_url) if each.tool == "pip")
+    has_failed = has_other_index and not pip.uses_node
+    if not pip.uses_node:
+        level = "problem" if has_failed else "warning"
+        lines.append(f"{level}: plain pip bypasses the team's blocks and private names")
+    return DoctorReport({"has_other_index": has_other_index}, lines, failed=has_failed)
+
+
+def _has_other_index(answer: RulesAnswer, own_index: str) -> bool:
+    return answer.index not in {"", index_id(index_root(own_index) or "")}
 
 
 def _index_with_id(wanted: str, loaded: Settings) -> str | None:
