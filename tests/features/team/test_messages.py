@@ -175,3 +175,23 @@ def test_doctor_fails_while_pip_bypasses_the_team_for_the_old_index(
         assert after.returncode == 0, after.stdout
         assert "bypasses" not in after.stdout
         assert f"still come from {old.url}" in after.stdout
+
+
+def test_chores_on_a_member_point_to_the_server(server: LocalNode) -> None:
+    def check_chores() -> None:
+        for chore in (
+            "private delete acme-tool",
+            "private delete acme-* --older-than 90d",
+            "private yank acme_tool-1.0-py3-none-any.whl",
+            "private token remove team",
+            "team remove team",
+        ):
+            done = dpip(*chore.split())
+            assert done.returncode == 1, chore
+            assert f"on its server, {server.url}" in done.stderr, chore
+
+    assert "its server" not in dpip("team", "remove", "team").stderr
+    assert dpip("join", "--no-setup", invitation(server)).returncode == 0
+    check_chores()
+    with node(find_home(), port=0):
+        check_chores()

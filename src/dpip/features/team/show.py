@@ -18,6 +18,7 @@ from dpip.cli.commands import config
 from dpip.cli.output import Table, print_result
 from dpip.client import changes, control
 from dpip.features.private.changes import remove_person
+from dpip.features.private.commands import pointing_to_server
 from dpip.features.team.overview import TeamOverview, about_members
 from dpip.features.team.recovery import pending, resume_team
 from dpip.features.team.status import attention_lines, team_lines
@@ -48,7 +49,8 @@ def run(args: argparse.Namespace) -> int:
     """Ask the node, which is started if necessary; returns the exit code."""
     loaded = settings.load()
     if args.action == "remove":
-        _remove(loaded.home, args.name, as_json=args.json)
+        with pointing_to_server(loaded):
+            _remove(loaded.home, args.name, as_json=args.json)
         return 0
     if args.action == "resume":
         _resume(loaded, as_json=args.json)

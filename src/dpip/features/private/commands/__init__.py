@@ -15,12 +15,14 @@ from __future__ import annotations
 
 import argparse
 import sys
+from contextlib import contextmanager
 from dataclasses import asdict
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import DpipError
+from dpip.base.invitation import Invitation
 from dpip.base.units import format_size
 from dpip.cli.arguments import add_json, duration
 from dpip.cli.output import Table, print_result
@@ -29,12 +31,13 @@ from dpip.cli.text import printable
 from dpip.client import changes, control
 from dpip.features.private import changes as private_changes
 from dpip.features.private.commands import delete
-from dpip.features.private.packages import PrivatePackages, file_row
+from dpip.features.private.packages import NoSuchFile, NoSuchToken, PrivatePackages, file_row
 from dpip.ipc.admin import Admin
 from dpip.simple.names import normalize
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from pathlib import Path
 
 
@@ -159,7 +162,31 @@ def run(args: argparse.Namespace) -> int:
         from dpip.features.private.commands import extend  # noqa: PLC0415 - slow
 
         return extend.run(settings.load(), args)
-    home, user = settings.load().home, changes.user_name()
+    loaded = settings.load()
+    with pointing_to_server(loaded):
+        return _run_action(loaded.home, args)
+
+
+@contextmanager
+def pointing_to_server(loaded: settings.Settings) -> Iterator[None]:
+    """On a member, say where to run a command that finds no such file or token.
+
+    The command is not refused at once, because a member may have uploads and tokens of its own.
+    """
+    try:
+        yield
+    except DpipError as error:
+        # An error from the running node has the slug, but not the class.
+        if loaded.team and error.as_dict()["error"] in {NoSuchFile.slug, NoSuchToken.slug}:
+            error.hint = (
+                "this machine is a member. To change the team's packages or tokens, run this"
+                f" command on its server, {Invitation.parse(loaded.team).url}"
+            )
+        raise
+
+
+def _run_action(home: Path, args: argparse.Namespace) -> int:
+    user = changes.user_name()
     action = f"token {args.token_action}" if args.action == "token" else args.action
     if show := {"list": _list, "token list": _list_tokens, "log": _log}.get(action):
         with Databases(home) as databases:

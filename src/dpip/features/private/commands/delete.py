@@ -27,7 +27,11 @@ BATCH = 10
 def run(home: Path, args: argparse.Namespace) -> int:
     """Delete the files, or list them; returns the exit code. Raises NoSuchFile and UsageError."""
     with Databases(home) as databases:
-        chosen = _choose(PrivatePackages(databases.state).files(), args)
+        files = PrivatePackages(databases.state).files()
+        # "Deleted 0 files" would read as if the team had no such files.
+        if not files and databases.state.has_team():
+            raise NoSuchFile("this machine has no private files of its own")
+    chosen = _choose(files, args)
     names = [file.filename for file in chosen]
     if not args.dry_run:
         with Progress("deleting") as progress:
