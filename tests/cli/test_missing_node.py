@@ -192,3 +192,17 @@ def test_the_note_after_an_uninstall_has_all_steps(installation: Path) -> None:
     assert "`UV_PROXY_INDEX= uv tool install --no-config .`" in note
     assert "marked as replaced" in note
     assert f"`kill {record.pid}`" in note
+
+
+@pytest.mark.full
+def test_each_login_shows_the_note_once(user: Path, installation: Path) -> None:
+    (user / ".bashrc").touch()
+    (user / ".profile").write_text(". ~/.bashrc\n")
+    installed(installation, "setup")
+    installation.unlink()
+    for _ in range(2):
+        done = run("bash", "-lc", 'echo "[$UV_PROXY_INDEX]"')
+        assert done.stderr.count("dpip was uninstalled") == 1
+        assert done.stdout == "[]\n"
+    assert dpip("setup", "--undo").returncode == 0
+    assert not list(user.glob(".config/uv/dpip*"))

@@ -227,6 +227,7 @@ def shell_changes(
         uv_toml=uv_configuration(scope, environ).resolve(),
         files=tool_files,
         scripts=[script, check_path],
+        last_shell=script.with_name(shell_files.LAST_SHELL_NAME),
     )
     run_check = shell_files.check_line(check_path, has_variables=bool(variables))
     added = {check_path: check.lines(), script: [*shell_files.script_lines(variables), run_check]}

@@ -64,6 +64,13 @@ if is_installed || { unset PYTHONHOME PYTHONPATH; is_installed; }; then
     exit 1
 fi
 
+# A login bash runs this twice, from .profile and from .bashrc, but should show the note once.
+shell="$PPID $(cut -d ' ' -f 22 "/proc/$PPID/stat" 2> /dev/null)"
+if test "$(cat "$last_shell" 2> /dev/null)" = "$shell"; then
+    say() { :; }
+fi
+echo "$shell" 2> /dev/null > "$last_shell"
+
 if has_no_rules; then
     remove_proxy_key
     say "dpip was uninstalled, but pip is still set up to use its node. uv works without it."
@@ -98,6 +105,8 @@ class ShellCheck(NamedTuple):
     """The configuration files of the tools."""
     scripts: Sequence[Path]
     """This script, and the one that runs it."""
+    last_shell: Path
+    """Where the script records the ID and start time of the shell that has last shown its note."""
 
     def lines(self) -> list[str]:
         """Return the lines of the script."""
@@ -113,7 +122,8 @@ class ShellCheck(NamedTuple):
             "undo": "dpip leave; dpip setup --undo" if self.is_member else "dpip setup --undo",
             "uv_toml": self.uv_toml,
             "files": " and ".join(map(str, self.files)),
-            "scripts": " and ".join(map(str, self.scripts)),
+            "scripts": " and ".join(map(str, [*self.scripts, self.last_shell])),
+            "last_shell": self.last_shell,
             **{f"export {name}": text for name, text in self.variables.items() if _is_name(name)},
         }
         head = "".join(f"{name}={shlex.quote(str(value))}\n" for name, value in values.items())

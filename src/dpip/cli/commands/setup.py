@@ -432,6 +432,8 @@ def undo(home: Path, record: SetupRecord, names: list[str]) -> None:
     with record.saved():
         for name in names:
             _restore(record, name)
+            if Path(name).name == shell_files.CHECK_NAME:
+                Path(name).with_name(shell_files.LAST_SHELL_NAME).unlink(missing_ok=True)
         if record.files:
             return
         service.uninstall(home)
