@@ -14,10 +14,12 @@ from tests.node.nodes import dpip_process
 from tests.node.uploading import upload
 from tests.ports import free_port
 from tests.servers.postgres import PASSWORD, Postgres, sql
-from tests.servers.teams import ACME, ALONE, BAD_LAMP, Team, download, get, versions
+from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get, versions
 
 from dpip.base.errors import DiskFull
 from dpip.store.bucket import connect
+from dpip.store.content_store import Limit, opened
+from dpip.store.databases import Databases
 
 pytestmark = pytest.mark.process
 
@@ -238,3 +240,17 @@ def test_migrate_says_that_it_has_marked_a_replaced_bucket(team: Team) -> None:
 
 def test_a_block_on_a_stopped_server_does_not_ask_to_start_it(team: Team) -> None:
     assert "applies on all servers" in team.run("first", "block", "lamp", "--why", "steals keys")
+
+
+def test_a_cached_file_that_is_gone_is_forgotten_completely(blank: Team) -> None:
+    """As after a restore, because a backup lacks the cached files of the bucket."""
+    server = blank.start("one", **ALONE)
+    assert versions(server, "lamp")
+    assert download(server, LAMP)[0] == 200
+    server.stop()
+    with Databases(server.home) as databases, opened(server.home) as archives:
+        archives.add(LAMP.sha256, split=False)
+        archives.files.delete(LAMP.sha256)
+        assert "lost-archive" in blank.attempt("one", "store", "verify", **ALONE).stdout
+        Limit(databases, 0).forget_lost(archives)
+    blank.run("one", "store", "verify", **ALONE)

@@ -34,7 +34,7 @@ from dpip.base.system.files import REMOVED
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs import disk
 from dpip.ipfs.archive import LocalArchives, RemoteStoreError, SharedArchiveStore
-from dpip.ipfs.disk import Archives, DiskBlockstore, compact, reindex
+from dpip.ipfs.disk import Archives, DiskBlockstore, compact, reindex, remove_lost
 from dpip.ipfs.errors import (
     ContentMismatch,
     Damaged,
@@ -341,10 +341,13 @@ class Limit:
         if not lost:
             # The usual case, in which it is not worth listing all that is spared.
             return
-        for sha256 in lost - self.spared():
+        lost -= self.spared()
+        for sha256 in lost:
             # The node may have downloaded it again meanwhile.
             if not archives.has(sha256):
                 self.forget(sha256)
+        # Otherwise `dpip store verify` would report them for ever, and could not repair them.
+        remove_lost(archives, lost)
 
 
 def _add_new(archives: Archives, stop: Callable[[], bool], *, split: bool) -> int:

@@ -16,7 +16,7 @@ from .garbage import GRACE, CollectionResult, collect
 from .leaves import ArchiveBlockstore, RestrictedBlockstore
 from .lost_index import reindex
 from .pins import PARTIAL, Pins
-from .size_limit import KEEP, SETTLED, enforce_limit, plan_removal, store_size, trim
+from .size_limit import KEEP, SETTLED, enforce_limit, plan_removal, remove_lost, store_size, trim
 from .store import INDEX, Batch, DiskBlockstore
 
 __all__ = [
@@ -43,6 +43,7 @@ __all__ = [
     "enforce_limit",
     "plan_removal",
     "reindex",
+    "remove_lost",
     "store_size",
     "trim",
 ]

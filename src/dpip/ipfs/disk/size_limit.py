@@ -267,3 +267,16 @@ def _size_in_packs(store: DiskBlockstore, hashes: Iterable[bytes]) -> float:
         )
         total += part
     return total
+
+
+def remove_lost(archives: Archives, hashes: Iterable[str]) -> None:
+    """Remove the records of archives whose only copy is gone, unless somebody has pinned them.
+
+    Args:
+        archives: The block store, together with its pins and its complete files.
+        hashes: The hexadecimal SHA-256 of each archive to consider.
+    """
+    marks = ReachableBlocks(archives.store, frozenset({PIN}))
+    for sha256 in hashes:
+        if (archive := archives.find(sha256)) and not archives.has(sha256):
+            remove_unpinned(archives, archive, marks, lambda _: None)
