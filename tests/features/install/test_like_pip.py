@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from tests.features.install.oracle import TARGETS, try_seeds
 from tests.features.install.sides import PIPS, Sides
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.simple.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
 
 pytestmark = pytest.mark.process
 FILES = {
@@ -129,6 +129,19 @@ def test_pip_uninstalls_all_that_dpip_has_installed(sides: Sides) -> None:
     assert sides.by_pip("freeze").output == "bulb==2.0\nlamp==1.0\n"
     assert sides.by_pip("uninstall", "-y", "lamp", "bulb").code == 0
     assert not [path for path in sides.prefix.glob("lib/*/site-packages/**/*") if path.is_file()]
+
+
+@pytest.mark.full
+def test_a_record_may_be_empty_but_not_missing(sides: Sides, index: FixtureIndex) -> None:
+    lamp = index.projects["lamp"][0]
+    record = "lamp-1.0.dist-info/RECORD"
+    with zipfile.ZipFile(io.BytesIO(lamp.content)) as archive:
+        members = {name: archive.read(name) for name in archive.namelist() if name != record}
+    index.projects["lamp"][0] = dataclasses.replace(lamp, content=zip_bytes(members))
+    assert "it has no RECORD" in sides.compare("install", "lamp").fallback_to_pip
+    members[record] = b""
+    index.projects["lamp"][0] = dataclasses.replace(lamp, content=zip_bytes(members))
+    sides.step("install", "lamp")
 
 
 def test_hashes(sides: Sides, index: FixtureIndex) -> None:

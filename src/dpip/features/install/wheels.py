@@ -62,9 +62,11 @@ def _oddity(archive: zipfile.ZipFile, names: list[str], info: str) -> str:
         is_data = name.partition("/")[0].endswith(".data")
         if not (_DATA.fullmatch(name) if is_data else place == f"{wheel_install.SITE}/{name}"):
             return f"it has a file {name!r}"
+    if f"{info}/RECORD" not in names:
+        return "it has no RECORD"
     rows = list(csv.reader(wheel_install.read_text(archive, f"{info}/RECORD").splitlines()))
     recorded = {row[0] for row in rows if len(row) == 3}
-    if not rows or len(recorded) != len(rows) or not recorded <= set(names):
+    if len(recorded) != len(rows) or not recorded <= set(names):
         return "its RECORD lists a file twice, or one that it does not have"
 
     text = wheel_install.read_text(archive, f"{info}/entry_points.txt")
