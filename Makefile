@@ -234,9 +234,9 @@ simulate-koi: $(STAMP) ## Run random schedules of KOI-net nodes
 bench-koi: $(STAMP) ## Run the benchmarks of koinode
 	cd koinode && ../$(BIN)/python -m benchmarks.koi
 
-# All tables of docs/benchmarks.md.
+# All of docs/development/benchmark-tables.md.
 .PHONY: bench
-bench: bench-page ## Run all benchmarks, and write docs/benchmarks.md
+bench: bench-page ## Run all benchmarks, and write their tables
 
 # bench-serve, bench-node, bench-dedup, …: one for each module in benchmarks/. OPTIONS are passed on.
 bench-%: $(STAMP) ## Run one module of benchmarks/, as in make bench-install

@@ -1,10 +1,11 @@
-"""Measure the tables of docs/benchmarks.md again, and draw its chart. Linux only.
+"""Measure docs/development/benchmark-tables.md again, and draw the chart. Linux only.
 
     make bench                          all tables, which needs a quiet machine
     make bench OPTIONS="serve node"     those of some benchmarks
 
 Each table stands between a comment with its command and `<!-- end -->`. The command's output
-replaces it, with the date and how busy the machine was before. Texts are left to the author.
+replaces it, with the date and how busy the machine was before. Texts are left to the author, and so
+is the summary in docs/benchmarks.md.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from pathlib import Path
 from statistics import median
 
 ROOT = Path(__file__).parent.parent
-PAGE = ROOT / "docs" / "benchmarks.md"
+PAGE = ROOT / "docs" / "development" / "benchmark-tables.md"
 CHART = ROOT / "docs" / "images" / "installs.svg"
 _TABLE = re.compile(r"<!-- (benchmarks\.(\w+).*?) -->\n(.*?)<!-- end -->", re.DOTALL)
 _RATIO = re.compile(r"(?m)^\| (\S+) \| `(.+)`, (\w+ node) \| [^|]+ \| ([\d.]+) \|")

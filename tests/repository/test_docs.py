@@ -48,9 +48,11 @@ def test_every_guide_is_on_the_first_page_and_in_the_menu() -> None:
     assert [name for name in guides if f"](how-to/{name}.md)" not in page] == []
 
 
-def test_decisions_have_consecutive_numbers_a_date_and_a_status() -> None:
+def test_decisions_have_consecutive_numbers_a_date_a_status_and_a_subject() -> None:
     head = r"\*\*Date:\*\* \d{4}-\d\d-\d\d\. \*\*Status:\*\* (accepted|superseded)"
-    for number, path in enumerate(sorted((ROOT / "docs" / "decisions").glob("*.md")), 1):
+    index = (ROOT / "docs" / "decisions" / "index.md").read_text("utf-8")
+    for number, path in enumerate(sorted((ROOT / "docs" / "decisions").glob("0*.md")), 1):
+        assert f"]({path.name})" in index
         assert path.name.startswith(f"{number:04}-")
         assert re.match(rf"# {number}\. .+\n\n{head}", path.read_text("utf-8")), path.name
 
@@ -82,7 +84,7 @@ def test_every_cell_of_the_comparison_has_its_evidence() -> None:
 
 
 @pytest.mark.parametrize(
-    "filename", ["security.md", "original-documents.md", "reference/comparison.md"]
+    "filename", ["reference/security-tests.md", "original-documents.md", "reference/comparison.md"]
 )
 def test_every_promise_of_a_page_has_its_test(filename: str) -> None:
     page = (ROOT / "docs" / filename).read_text("utf-8")

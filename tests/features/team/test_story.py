@@ -201,7 +201,7 @@ class Story:
     def build_image(self, *, extra: str = "") -> str:
         """Carry out the Dockerfile of the guide, where only the team's node can be reached."""
         builder, fails = self.builder, bool(extra)
-        guide = ("tools.md", "Docker builds")
+        guide = ("docker.md", "Docker builds")
         self.server.run(code_in(*guide, "sh").splitlines()[0])
         builder.run(f"install -D {self.server.home}/netrc /run/secrets/netrc")
         (builder.folder / "requirements.txt").write_text(f"lamp\ndesk\n{extra and 'demo==1.1'}")
