@@ -57,7 +57,7 @@ COLUMNS = (
 BUDGETS = {"real": 2.0, "simulated": 5.0}
 """Seconds until every member has a block."""
 MAX_MEMORY = 300
-"""Megabytes of the team's node."""
+"""Megabytes of the team server."""
 PATIENCE = 120.0
 
 
@@ -140,12 +140,12 @@ class Team:
         return newest
 
     def processor_time(self) -> float:
-        """Return the seconds that the team's node has run."""
+        """Return the seconds that the team server has run."""
         text = Path(f"/proc/{self.server.process.pid}/stat").read_text()
         return sum(map(int, text.rpartition(")")[2].split()[11:13])) / os.sysconf("SC_CLK_TCK")
 
     def peak_memory(self) -> float:
-        """Return the largest resident size of the team's node, in megabytes."""
+        """Return the largest resident size of the team server, in megabytes."""
         text = Path(f"/proc/{self.server.process.pid}/status").read_text()
         return int(re.findall(r"VmHWM:\s+(\d+)", text)[0]) * 1024 / 1e6
 

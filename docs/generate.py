@@ -46,14 +46,14 @@ SETTING_GROUPS = {
     "Bad releases": ("cooldown*", "osv_feeds"),
     "Serving other machines": (
         *("host", "port", "public_url", "allowed_hosts", "trusted_proxies", "private_readers"),
-        *("share_upstream", "public_hosts", "tls_*"),
+        *("share_upstream", "public_hosts", "tls_*", "https_only", "stop_timeout"),
     ),
     "Peers": (
         *("lan", "cluster", "cluster_secret", "name", "first_contact", "peer_*", "*_nodes"),
         "allow_unsigned",
     ),
     "Upstream": ("cache_extra_indexes", "page_max_age", "upstream_timeout", "max_*"),
-    "Storage": ("deduplicate_beyond", "archive_url"),
+    "Storage": ("deduplicate*", "archive_url", "database_url"),
     "IPFS": ("followed_indexes", "dnslink_servers", "kubo"),
     "Other settings": ("*",),
 }

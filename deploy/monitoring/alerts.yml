@@ -33,7 +33,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Project pages are slow."
-          description: "Check the latency of upstream and of the home's disk."
+          description: "Check the latency of upstream and of the node's disk."
 
       - alert: DpipUpstreamDown
         expr: dpip_upstream_up == 0
@@ -102,7 +102,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The home is full or read-only, so new packages are not kept."
+          summary: "The data directory is full or read-only, so new packages are not kept."
           description: "Run `dpip store gc`, or mount the disk for writing and restart the node."
 
       - alert: DpipDamagedState

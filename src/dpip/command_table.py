@@ -69,7 +69,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "team": ("features.team.show", "Show the members, the savings and the rules of the team"),
     "block": (
         "features.guard.commands.block",
-        "Stop serving a package; on a team's node, for all members",
+        "Stop serving a package; on a team server, for all members",
     ),
     "rules": (
         "features.guard.commands.listing",

@@ -372,7 +372,7 @@ def _hide_from_git(home: Path) -> None:
     path = Home(home).gitignore
     try:
         with path.open("x") as file:
-            file.write("# A home of dpip: it contains private keys.\n*\n")
+            file.write("# A data directory of dpip: it contains private keys.\n*\n")
     except FileExistsError:
         return
     except OSError:

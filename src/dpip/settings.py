@@ -285,11 +285,11 @@ class Settings(NamedTuple):
     """Maximum disk space for all packages, such as 50GB; 0 means no limit. Default: a tenth of the
     disk, but at least 10GB; on a server, until four fifths of the disk are full."""
     archive_url: Text = ""
-    """Object store for packages, such as s3://bucket/prefix. Default: the home."""
+    """Object store for packages, such as s3://bucket/prefix. Default: the data directory."""
     database_url: DatabaseUrl = ""
     """PostgreSQL database for the state of a team with several servers, such as
     postgresql://USER:PASSWORD@HOST/NAME. It needs `archive_url` and `dpip node migrate`. Default:
-    SQLite, in the home."""
+    SQLite, in the data directory."""
     kubo: KuboUrl = ""
     """URL or multiaddr of the RPC API of an IPFS daemon that is to hold the content too.
     Credentials go into the URL: http://USER:PASSWORD@HOST:5001 or http://TOKEN@HOST:5001."""

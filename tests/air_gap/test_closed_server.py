@@ -121,7 +121,7 @@ def test_the_check_of_a_member_counts_what_the_server_can_give_it(team: Team) ->
     files, _ = team.locked("uv", *wheels)
     member = team.member("new")
     member.write(files)
-    assert "This needs the team's node for" in member.run("dpip prefetch --check")
+    assert "This needs the team server for" in member.run("dpip prefetch --check")
     member.write({"other.txt": "rug"})
     assert re.search("missing.*rug", member.run("dpip prefetch --check other.txt", fails=True))
     team.server.run("dpip node stop")

@@ -88,7 +88,7 @@ def test_the_relay_answers_alike_for_private_and_unknown_names(tmp_path: Path, m
             different = []
             for number, guess in enumerate(GUESSES):
                 if manner == "empty" and guess.startswith(("/project/", "/search/")):
-                    # To the web page, every name is then a public project; see docs/security.md.
+                    # To the web page, every name is then a public project: a documented limit.
                     page = answer(address, "GET", guess, PRIVATE)
                     assert "NAME-1.0" not in page
                     assert "password in it" not in page

@@ -101,7 +101,7 @@ def test_nor_does_a_member_whose_token_is_revoked(
     assert installed(server, recipe, *start) == OURS
     revoke(server)
     command(server.home, "rules", "route", "set", "later", "private")
-    dpip("status")  # asks the team's node
+    dpip("status")  # asks the team server
     # The member's node goes on serving what it has stored.
     assert installed(server, recipe, *start) <= OURS
     if recipe != "pip":

@@ -1,4 +1,4 @@
-"""The team's node can forge any public page for its members, but only while they are members.
+"""The team server can forge any public page for its members, but only while they are members.
 
 It adds a release to a page, and keeps the index's real ETag. The index would answer 304 to that.
 """
@@ -22,7 +22,7 @@ FORGED = wheel("demo", "9.0")
 
 
 async def forge_page(office: Office) -> None:
-    """Give the team's node a page with FORGED, whose file is on a host of the attacker's."""
+    """Give the team server a page with FORGED, whose file is on a host of the attacker's."""
     attacker = office.enter_context(FixtureIndex())
     attacker.add("demo", FORGED)
     catalog = office.server.stored.catalog

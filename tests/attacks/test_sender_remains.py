@@ -105,7 +105,7 @@ async def test_the_index_does_not_confirm_a_copy_that_the_disk_had_no_room_for(
     assert team is not None
     copy_of = team.copy_of
     assert await alice.problem() is None
-    # The team's node ignores the ETag.
+    # The team server ignores the ETag.
     with (
         disk_is_full(),
         patch.object(team, "copy_of", lambda url, name, _: copy_of(url, name, None)),

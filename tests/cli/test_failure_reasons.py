@@ -127,7 +127,7 @@ def test_a_failed_search_for_the_reason_is_no_error(monkeypatch: pytest.MonkeyPa
 def test_without_the_node(environ: dict[str, str], index: FixtureIndex) -> None:
     assert dpip("rules", "route", "set", "demo", "private").returncode == 0
     [line] = reasons(environ, "download", "demo")
-    assert "demo does not come from the public index" in line
+    assert "demo does not come from PyPI" in line
     assert index.count("/simple/demo") == 0
     show = [sys.executable, "-c", "import os; print(os.environ['PIP_INDEX_URL'])"]
     assert dpip("run", "--no-node", "--", *show, **environ).stdout.strip() == index.url

@@ -295,7 +295,7 @@ def test_an_older_uv_works_as_before_and_doctor_says_so(user: Path) -> None:
     doctor = in_new_shell(*DPIP, "doctor")
     assert doctor.returncode == 0, doctor.stdout
     assert "plain uv uses the node\nplain uv 0.11.3 at " in doctor.stdout
-    assert "passes by the node" in doctor.stdout
+    assert "bypasses the node" in doctor.stdout
 
     # The variables stop neither a project with another index, nor a uv without its settings.
     Path("uv.lock").unlink()

@@ -116,7 +116,7 @@ WITHOUT_DATABASES = [
 ]  # fmt: skip
 """They read only settings and logs, or ask a running node. So an old node can still be stopped."""
 NOT_RUN = ["join", "node service install", "node service uninstall"]
-"""They first ask a team's node, or the service manager of this machine."""
+"""They first ask a team server, or the service manager of this machine."""
 
 
 @pytest.fixture

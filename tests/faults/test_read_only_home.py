@@ -30,7 +30,7 @@ def test_a_read_only_home(request: pytest.FixtureRequest, tmp_path: Path) -> Non
     assert "Read-only file system" in refused.stderr
     examined = dpip_process("doctor", "--home", str(home))
     assert examined.returncode == 1
-    assert "node:    cannot start, because the home is not writable" in examined.stdout
+    assert "node:    cannot start, because the data directory is not writable" in examined.stdout
     shutil.copytree(home, copy)
     with node_process(copy, "--offline") as running:
         for archive in (RECIPE, WHOLE, PRIVATE):

@@ -456,7 +456,7 @@ def _without_pip(side: Side, command: Command, expected: str = LAMP) -> str:
     command.arguments.append("-v")
     _thrice(side, command, expected)
     for outcome in side.outcomes[-3:] if side.is_dpip else ():
-        assert "dpip has done the job" in outcome.stderr, outcome.stderr
+        assert "used the fast path" in outcome.stderr, outcome.stderr
     return expected
 
 

@@ -79,7 +79,7 @@ class OutputNotWritable(DpipError):
 
 
 class HomeNotWritable(DpipError):
-    """The home directory cannot be written."""
+    """The data directory cannot be written."""
 
     slug = "home-not-writable"
     exit_code = 3
@@ -87,18 +87,18 @@ class HomeNotWritable(DpipError):
 
 
 class HomeTooOld(DpipError):
-    """The home has a file in a format that is too old to be migrated. dpip changes nothing."""
+    """The data directory has a format that is too old to be migrated. dpip changes nothing."""
 
     slug = "home-too-old"
     exit_code = 3
     default_hint = (
-        "move the home away, or choose another directory with --home or DPIP_HOME;"
+        "move the data directory away, or choose another directory with --home or DPIP_HOME;"
         " the dpip that made this one can still use it"
     )
 
 
 class DiskFull(DpipError):
-    """The disk of the home directory, or that of an output file, is full."""
+    """The disk of the data directory, or that of an output file, is full."""
 
     slug = "disk-full"
     exit_code = 3
@@ -114,15 +114,15 @@ class PortTaken(DpipError):
 
 
 class AlreadyRunning(DpipError):
-    """A node is already running on this home directory."""
+    """A node is already running on this data directory."""
 
     slug = "already-running"
     exit_code = 5
-    default_hint = "see `dpip status`; a home can have only one node"
+    default_hint = "see `dpip status`; a data directory can have only one node"
 
 
 class OnAnotherMachine(DpipError):
-    """Several machines share the home, and this works only on the one that has its databases."""
+    """Several machines share the data directory, and this works only on the primary one."""
 
     slug = "on-another-machine"
     exit_code = 5
@@ -131,7 +131,7 @@ class OnAnotherMachine(DpipError):
 
 
 class NotRunning(DpipError):
-    """No node is running on this home directory."""
+    """No node is running on this data directory."""
 
     slug = "not-running"
     exit_code = 6

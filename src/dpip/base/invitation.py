@@ -18,7 +18,7 @@ _FORM = (
 
 
 class Invitation(NamedTuple):
-    """The base URL of the team's node, the hash of its key, and a token that may read."""
+    """The base URL of the team server, the hash of its key, and a token that may read."""
 
     url: str
     key: str
@@ -33,7 +33,7 @@ class Invitation(NamedTuple):
         """Read an invitation. Raises UsageError, which does not repeat the text."""
         match = re.fullmatch(_FORM, text.strip())
         if match is None or int(match[5] or 0) > 65535:
-            hint = "copy the whole line that `dpip invite` prints on the team's node"
+            hint = "copy the whole line that `dpip invite` prints on the team server"
             raise UsageError("this is not an invitation to a team", hint=hint)
         return cls(match[1] + match[4], match[2], match[3])
 
@@ -44,7 +44,7 @@ class Invitation(NamedTuple):
 
     @property
     def index_url(self) -> str:
-        """The index of the team's node that has all projects."""
+        """The index of the team server that has all projects."""
         return f"{self.url}/simple/"
 
     @property

@@ -88,7 +88,7 @@ class Timeouts(NamedTuple):
     database_check: float = 1.0
     """For it to say whether anything has changed. Then requests are answered by the last rules."""
     team_response: float = 10.0
-    """For data from the team's node. Then it counts as unreachable."""
+    """For data from the team server. Then it counts as unreachable."""
     team_rules: float = 8.0
     """For the team's current rules. Then a request is answered by the stored ones."""
     # "Silence" means an unresponsive node. The name stays, because it is a key of DPIP_TIMEOUTS.
@@ -96,7 +96,7 @@ class Timeouts(NamedTuple):
     """The same after a question took too long: away from the office, packets are often dropped."""
     team_page: float = 8.0
     """For a page that a member has asked for. Then the member is told to ask the index itself,
-    before it gives up on the team's node."""
+    before it gives up on the team server."""
 
     # Published indexes
     first_head: float = 10.0

@@ -124,7 +124,7 @@ class NodeInUse(DpipError):
 
     slug = "node-in-use"
     exit_code = 5
-    default_hint = "wait until that command has ended, or use another home with DPIP_HOME"
+    default_hint = "wait until that command has ended, or use another data directory with DPIP_HOME"
 
 
 class SettingsDiffer(DpipError):
@@ -132,7 +132,9 @@ class SettingsDiffer(DpipError):
 
     slug = "settings-differ"
     exit_code = 5
-    default_hint = "change the setting with `dpip config set`, or use another home with DPIP_HOME"
+    default_hint = (
+        "change the setting with `dpip config set`, or use another data directory with DPIP_HOME"
+    )
 
 
 class NotRestartable(DpipError):
@@ -417,7 +419,7 @@ def serves_others(home: Path) -> bool:
     """Return whether a home is set up for other machines: by its address, or by an invitation."""
     if not is_loopback(saved(home).host):
         return True
-    # Behind a reverse proxy, a team's node listens on loopback too.
+    # Behind a reverse proxy, a team server listens on loopback too.
     if not Home(home).has_state():
         return False
     from dpip.store.state import State  # noqa: PLC0415 - slow, rarely needed

@@ -65,7 +65,7 @@ def broken_uv(program: UvProgram, documents: Sequence[Mapping[str, Any]]) -> Pla
 def passing_uv(program: UvProgram) -> PlainTool:
     """Return what holds for a uv without proxy indexes."""
     reason = (
-        f"it is older than {FIRST_UV_TEXT}, so it works as before and passes by the node and its"
+        f"it is older than {FIRST_UV_TEXT}, so it works as before and bypasses the node and its"
         " rules: update it, or use `dpip run`"
     )
     return PlainTool(program.name, uses_node=False, reason=reason)

@@ -135,7 +135,7 @@ class ProxyReport:
                 f"{label}: {_named(hosts)} not reached, so dpip used what it had stored; {effect}"
             )
         if OWN_NODE in self.stale:
-            # The node itself was reached. Its source is down or, like a team's node, refuses it.
+            # The node itself was reached. Its source is down or, like a team server, refuses it.
             lines.append(
                 f"{label}: the node could not ask its index or its team for updates, so it used"
                 f" what it had stored; {effect}. `dpip status` says why"

@@ -1,6 +1,6 @@
 """The credentials with which plain uv and poetry read the private packages of a member's team.
 
-A project names the team's node by its URL, so that its lock file works for everybody. A uv that
+A project names the team server by its URL, so that its lock file works for everybody. A uv that
 uses the member's node never goes there (`proxied_index`). But poetry does, and so does any uv that
 cannot use a proxy index. They get the token of the invitation, which can only read.
 

@@ -33,7 +33,7 @@ RESTART_HINT = "run `dpip node restart`"
 
 
 class NodeUnreachable(DpipError):
-    """A node is using the home, but does not answer this command."""
+    """A node is using the data directory, but does not answer this command."""
 
     slug = "node-unreachable"
     exit_code = 6

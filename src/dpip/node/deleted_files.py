@@ -163,7 +163,7 @@ class DeletedFiles:
         stored = catalog.stored_keys(keys)
         wanted = locked & {*stored, *at_peers}
         if (keys & locked) - wanted and _unlisted(page, locked) == locked:
-            # The team's node, a bucket or its old URL may still have such a file. That is tried
+            # The team server, a bucket or its old URL may still have such a file. That is tried
             # only if the command would fail anyway: a tool might prefer it to one that it can get.
             wanted = locked
         prefetched = prefetched_names(self._stored.state) if stored - wanted else set()

@@ -193,7 +193,7 @@ class Readiness:
         return Problem(
             "background",
             f"Failing background tasks: {', '.join(sorted(failing))}.",
-            "; ".join(sorted(hints)) or "See node.log in the home. They are restarted.",
+            "; ".join(sorted(hints)) or "See node.log in the data directory. They are restarted.",
             "; ".join(reasons).replace(home, ""),
             tuple(sorted(failing)),
             # They most likely fail because of that outage.
@@ -213,11 +213,15 @@ def disk_problem(home: Path) -> Problem | None:
             return None
         if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
             reason = error.strerror or str(error)
-            return Problem("disk", "The node's home cannot be written.", _WRITE_HINT, reason)
+            return Problem(
+                "disk", "The node's data directory cannot be written.", _WRITE_HINT, reason
+            )
         space = shutil.disk_usage(home)._replace(free=0)
     if space.free < min(NEARLY_FULL, space.total // 10):
         free = f"{space.free / 2**20:,.0f} MiB are free."
-        return Problem("disk", "The disk of the node's home is nearly full.", _FULL_HINT, free)
+        return Problem(
+            "disk", "The disk of the node's data directory is nearly full.", _FULL_HINT, free
+        )
     return None
 
 

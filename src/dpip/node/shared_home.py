@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 
 
 class NodeRestarting(DpipError):
-    """The node is restarting, because another machine has changed the home that they share."""
+    """The node is restarting, because another machine has changed their shared data directory."""
 
     slug = "node-restarting"
     default_hint = "try again"

@@ -258,7 +258,7 @@ class IndexClient:
             follow: Whether redirects are followed rather than returned.
         """
         if known is None or known.sender:
-            # A page with a sender is a copy from the team's node or from a peer. An index's 304
+            # A page with a sender is a copy from the team server or from a peer. An index's 304
             # says that its own page has not changed, and nothing about what somebody else has sent
             # with the same ETag. So the request has no condition.
             known = Validators()

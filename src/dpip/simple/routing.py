@@ -33,7 +33,7 @@ DEFAULT_SOURCE = "upstream"
 _ANY = "*"
 PRIVATE = "private"
 TEAM = "team"
-"""The source of the names that the team's node has itself, or routes to another index."""
+"""The source of the names that the team server has itself, or routes to another index."""
 EXTENDED = "upstream and uploads"
 """What people are shown as the source of an extended project."""
 _UPLOADS = "+"
@@ -224,7 +224,7 @@ def is_of_team(pattern: str, team: Routes) -> bool:
 
     Args:
         pattern: A name such as "tool", a prefix such as "acme-*", or "*".
-        team: The routing table that the team's node has sent.
+        team: The routing table that the team server has sent.
     """
     return source_of_pattern(team, pattern) == TEAM
 

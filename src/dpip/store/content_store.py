@@ -82,7 +82,7 @@ class StoreBusy(DpipError):
     """The content store, or a program that it needs, cannot be used now."""
 
     slug = "store-busy"
-    default_hint = "try again; another dpip may be working on the same home"
+    default_hint = "try again; another dpip may be working on the same data directory"
 
 
 class NotInStore(DpipError):

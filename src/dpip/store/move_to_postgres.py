@@ -76,7 +76,7 @@ def _require_empty(settings: Settings) -> None:
         raise WrongDatabase(
             "the database is not empty, and nothing in it is overwritten",
             hint="create a new one with `createdb`. To add a server to a team that is there"
-            " already, start it with an empty home",
+            " already, start it with an empty data directory",
         )
 
 
@@ -200,9 +200,9 @@ def _copy_uploads(
         if source.find(loss.sha256) is None and bucket.is_listed_for_any_url(loss.sha256):
             raise UsageError(
                 f"{loss.filename} is not in {bucket_location(earlier_bucket)}, but in a bucket that"
-                " this home has used before",
+                " this data directory has used before",
                 hint="name that one with `dpip config set archive_url URL`, and the new one in"
-                " DPIP_ARCHIVE_URL. If it is gone, delete the folder uploads/buckets in the home",
+                " DPIP_ARCHIVE_URL. If it is gone, delete uploads/buckets in the data directory",
             )
     lost_hashes = {loss.sha256 for loss in checked.lost}
     uploads = [each for each in state.listed_uploads() if each.sha256 not in lost_hashes]

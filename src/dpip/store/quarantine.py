@@ -80,7 +80,7 @@ class Quarantine(msgspec.Struct, frozen=True):
 
     @property
     def host(self) -> str:
-        """The host and port of its index; empty for upstream and the team's node."""
+        """The host and port of its index; empty for upstream and the team server."""
         return self.source.partition("://")[2].partition("/")[0]
 
     @property
@@ -141,13 +141,13 @@ class QuarantineStore(Protocol):
 
 
 def with_report_of_team(own: Quarantine | None, reported: Quarantine) -> Quarantine:
-    """Return a member's quarantine, given the one that the team's node has for the same project."""
+    """Return a member's quarantine, given the one that the team server has for the same project."""
     if own is None:
         return reported
     if own.ended_at is not None:
-        # The member may have seen the end before the team's node has.
+        # The member may have seen the end before the team server has.
         return reported.with_files(own.files) if reported.since > own.ended_at else own
     if own.since == reported.since and not own.origin:
-        # The member knows of it from the team's node alone, which can therefore also end it.
+        # The member knows of it from the team server alone, which can therefore also end it.
         return reported.with_files(own.files) if reported.is_active else reported
     return own.with_files(reported.files)

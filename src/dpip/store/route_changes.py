@@ -28,7 +28,7 @@ def set_route(databases: Databases, pattern: str, source: str, user: str = "") -
     if is_of_team(pattern, Routes.from_patterns(state.team_routes())):
         raise UsageError(
             f"{pattern} comes from the team, so a route here would have no effect",
-            hint="change it on the team's node",
+            hint="change it on the team server",
         )
     if state.routing_table().get(pattern) == source:
         return False
@@ -44,7 +44,7 @@ def remove_route(databases: Databases, pattern: str, user: str = "") -> None:
     _check_not_uploaded(databases, pattern)
     if pattern not in databases.state.routes():
         raise UsageError(
-            f"this home has no route for {pattern}", hint="see `dpip rules route list`"
+            f"this node has no route for {pattern}", hint="see `dpip rules route list`"
         )
     databases.state.remove_route(pattern, user)
 

@@ -198,10 +198,10 @@ def _copy_rows(source: sqlite3.Connection, database: sqlite3.Connection) -> None
 
 
 def _copy_teams(source: sqlite3.Connection, database: sqlite3.Connection) -> None:
-    """Copy the primary's rules of a team, because a secondary may not reach the team's node.
+    """Copy the primary's rules of a team, because a secondary may not reach the team server.
 
     They never replace rules that the secondary has received by itself. Even newer ones may lack a
-    private name, if the team's node was restored in between. The secondary's node compares the two:
+    private name, if the team server was restored in between. The secondary's node compares the two:
     see `adopt_rules_of_primary` in `features/team/membership.py`.
     """
     names = columns(database, "teams")

@@ -27,7 +27,7 @@ class DatabaseTooNew(DpipError):
 
     slug = "database-too-new"
     exit_code = 3
-    default_hint = "update dpip, or use another home directory"
+    default_hint = "update dpip, or use another data directory"
 
 
 class DatabaseDamaged(DpipError):
@@ -42,7 +42,7 @@ class DatabaseBusy(DpipError):
     """Another process has locked the database for too long."""
 
     slug = "database-busy"
-    default_hint = "try again; another dpip process is using the same home"
+    default_hint = "try again; another dpip process is using the same data directory"
 
 
 def open_database(

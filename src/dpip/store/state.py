@@ -58,12 +58,13 @@ _MARK = "This home has a state.db. dpip refuses to run without it, as it lists t
 
 
 class StateLost(DpipError):
-    """The home's `state.db` is missing or damaged, so nobody knows which names are private."""
+    """`state.db` is missing or damaged, so dpip cannot tell which names are private."""
 
     slug = "state-lost"
     exit_code = 3
     default_hint = (
-        "stop the node, move the home away, and restore a backup with `dpip node restore FILE`;"
+        "stop the node, rename the data directory, and restore a backup with"
+        " `dpip node restore FILE`;"
         " without a backup, keep what is left with `dpip node recover`"
     )
 
@@ -167,7 +168,8 @@ class State:
             raise WrongDatabase(
                 f"{self._home.root} has tokens, uploads or rules of its own, which the database"
                 " would replace",
-                hint="move them to an empty database with `dpip node migrate`, or use a new home",
+                hint="move them to an empty database with `dpip node migrate`,"
+                " or use a new data directory",
             )
         if for_node and self.is_shared and self.database is None:
             raise database_url_missing(self._home.root)
@@ -450,7 +452,7 @@ def database_url_missing(home: Path) -> WrongDatabase:
     return WrongDatabase(
         f"the state of {home} is in PostgreSQL, but database_url is not set",
         hint="set it, and restart the node if it runs without it. To go back to SQLite, restore a"
-        " backup into a new home",
+        " backup into a new data directory",
     )
 
 

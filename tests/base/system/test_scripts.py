@@ -26,6 +26,6 @@ def test_an_installed_script_runs(tmp_path: Path) -> None:
         done = dpip(
             "install", "-v", "lamp", "-i", index.url, VIRTUAL_ENV=str(folder), DPIP_PORT="0"
         )
-    assert "dpip has done the job" in done.stderr, done.stderr
+    assert "used the fast path" in done.stderr, done.stderr
     script = folder / ("Scripts/lamp.exe" if os.name == "nt" else "bin/lamp")
     assert subprocess.check_output([script], text=True) == "light\n"

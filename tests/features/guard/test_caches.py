@@ -317,7 +317,7 @@ def test_the_uploads_of_an_extended_project_are_known_files(home: Path, cache: P
 @pytest.mark.process
 def test_with_rules_dpip_still_does_the_job_itself(home: Path) -> None:
     with node(home, DPIP_COOLDOWN="7 days"):
-        assert "dpip has done the job" in dpip("download", "-v", "demo").stderr
+        assert "used the fast path" in dpip("download", "-v", "demo").stderr
     assert [path.name for path in Path().glob("*.whl")] == [OLD.filename]
 
 

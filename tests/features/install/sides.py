@@ -235,7 +235,7 @@ class Sides:
             patch.object(commands, "PythonProbe", self._probe),
         ):
             code = commands.run(command, environ)
-        reason = output.getvalue().partition("pip does the job: ")[2].strip()
+        reason = output.getvalue().partition("using pip: ")[2].strip()
         return Outcome(code, output.getvalue(), self.files(), reason)
 
     def _probe(self, command: PipCommand, options: PipOptions) -> SimpleNamespace:

@@ -100,7 +100,7 @@ class Installs:
         shutil.rmtree(self._venv, ignore_errors=True)
         venv.create(self._venv, symlinks=True)
         output = self.again(*argv)
-        assert "dpip has done the job" in output, output
+        assert "used the fast path" in output, output
         return output
 
 
@@ -185,7 +185,7 @@ def test_blocks_and_private_names_hold_for_each_target(tmp_path: Path, target: s
                 "install", "-v", *TARGETS[target], *wanted, PIP_INDEX_URL=index.url, VIRTUAL_ENV="",
                 PATH=f"{python}/bin:{os.environ['PATH']}", PYTHONUSERBASE=str(tmp_path / "saved"),
             )  # fmt: skip
-            assert "dpip has done the job" in done.stderr, done.stderr
+            assert "used the fast path" in done.stderr, done.stderr
         assert index.count("/simple/room/") == asked
     place = tmp_path / "saved" if TARGETS[target] else python
     assert "2.0" in next(place.rglob("lamp/__init__.py")).read_text()
@@ -233,10 +233,10 @@ def test_both_ways_go_through_the_node_and_obey_its_rules(tmp_path: Path) -> Non
         output, installer = install("lamp")
         assert installer == "dpip\n", output
         assert "Successfully installed lamp-2.0" in output
-        assert "dpip: dpip has done the job" in output
+        assert "dpip: used the fast path" in output
         output, installer = install("lamp", "--use-pip")
         assert installer == "pip\n"
-        assert "dpip: pip does the job: --use-pip" in output
+        assert "dpip: using pip: --use-pip" in output
         assert install("lamp", DPIP_USE_PIP="1")[1] == "pip\n"
         downloads = [each.path for each in index.requests if each.path.endswith(".whl")]
         assert downloads == ["/packages/lamp-2.0-py3-none-any.whl"]

@@ -190,7 +190,7 @@ def test_publication_says_that_the_daemon_lacks_it(
     monkeypatch.setenv("DPIP_KUBO", f"/ip4/127.0.0.1/tcp/{gateway.server_port}")
     run(tmp_path, "index", "publish", code=1)
     assert (
-        "is published in this home, but the IPFS daemon is not up to date"
+        "is published on this node, but the IPFS daemon is not up to date"
         in capsys.readouterr().err
     )
 

@@ -422,7 +422,7 @@ def test_private_packages_stay_private(use: Use, tmp_path: Path) -> None:
     before = state()
     error = use(tmp_path / "b.car", "--include-private", code=1)
     assert "different content" in error
-    assert "use another home" in error
+    assert "use another DPIP_HOME" in error
     assert state() == before
 
 

@@ -1,4 +1,4 @@
-"""A team's node and its members in one process. Each test can put a stranger at the address."""
+"""A team server and its members in one process. Each test can put a stranger at the address."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ JSON = {"accept": "application/vnd.pypi.simple.v1+json"}
 
 
 class Office(contextlib.AsyncExitStack):
-    """`front` answers at the address of the team's node; `seen` are the requests that came."""
+    """`front` answers at the address of the team server; `seen` are the requests that came."""
 
     server: CompleteNode
     url: str
@@ -49,7 +49,7 @@ class Office(contextlib.AsyncExitStack):
         self.seen: list[dict[str, Any]] = []
 
     async def open(self, **settings: Any) -> None:
-        """Start the team's node."""
+        """Start the team server."""
 
         async def application(scope: Any, receive: Any, send: Any) -> None:
             self.seen.append(dict(scope))
@@ -109,7 +109,7 @@ class Office(contextlib.AsyncExitStack):
         node.index.routes.reload()
 
     def go_away(self) -> None:
-        """Let the address answer as a gateway does that has no route to the team's node."""
+        """Let the address answer as a gateway does that has no route to the team server."""
 
         async def unavailable(_scope: Any, _receive: Any, send: Any) -> None:
             await send({"type": "http.response.start", "status": 502, "headers": []})
@@ -162,7 +162,7 @@ Scenario = Callable[[Office], Awaitable[None]]
 
 
 def in_office(**settings: Any) -> Callable[[Scenario], Callable[[Path], None]]:
-    """Make a test of a coroutine. `settings` are those of the team's node."""
+    """Make a test of a coroutine. `settings` are those of the team server."""
 
     def decorate(scenario: Scenario) -> Callable[[Path], None]:
         async def run(folder: Path) -> None:

@@ -1,4 +1,4 @@
-"""Somebody on the way, or at the address of the team's node, and invitations that are no good."""
+"""Somebody on the way, or at the address of the team server, and invitations that are no good."""
 
 from __future__ import annotations
 
@@ -199,7 +199,7 @@ async def test_a_bad_invitation_is_explained_and_changes_nothing(office: Office)
             ((await office.invite("2020-01-01T00:00:00Z")).text, 6, "has expired"),
             (good._replace(key="0" * 64).text, 6, "not signed with the team's key"),
             (good._replace(url=nowhere).text, 6, f"{nowhere} cannot be reached"),
-            (good._replace(url=f"{office.url}/other").text, 6, "not as the team's node"),
+            (good._replace(url=f"{office.url}/other").text, 6, "not as the team server"),
         ):
             found, output = await dpip(office, "laptop", "join", text)
             assert (found, message in output, "hint: " in output) == (code, True, True), output
@@ -214,7 +214,7 @@ async def test_a_home_has_one_team_and_leave_ends_its_rules(office: Office) -> N
     assert "itself" in (await dpip(office, "server", "join", invitation.text))[1]
     code, output = await dpip(office, "laptop", "join", "--no-setup", invitation.text)
     assert (code, "blocks: 1" in output) == (0, True), output
-    assert "demo==1.1 by the team's node" in (await dpip(office, "laptop", "rules"))[1]
+    assert "demo==1.1 by the team server" in (await dpip(office, "laptop", "rules"))[1]
     assert invitation.token not in (await dpip(office, "laptop", "config", "list"))[1]
     other = invitation._replace(key="0" * 64).text
     assert "run `dpip leave` first" in (await dpip(office, "laptop", "join", other))[1]

@@ -1,4 +1,4 @@
-"""What a member takes from its team's node, and which rules hold on it."""
+"""What a member takes from its team server, and which rules hold on it."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ async def test_the_team_downloads_a_page_and_a_file_once(office: Office) -> None
         assert stored is not None
         assert stored.response is not None
         assert stored.response.body == office.index.page("demo")[1]
-    # After two seconds, the team's node asks whether the page has changed.
+    # After two seconds, the team server asks whether the page has changed.
     requests = [seen for seen in office.index.requests if "if-none-match" not in seen.headers]
     assert [seen.path for seen in requests if not seen.path.endswith(".metadata")] == [
         "/simple/demo/",
@@ -125,7 +125,7 @@ async def test_away_the_rules_hold_and_only_public_packages_come_from_the_index(
     assert await alice.versions("demo") == ["1.0"]
     assert await alice.download(GOOD) == (200, GOOD.content)
     status, body = await alice.download(BAD)
-    assert (status, b"blocked by the team's node: steals tokens" in body) == (403, True)
+    assert (status, b"blocked by the team server: steals tokens" in body) == (403, True)
     status, body = await alice.get("/simple/acme-tool/")
     assert (status, json.loads(body)["error"]) == (504, "team-unreachable")
     assert office.index.count("/simple/acme") == 0
@@ -254,7 +254,7 @@ async def test_the_name_of_the_team_wins_over_an_earlier_upload(office: Office) 
     alice = await office.member()
     assert await alice.versions("acme-tool") == ["1.0"]
     await alice.node.features.private.reload()
-    with pytest.raises(UploadForbidden, match="only from the team's node"):
+    with pytest.raises(UploadForbidden, match="only from the team server"):
         await alice.node.features.private.uploads.accept_project("acme-tool", [], "", "")
     office.go_away()
     await alice.problem()

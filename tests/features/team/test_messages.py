@@ -28,7 +28,7 @@ pytestmark = pytest.mark.process
 
 @pytest.fixture
 def server(tmp_path: Path, user: Path) -> Iterator[LocalNode]:
-    """A team's node with two releases of a private package, which needs a token."""
+    """A team server with two releases of a private package, which needs a token."""
     with node(tmp_path / "server", port=0, DPIP_PRIVATE_READERS="192.0.2.0/24") as running:
         secret = token(running)
         for version in ("1.0", "2.0"):
@@ -109,7 +109,7 @@ def test_poetry_gets_the_reason_for_a_blocked_private_release(server: LocalNode)
     command(server.home, "block", "acme-tool==2.0", "--why", "leaks a key")
     done = dpip(*poetry, "install", **variables)
     assert done.returncode != 0
-    assert "dpip: acme-tool==2.0 is blocked by the team's node: leaks a key" in done.stderr
+    assert "dpip: acme-tool==2.0 is blocked by the team server: leaks a key" in done.stderr
 
 
 @pytest.mark.full

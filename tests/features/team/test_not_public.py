@@ -50,7 +50,7 @@ async def test_the_files_of_a_team_stay_private_after_leaving_it(office: Office)
     leave_team(alice.node.stored, "alice")
     alone = office.node("alice", private_readers=())
     assert not alone.index.is_private("acme-tool")
-    # The page that the team's node has sent is gone, and peers get only listed files.
+    # The page that the team server has sent is gone, and peers get only listed files.
     await alone.pages.get(PageRequest("demo"))
     assert await ways_out(office, alone, GOOD) == {"client", "peer", "IPFS daemon"}
     assert await ways_out(office, alone, TOOL) == set()

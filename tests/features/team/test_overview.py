@@ -125,4 +125,4 @@ def test_the_command_on_a_server_and_on_a_member(tmp_path: Path) -> None:
             assert f"  just now  {__version__}  current\n" in command(server, "team")
             said = command(laptop, "team")
     assert f"team: {running.url} (its rules are current)" in said
-    assert "from the team's node: acme-*" in said
+    assert "from the team server: acme-*" in said

@@ -37,7 +37,7 @@ SECRET = wheel("acme", "1.0")
 
 
 def listed_index(office: Office, archive: Archive = CPU) -> FixtureIndex:
-    """Start an index, and add it to the list of the team's node."""
+    """Start an index, and add it to the list of the team server."""
     index = office.enter_context(FixtureIndex())
     index.add("lamp", archive)
     defaults = office.server.core.defaults
@@ -71,7 +71,7 @@ def pin(office: Office, archive: Archive) -> None:
 
 
 async def store_secret(office: Office) -> None:
-    """Have the team's node store the file of a private name."""
+    """Have the team server store the file of a private name."""
     company = office.enter_context(FixtureIndex())
     company.add("acme", SECRET)
     office.route("acme", company.url)

@@ -82,7 +82,7 @@ def test_with_its_cache_a_runner_installs_while_the_team_is_down(tmp_path: Path)
         assert index.count("/simple/acme") == 0
     for step in (done, joined):
         assert step.returncode == 0, step.stderr
-        assert re.search(r"cannot be reached.*its rules of \d+ \w+ ago still hold", step.stderr)
+        assert re.search(r"cannot be reached.*its rules of \d+ \w+ ago still apply", step.stderr)
     assert "blocks: 1" in joined.stdout
     wheels = sorted(path.name.split("-py3")[0] for path in (tmp_path / "wheels").iterdir())
     assert wheels == ["acme_tool-1.0", "demo-1.0"]
@@ -103,7 +103,7 @@ def test_a_laptop_that_is_cut_off_says_so_within_the_hour(
         with node(find_home(), "--index-url", index.url):
             done = dpip("download", "demo", "--dest", str(tmp_path / "wheels"), **laptop)
     assert done.returncode == 0, done.stderr
-    assert (f"its rules of {minutes} minutes ago still hold" in done.stderr) == is_said
+    assert (f"its rules of {minutes} minutes ago still apply" in done.stderr) == is_said
 
 
 def test_a_lock_with_the_teams_index_and_a_patch_is_prefetched(tmp_path: Path) -> None:

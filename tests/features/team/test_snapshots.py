@@ -24,7 +24,7 @@ CLOSED: dict[str, Any] = {"index_url": "http://127.0.0.1:1/simple/", "public_hos
 
 
 async def change_snapshot(office: Office, action: str) -> None:
-    """Have the team's node `use` or `remove` a snapshot."""
+    """Have the team server `use` or `remove` a snapshot."""
     path = office.folder / "lamp.car"
     if not path.exists():
         await asyncio.to_thread(export, path, [LAMP])

@@ -25,7 +25,7 @@ from tests.waiting import until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]
 TEAM = f"https://{TEAM_HOST}/python"
-REASON = "demo==1.1 is blocked by the team's node: steals tokens"
+REASON = "demo==1.1 is blocked by the team server: steals tokens"
 CHAIR, PATCHED_CHAIR = wheel("chair", "1.0"), Wheel("chair", "1.0+acme1", "company")
 LOCKS = ("uv.lock", "poetry.lock", "pylock.toml")
 PROJECT = f"""
@@ -199,7 +199,7 @@ class Story:
         assert chair["index"].startswith(TEAM)
 
     def build_image(self, *, extra: str = "") -> str:
-        """Carry out the Dockerfile of the guide, where only the team's node can be reached."""
+        """Carry out the Dockerfile of the guide, where only the team server can be reached."""
         builder, fails = self.builder, bool(extra)
         guide = ("docker.md", "Docker builds")
         self.server.run(code_in(*guide, "sh").splitlines()[0])
@@ -257,7 +257,7 @@ class Story:
         assert "+ chair==1.0+acme1" in bob.run("cd ~/blog; rm -r .venv; uv sync --locked")
         assert "lamp-1.0" in bob.run("pip install -t ~/site lamp desk")
         assert REASON in bob.run("dpip run -- uv sync --locked --extra demo", fails=True)
-        assert "ago still hold" in bob.run("dpip doctor", fails=True)
+        assert "ago still apply" in bob.run("dpip doctor", fails=True)
 
     def the_token_of_carol_is_revoked(self) -> None:
         self.server.run(f"dpip private token remove {self.invitations['carol']['id']}")

@@ -59,7 +59,7 @@ def require_proof(connection: socket.socket, token: str) -> int:
     if not match or not hmac.compare_digest(
         match[2].decode(), proof(token, nonce, int(match[1]), *ends)
     ):
-        raise NotOurNode("the process on this port is not the node of this home")
+        raise NotOurNode("the process on this port is not the node of this data directory")
     return int(match[1])
 
 

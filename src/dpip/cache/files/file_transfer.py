@@ -13,7 +13,7 @@ more, as a last resort. Nothing here knows which source is which, only whether i
 Why did a file come from upstream, and not from a peer?
 -------------------------------------------------------
 
-The sources are the shared bucket, peers, the team's node and the URL on the page ("upstream"), in
+The sources are the shared bucket, peers, the team server and the URL on the page ("upstream"), in
 this order. So upstream sends whatever the others have left. The node logs one line for each file:
 
     lamp-1.0.tar.gz came from upstream (12 kB): no peer was asked. Plan: the client gives its
@@ -36,8 +36,8 @@ with "the node's own index lists it". The words before the plan are one of four 
   such a peer answers as if it did not have it. The docstring of `follow.py` says how a peer is
   chosen.
 
-The team's node is asked for the same files as peers, if it is connected. It has no reason of its
-own: if it fails, the log says "a file does not come from the team's node".
+The team server is asked for the same files as peers, if it is connected. It has no reason of its
+own: if it fails, the log says "a file does not come from the team server".
 """
 
 from __future__ import annotations

@@ -53,7 +53,7 @@ class Traffic:
     Times are seconds since the epoch. The counters are:
 
         cache, peers, upstream     bytes of files by their source
-        team                       those of the bytes from peers that the team's node sent
+        team                       those of the bytes from peers that the team server sent
         each `MissReason.name`     bytes from upstream by why no peer sent them
         peer_files                 files with bytes from peers
         peer_received              bytes that peers sent for them over the network

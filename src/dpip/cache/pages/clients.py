@@ -98,7 +98,7 @@ class PageClient:
 
 
 class NodeClient(PageClient):
-    """Asks a source in the node's own name, such as the uploads or the team's node."""
+    """Asks a source in the node's own name, such as the uploads or the team server."""
 
     def __init__(
         self, source: PageFetcher, policy: FreshnessPolicy, health: HostHealth, index_url: str = ""

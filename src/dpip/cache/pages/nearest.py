@@ -1,4 +1,4 @@
-"""Upstream's pages from the nearest who has them: the team's node, or upstream itself."""
+"""Upstream's pages from the nearest who has them: the team server, or upstream itself."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class NearestPages:
         """Return the team's copy of a page, which is not decoded, or else what `ask` returns."""
         copy = await self._nearer_copy(name, known) if takes_copy else None
         if copy is not None and not copy.stale:
-            # The team's node reaches upstream, and has its files too.
+            # The team server reaches upstream, and has its files too.
             self._index.health.note_answer()
             return copy
         try:
@@ -84,6 +84,6 @@ class NearestPages:
             # The holder cannot reach upstream either, and has nothing that is not stored here.
             return None
         if copy.has_credentials:
-            # The team's node has authenticated, so what comes from there is not for everybody.
+            # The team server has authenticated, so what comes from there is not for everybody.
             self._index.note_credentials()
         return received(structs.replace(copy, has_credentials=False), known, self._index.root)

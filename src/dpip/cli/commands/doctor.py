@@ -103,7 +103,7 @@ def _losses(home: Path, *, asks_node: bool) -> DoctorReport:
     try:
         losses = find_losses(home, control.admin(home) if asks_node else None)
     except DpipError as error:
-        return DoctorReport({}, [f"warning: the home was not checked: {error.message}"])
+        return DoctorReport({}, [f"warning: the data directory was not checked: {error.message}"])
     lines = []
     for problem in as_problems(losses):
         lines += [f"problem: {problem['message']}", f"    hint: {problem['hint']}"]
@@ -115,7 +115,10 @@ def _node(home: Path) -> tuple[str | None, str]:
     """Return the URL of the node if it answers, and what is wrong with it."""
     if (node := read_record(home)) is None:
         is_writable = os.access(home, os.W_OK) or not home.exists()
-        return None, "" if is_writable else "cannot start, because the home is not writable"
+        return (
+            None,
+            "" if is_writable else "cannot start, because the data directory is not writable",
+        )
     try:
         control.health_of(home, node)
     except NotRunning as error:

@@ -31,13 +31,13 @@ USE_PIP = "--use-pip"
 _HELP = """\
 usage: dpip {name} [--use-pip] [--no-node] [pip's options] REQUIREMENT...
 
-Gives the result of `pip {name}`, through the node. dpip does the job itself
-if it is certain what pip would do, and runs pip otherwise.
+Gives the result of `pip {name}`, through the node. dpip takes a fast path
+without pip if it is certain what pip would do, and runs pip otherwise.
 
 options of dpip:
-  --use-pip   Let pip do the job; DPIP_USE_PIP=1 does the same
+  --use-pip   Always use pip; DPIP_USE_PIP=1 does the same
   --no-node   Run plain pip, without the node, its cache and its rules
-  -v          Also say who does the job, dpip or pip, and why
+  -v          Also say whether pip is used, and why
 
 example:
   dpip {name} -r requirements.txt

@@ -38,7 +38,7 @@ MAX_UNPACKED = 4 * 2**30
 """Bytes of all records in a ZIP file."""
 MAX_RECORD = 8 * 2**20
 MAX_KEPT = 64 * 2**20
-"""Bytes of the records about malware in a feed, as a team's node sends them to its members."""
+"""Bytes of the records about malware in a feed, as a team server sends them to its members."""
 _INVALID = (ValueError, msgspec.DecodeError, RecursionError)
 # The last two are for an encrypted member and for a feature that `zipfile` lacks.
 _BAD_ZIP = (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, NotImplementedError)

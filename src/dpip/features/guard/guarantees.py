@@ -30,7 +30,7 @@ class Source(enum.StrEnum):
 
     INDEX = "the index"
     EXTRA_INDEX = "an extra index"
-    CHOSEN = "an index that -i names"
+    CHOSEN = "an index given with -i"
     URL = "a URL or pylock.toml"
     LOCK = "a lock file"
     EXTRA_LOCK = "a lock file for an extra index"

@@ -330,7 +330,7 @@ def version_of(project: str, filename: str) -> str:
 def issuer_name(entry: RuleEntry) -> str:
     """Return who made a rule entry, for all clients to see."""
     if entry.issuer == TEAM_ISSUER:
-        return "the team's node"
+        return "the team server"
     # An RID is "orn:koi-net.node:NAME+HASH", with the hash of the node's key.
     name, _, key = entry.issuer.removeprefix("orn:koi-net.node:").rpartition("+")
     return f"the trusted node {name} ({key[:8]})" if entry.issuer else "the owner of this node"

@@ -273,7 +273,12 @@ class GuardService(Service, Explainer):
                 if withheld:
                     newest, *others = reversed(withheld.values())
                     message = "; ".join(notice.message for notice in (*others[:2], newest))
-                    return Refusal(newest.project, newest.kind, message, newest.hint)
+                    hint = newest.hint
+                    if unnamed := others[2:]:
+                        # The node cannot tell which one the tool has wanted.
+                        message += f"; {len(unnamed)} more withheld"
+                        hint = hint.replace(f"=={newest.version}", "==VERSION")
+                    return Refusal(newest.project, newest.kind, message, hint)
             if refusal := self._left_out_by_team(name):
                 return refusal
         return None

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 _SOURCES = {
     EXTENDED: "from upstream, with uploads",
     PRIVATE: "private",
-    TEAM: "from the team's node",
+    TEAM: "from the team server",
     DEFAULT_SOURCE: "from upstream",
 }
 
@@ -36,7 +36,7 @@ class CooldownRule(msgspec.Struct, frozen=True):
     def text(self) -> str:
         """Such as "3 days, except for acme-*"."""
         exceptions = f", except for {', '.join(self.exceptions)}" if self.exceptions else ""
-        of_team = " (set by the team's node)" if self.is_of_team else ""
+        of_team = " (set by the team server)" if self.is_of_team else ""
         return short_line(f"{format_days(self.seconds)}{exceptions}") + of_team
 
 
@@ -86,7 +86,7 @@ class RuleSummary(msgspec.Struct, frozen=True):
         """What is known of malware, in words; empty if nothing."""
         parts = [f"refused by {counted(self.malware_feeds, 'feed')}"] if self.malware_feeds else []
         if self.team_malware:
-            parts.append(f"{counted(self.team_malware, 'project')} known to the team's node")
+            parts.append(f"{counted(self.team_malware, 'project')} known to the team server")
         if self.quarantines:
             parts.append(f"{counted(self.quarantines, 'project')} in quarantine")
         return "; ".join(parts)

@@ -72,11 +72,11 @@ def _choose(command: PipCommand, builds: KeptBuilds, *, use_pip: bool) -> int:
         decision.check_environment(examined.options, examined.python, examined.pip)
         fast_path.run(examined, builds)
     except FallbackToPip as reason:
-        _explain(f"pip does the job: {reason}", command, examined)
+        _explain(f"using pip: {reason}", command, examined)
         if isinstance(reason, known_pips.PipTooNew) and not use_pip:
             _mention_once(reason.version, command.environ)
         return run_pip(command, examined, builds)
-    _explain("dpip has done the job, because pip's result was certain", command, examined)
+    _explain("used the fast path, without pip", command, examined)
     return 0
 
 

@@ -164,7 +164,7 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
             )
     if not (args.allow or args.requirements):
         sys.stderr.write(
-            "warning: this mirrors every project, which is many terabytes for the public index;"
+            "warning: this mirrors every project, which is many terabytes for PyPI;"
             " choose projects with --allow or --requirements\n"
         )
     sys.stdout.write(f"{path}\n")

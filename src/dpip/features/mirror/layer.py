@@ -64,6 +64,6 @@ class MirrorExplainer(Explainer):
                 return Refusal(name, error.slug, error.message, error.hint) if error.hint else None
         for reason, _ in left_out.most_common(1):
             message = f"the rules of this mirror exclude {left_out.total()} files of {name}"
-            hint = "see mirror.toml in the home of the node"
+            hint = "see mirror.toml in the data directory of the node"
             return Refusal(name, "excluded-by-rule", f"{message} ({reason})", hint)
         return None

@@ -87,7 +87,7 @@ class MirroredPages:
         """Return the current rules. Raises ProjectNotFound if they exclude a project."""
         scope = self._scope()
         if scope is not None and (reason := scope.excludes(name)):
-            hint = "see mirror.toml in the home of the node"
+            hint = "see mirror.toml in the data directory of the node"
             raise ProjectNotFound(f"{name!r} is not mirrored: {reason}", hint=hint, project=name)
         return scope
 

@@ -120,7 +120,7 @@ def _with_team(
 ) -> tuple[list[OfflineAnswer], list[str]]:
     """Return the answers of --check with the snapshots of a closed team, and lines that say so.
 
-    Behind an air gap, a member installs from the team's node, so it need not store the files.
+    Behind an air gap, a member installs from the team server, so it need not store the files.
     """
     not_asked = "Only what is on this machine was counted, and not the snapshots of the team: {}"
     try:
@@ -138,7 +138,7 @@ def _with_team(
     answers = [new if own.missing else own for own, new in zip(local, of_team, strict=True)]
     remote = {name for answer in answers for name in answer.on_team_node}
     note = (
-        f"This needs the team's node for {counted(len(remote), 'file')}; to install away from it,"
+        f"This needs the team server for {counted(len(remote), 'file')}; to install away from it,"
         " run `dpip prefetch` first"
     )
     return answers, [note] if remote else []

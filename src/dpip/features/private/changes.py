@@ -147,7 +147,7 @@ def own_name(routes: Routes, project: str) -> str:
     name = normalize(project)
     source = routes.source_of(name)
     if TEAM in {source, routes.source_of(uploads_of(name))}:
-        raise UsageError(f"{name} comes from the team", hint="run this on the team's node")
+        raise UsageError(f"{name} comes from the team", hint="run this on the team server")
     if source not in {DEFAULT_SOURCE, PRIVATE}:
         raise UsageError(
             f"{name} is routed to {without_credentials(source)}",

@@ -179,7 +179,7 @@ class PrivateUploads:
     def _check_team(self, name: str) -> None:
         if TEAM in map(self._routes().source_of, (name, uploads_of(name))):
             raise UploadForbidden(
-                f"{name!r} comes only from the team's node", hint="publish it there"
+                f"{name!r} comes only from the team server", hint="publish it there"
             )
 
     async def _check_not_public(self, name: str) -> str:

@@ -53,7 +53,7 @@ MAX_TEAM_SNAPSHOTS = 1000
 class FollowedLayer(UpstreamLayer, Explainer):
     """Follows the setting `followed_indexes`; `indexes` has them in order of priority.
 
-    A member of a team in a closed network also follows the snapshots of the team's node, last.
+    A member of a team in a closed network also follows the snapshots of the team server, last.
 
     Missing blocks come from the gateways of the indexes, then from the `team`, the peers in `graph`
     and the IPFS daemon. `uploads` has the pages of uploaded packages, among which are the private
@@ -211,7 +211,7 @@ class FollowedLayer(UpstreamLayer, Explainer):
     async def fallback_names(self) -> set[str]:
         """Return the projects that snapshots have."""
         names = await fallback_names(self.indexes, self._uploads[PRIVATE])
-        # The team's node lists no projects, but its rules name each one that has uploads.
+        # The team server lists no projects, but its rules name each one that has uploads.
         routes = self._foundation.routes().patterns() if self.of_team else {}
         return names | {name for name in routes if routes[name] == TEAM and is_valid_name(name)}
 

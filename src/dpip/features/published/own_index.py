@@ -96,7 +96,7 @@ def publish(
         pins.replace(PUBLISHED + name, head.root)
         pins.clear(PUBLISHED + name + UNFINISHED)
         records.put(key.name, head.record.raw, now)
-    kubo.update_daemon(settings, f"the index {name} is published in this home")
+    kubo.update_daemon(settings, f"the index {name} is published on this node")
     return Publication(head, publisher.changes_read)
 
 

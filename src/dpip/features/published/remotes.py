@@ -71,7 +71,7 @@ class GatewayHttp:
 
 
 class TeamGatewayHttp(GatewayHttp):
-    """The gateway of the team's node, which is asked only while it has shown its key."""
+    """The gateway of the team server, which is asked only while it has shown its key."""
 
     def __init__(self, team: TeamClient) -> None:
         invitation = team.invitation

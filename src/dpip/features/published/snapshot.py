@@ -143,7 +143,7 @@ def blocks_of(store: Blockstore, root: CID) -> set[bytes]:
         return {cid.multihash for cid in _cids(store, root, set())}
     except NotFound:
         raise NotInStore(
-            f"the snapshot {root} is not stored in this home",
+            f"the snapshot {root} is not stored on this node",
             hint="import it with `dpip snapshot use FILE.car`, or leave out --since",
         ) from None
 

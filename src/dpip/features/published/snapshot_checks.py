@@ -121,7 +121,7 @@ async def check_private_names(
         owners = {uploaders[file.filename] for file in page.files} if page else set()
         return (page is not None or routes.extends(name)) and owners != {ORIGIN}
 
-    _refuse("add files to projects of this home", set(filter(is_own, names)))
+    _refuse("add files to projects of this node", set(filter(is_own, names)))
     new_names = {
         name
         for name in names

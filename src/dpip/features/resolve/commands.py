@@ -136,7 +136,7 @@ def add_resolve_options(parser: argparse.ArgumentParser, *, several_targets: boo
     flag("--no-cache --no-cache-dir", "Disable the cache")
     flag("--refresh", "Check all cached pages with the index")
     many("--refresh-package", "NAMES", "Like --refresh")
-    flag("--offline", "Use only what is cached or stored in the home")
+    flag("--offline", "Use only what is cached or stored in the data directory")
     flag("-q --quiet", "Hide progress and warnings")
     text = "When to show progress; raw prints lines for programs (default: auto, on terminals)"
     add("--progress-bar", None, text, choices=("auto", "on", "off", "raw"), default="auto")

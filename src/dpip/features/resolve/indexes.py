@@ -205,7 +205,7 @@ def way_to_indexes(
         # With routes alone, the node is used all the same: it keeps private names from the index.
         if extra and _withholds_files(loaded):
             raise UsageError(
-                f"the rules of this home do not apply to {without_credentials(extra[0])}",
+                f"the rules of this node do not apply to {without_credentials(extra[0])}",
                 hint="run `dpip config unset cache_extra_indexes`",
             )
     return node, ProxyKind.FILTER if has_rules else ProxyKind.CACHE

@@ -1,1 +1,1 @@
-"""Teams: a member asks its team's node for rules, pages and files."""
+"""Teams: a member asks its team server for rules, pages and files."""

@@ -1,6 +1,6 @@
-"""A member's connection to its team's node. All requests go out from the member.
+"""A member's connection to its team server. All requests go out from the member.
 
-A laptop moves, and in another network the name of the team's node may lead to a stranger. So the
+A laptop moves, and in another network the name of the team server may lead to a stranger. So the
 token, and the names of packages, go only to an address that has just shown the team's key.
 
 Every answer is signed (`protocol.py`), and so renews that proof. Once it is older than PROOF_AGE,
@@ -41,22 +41,22 @@ MAX_HELLO = 4096
 
 
 class TeamError(UpstreamUnavailable):
-    """The team's node cannot be used at the moment."""
+    """The team server cannot be used at the moment."""
 
     slug = "team-error"
     exit_code = 6
-    default_hint = "run `dpip status` on the team's node"
+    default_hint = "run `dpip status` on the team server"
 
 
 class TeamUnreachable(TeamError):
-    """The team's node does not answer."""
+    """The team server does not answer."""
 
     slug = "team-unreachable"
-    default_hint = "check the network or the VPN, and that the team's node runs"
+    default_hint = "check the network or the VPN, and that the team server runs"
 
 
 class TeamRestored(TeamError):
-    """The team's node was restored from a backup, and sends no rules until its owner says so."""
+    """The team server was restored from a backup, and sends no rules until its owner says so."""
 
     slug = "team-restored"
     default_hint = "ask its owner to run `dpip team resume` there"
@@ -67,7 +67,7 @@ class NotTheTeam(TeamError):
 
     slug = "not-the-team"
     default_hint = (
-        "in this network, the address may lead elsewhere; if the team's node has a new key, ask"
+        "in this network, the address may lead elsewhere; if the team server has a new key, ask"
         " for a new invitation"
     )
 
@@ -80,7 +80,7 @@ class InvitationRefused(TeamError, NodeRefused):
 
 
 class TeamClient:
-    """Asks the team's node, by default with pip's `connection`. Close it with `aclose`."""
+    """Asks the team server, by default with pip's `connection`. Close it with `aclose`."""
 
     def __init__(
         self,
@@ -103,7 +103,7 @@ class TeamClient:
 
     @property
     def is_connected(self) -> bool:
-        """Whether the team's node has answered a moment ago."""
+        """Whether the team server has answered a moment ago."""
         # The age is negative if the clock was set back, and then it says nothing.
         is_recent = 0 <= time.time() - self._proven_at < PROOF_AGE
         return self.problem is None and is_recent and not self.has_slept
@@ -127,7 +127,7 @@ class TeamClient:
         try:
             if self.settings.offline:
                 raise TeamUnreachable(
-                    f"the team's node {url} is not asked, because dpip is offline",
+                    f"the team server {url} is not asked, because dpip is offline",
                     hint="turn off the setting offline",
                 )
             if self._has_dead_connections:
@@ -141,7 +141,7 @@ class TeamClient:
             answer = await self._exchange(query)
             if isinstance(answer, protocol.TokenRefused):
                 raise InvitationRefused(
-                    f"the team's node {url} refuses the invitation: it is wrong, has expired or"
+                    f"the team server {url} refuses the invitation: it is wrong, has expired or"
                     " was revoked"
                 )
         except TeamError as error:
@@ -151,7 +151,7 @@ class TeamClient:
         # Not a `problem`: the node has shown its key, and may well answer other queries.
         if isinstance(answer, protocol.CannotAnswer):
             kind = TeamRestored if answer.is_restored else TeamError
-            raise kind(f"the team's node {url} cannot answer: {answer.message}")
+            raise kind(f"the team server {url} cannot answer: {answer.message}")
         return answer
 
     async def await_events(self, query: protocol.AwaitEvents) -> protocol.Answer | None:
@@ -173,17 +173,17 @@ class TeamClient:
     def files(self, *, public_only: bool = False) -> IndexClient:
         """Return the client for files, which sends the token. Raises TeamError unless connected.
 
-        With `public_only`, the team's node sends no private file in spite of the token.
+        With `public_only`, the team server sends no private file in spite of the token.
         """
         if not self._files or not self.is_connected:
             raise self.why_not()
         return self._files[public_only]
 
     def why_not(self) -> TeamError:
-        """Return why the team's node is not connected."""
+        """Return why the team server is not connected."""
         if (problem := self.problem) is not None:
             return type(problem)(problem.message, hint=problem.hint)
-        return TeamUnreachable(f"the team's node {self.invitation.url} does not answer in time")
+        return TeamUnreachable(f"the team server {self.invitation.url} does not answer in time")
 
     async def aclose(self) -> None:
         """Close all connections."""
@@ -221,13 +221,13 @@ class TeamClient:
                         break
         except (DpipError, TimeoutError) as error:
             reason = str(error).removeprefix(f"{url} ").removeprefix("cannot be fetched: ")
-            message = f"the team's node {base} cannot be reached: {reason or 'timed out'}"
+            message = f"the team server {base} cannot be reached: {reason or 'timed out'}"
             raise TeamUnreachable(message) from None
         if response.status != 200:
-            # The team's node sends 421 for a host name that it does not know as its own.
-            hint = "add this name to the setting allowed_hosts of the team's node"
+            # The team server sends 421 for a host name that it does not know as its own.
+            hint = "add this name to the setting allowed_hosts of the team server"
             raise TeamUnreachable(
-                f"{base} answers with the status {response.status}, not as the team's node",
+                f"{base} answers with the status {response.status}, not as the team server",
                 hint=hint if response.status == 421 else None,
             )
         if len(received) > limit:

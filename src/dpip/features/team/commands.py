@@ -1,4 +1,4 @@
-"""`dpip invite` on a team's node; `dpip join` and `dpip leave` on its members.
+"""`dpip invite` on a team server; `dpip join` and `dpip leave` on its members.
 
 To be a member is to have the setting `team`. `join` tests the invitation before it sets that, and
 also does what `dpip setup` does, so that the rules hold for plain pip and uv.
@@ -159,7 +159,7 @@ def _join(args: argparse.Namespace) -> Result:
         done = setup.set_up(settings.load(), record, as_service=wants_setup and not args.no_service)
         lines += _about_tools(done)
     lines.append(
-        "trust:   the team's node sees this machine's name and address, and can see and change"
+        "trust:   the team server sees this machine's name and address, and can see and change"
         " what you install"
     )
     lines.append("To undo this: dpip leave")
@@ -186,7 +186,7 @@ def examine_index(loaded: Settings) -> DoctorReport:
         return DoctorReport({"has_other_index": False}, [])
     lines = []
     has_other_index = False
-    # `examine_team` reports it if the team's node does not answer.
+    # `examine_team` reports it if the team server does not answer.
     with suppress(DpipError):
         if not loaded.offline:
             own_index = upstream_of(loaded).index_url
@@ -218,14 +218,14 @@ def _agrees_to_switch(own_index: str, team_index: str) -> bool:
     # Only a person can decide this: a stranger may own the old index's private names on PyPI.
     return setup.confirm(
         f"this machine gets packages from {without_credentials(own_index)}, but the team from"
-        f" {team_index}. Keep yours only if it has private packages that the team's node lacks.",
+        f" {team_index}. Keep yours only if it has private packages that the team server lacks.",
         "Switch to the team's index?",
     )
 
 
 def _about_other_index(own_index: str, team_index: str | None) -> str:
     command = f"`dpip config set index_url {shlex.quote(team_index or 'URL')}`"
-    where = "" if team_index else " with the upstream that `dpip status` shows on the team's node"
+    where = "" if team_index else " with the upstream that `dpip status` shows on the team server"
     return (
         f"warning: public packages still come from {without_credentials(own_index)}, which is not"
         f" the team's index, so `uv add` may fail. To switch, run {command}{where}"
@@ -245,13 +245,13 @@ def _about_tools(done: dict[str, Any]) -> list[str]:
 
 
 def _check_new_member(loaded: Settings, invitation: Invitation) -> None:
-    """Raise UsageError if a home has another team, or is the team's node itself."""
+    """Raise UsageError if a home has another team, or is the team server itself."""
     if loaded.team and (joined := Invitation.parse(loaded.team)).key != invitation.key:
-        message = f"this home is a member of another team, at {joined.url}"
+        message = f"this node is a member of another team, at {joined.url}"
         raise UsageError(message, hint="run `dpip leave` first")
     with suppress(OSError):
         if invitation.key in Home(loaded.home).koi_identity.read_text("utf-8"):
-            raise UsageError("this home is the team's node itself", hint="join on another machine")
+            raise UsageError("this node is the team server itself", hint="join on another machine")
 
 
 def _current_or_stored_rules(invitation: Invitation, loaded: Settings) -> tuple[RulesAnswer, float]:
@@ -271,7 +271,7 @@ def _current_or_stored_rules(invitation: Invitation, loaded: Settings) -> tuple[
         (serial, confirmed_at), rules = stored
         age = still_holding(max(0.0, time.time() - confirmed_at))
         sys.stderr.write(f"warning: {error.message}; {age}\n")
-        # Which index the team's node has is not stored.
+        # Which index the team server has is not stored.
         return RulesAnswer(serial, rules, index=""), confirmed_at
 
 
@@ -284,7 +284,7 @@ async def _ask_rules(invitation: Invitation, loaded: Settings) -> RulesAnswer:
         async with aclosing(TeamClient(invitation, loaded)) as client:
             answer = await ask_for_rules(client, AskRules(), teams)
     if not isinstance(answer, RulesAnswer):
-        raise TeamError(f"the team's node {invitation.url} has sent no rules")
+        raise TeamError(f"the team server {invitation.url} has sent no rules")
     return answer
 
 
@@ -306,7 +306,10 @@ def _remove_credentials(record: setup.SetupRecord) -> list[str]:
         if scope == "user" and Path(name).is_file():
             write(Path(name), restore(read(Path(name))))
     done = setup.set_up(settings.load(), record, as_service=False, uv_way=way)
-    lines = ["Your own `dpip setup` still holds, without the team's credentials", *done["warnings"]]
+    lines = [
+        "Your own `dpip setup` still applies, without the team's credentials",
+        *done["warnings"],
+    ]
     if done["uv"] and (command := done["uv"]["command"]):
         # Their variables name the team's index, which uv.toml no longer has.
         lines.append(f"note: in open shells, uv stops until you run `{command}`")
@@ -324,11 +327,11 @@ def _has_rules_of_team(home: Path) -> bool:
 def _leave(_: argparse.Namespace) -> Result:
     home = settings.find_home()
     if os.environ.get(VARIABLE):
-        raise UsageError(f"{VARIABLE} makes this home a member", hint="unset it first")
+        raise UsageError(f"{VARIABLE} makes this node a member", hint="unset it first")
     # The settings are not loaded, so that an invalid invitation can be removed.
     text = settings.from_file(Home(home).config).get("team")
     if not (text or _has_rules_of_team(home)):
-        return {"url": None, "restored": []}, ["This home is not a member of a team"]
+        return {"url": None, "restored": []}, ["This node is not a member of a team"]
     url = "the team"
     with suppress(DpipError):
         url = Invitation.parse(str(text)).url
@@ -350,7 +353,7 @@ def _leave(_: argparse.Namespace) -> Result:
     with Databases(home) as databases:
         forget_senders(databases.catalog, lambda name: not name.startswith(TEAM_SENDER)).result()
     lines = [
-        f"Left {url}: its rules no longer hold, and its names may come from the public index",
+        f"Left {url}: its rules no longer apply, and its names may come from PyPI",
         "Deleted the pages that came from it: run `dpip prefetch` before you install offline",
     ]
     lines += [*(f"Restored {name}" for name in restored), *setup.about_open_shells(restored)]

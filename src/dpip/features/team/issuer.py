@@ -1,4 +1,4 @@
-"""The rules that a team's node issues, and takes back from members after it has lost them."""
+"""The rules that a team server issues, and takes back from members after it has lost them."""
 
 from __future__ import annotations
 

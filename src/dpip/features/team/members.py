@@ -1,4 +1,4 @@
-"""The members that a team's node has heard from, and its queries to them.
+"""The members that a team server has heard from, and its queries to them.
 
 Nothing can reach a member. So a query waits until the member next asks for the rules; the
 node makes it do so by answering the `AwaitEvents` that the member has left open.

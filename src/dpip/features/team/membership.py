@@ -2,10 +2,10 @@
 
 It asks before it serves packages, unless it has just done so. So a laptop that was asleep has the
 rules before its first install, and nothing has to reach it. In the background it leaves a query
-open, which the team's node answers when the rules change: so they are recent when the network is
+open, which the team server answers when the rules change: so they are recent when the network is
 gone. The last rules hold until newer ones arrive. If those cannot be stored, nothing is served.
 
-Away from the office, the team's node often does not refuse a connection: the packets are just
+Away from the office, the team server often does not refuse a connection: the packets are just
 dropped. Then each request of an install would wait for a time-out. So after one such wait the node
 counts as *unresponsive*. It is then asked less often and waited for only briefly, until it answers
 again or the machine has slept.
@@ -58,7 +58,7 @@ log = logging.getLogger(__name__)
 MAX_AGE = 2.0
 """Seconds for which packages are served without asking for the rules again."""
 INTERVAL = 15.0
-"""Seconds between queries in the background, unless the team's node says when to ask."""
+"""Seconds between queries in the background, unless the team server says when to ask."""
 POLL_DELAY = 0.25
 """Seconds between an answer and the next open query, so that many changes cost few requests."""
 SAVE_INTERVAL = 300.0
@@ -66,10 +66,10 @@ SAVE_INTERVAL = 300.0
 
 
 class OlderRules(TeamError):
-    """The team's node has sent rules that are older than those of this member."""
+    """The team server has sent rules that are older than those of this member."""
 
     slug = "older-team-rules"
-    default_hint = "if the team's node was restored from a backup, repeat the lost changes there"
+    default_hint = "if the team server was restored from a backup, repeat the lost changes there"
 
 
 async def ask_for_rules(client: TeamClient, query: AskRules, teams: Teams | None) -> Answer:
@@ -107,22 +107,22 @@ def keep_rules(
         stored = None if answer.follows_yours else teams.of(invitation.key)
         lost = dropped(decode_rules(stored[1]), stored[0].serial, rules) if stored else []
     except (msgspec.DecodeError, UsageError) as error:
-        message = f"cannot read the rules of the team's node {invitation.url}: {error}"
+        message = f"cannot read the rules of the team server {invitation.url}: {error}"
         raise TeamError(message, hint="update dpip") from None
     if lost:
         raise OlderRules(
-            f"the team's node {invitation.url} has older rules than this machine: it lacks"
+            f"the team server {invitation.url} has older rules than this machine: it lacks"
             f" {short_line(', '.join(lost))}"
         )
     if not teams.keep(invitation.key, answer.serial, rules.routes, answer.rules, confirmed_at):
-        raise OlderRules(f"the team's node {invitation.url} has older rules than this machine")
+        raise OlderRules(f"the team server {invitation.url} has older rules than this machine")
     return rules
 
 
 def adopt_rules_of_primary(teams: Teams, invitation: Invitation) -> None:
     """On a secondary machine, store the primary's rules if they are newer and lack nothing.
 
-    Otherwise the secondary keeps its own, and can return them to the team's node. Raises the errors
+    Otherwise the secondary keeps its own, and can return them to the team server. Raises the errors
     of `State`.
     """
     own = teams.kept()
@@ -139,7 +139,7 @@ def adopt_rules_of_primary(teams: Teams, invitation: Invitation) -> None:
 class Membership:
     """`apply` puts the rules in `teams` in force. `copies` answers the team's `who-has`.
 
-    `report` returns what the team's node shows about this member.
+    `report` returns what the team server shows about this member.
     """
 
     def __init__(
@@ -238,7 +238,7 @@ class Membership:
         if self._asking is not None:
             self._asking.cancel()
             await asyncio.wait([self._asking])
-        # `_saved_at` is 0 if the team's node has confirmed nothing since this node started.
+        # `_saved_at` is 0 if the team server has confirmed nothing since this node started.
         if self._stored_rules is not None and self._stored_rules.confirmed_at > self._saved_at > 0:
             with contextlib.suppress(DpipError):
                 await asyncio.to_thread(self._teams.confirm, self._stored_rules.confirmed_at)
@@ -285,7 +285,7 @@ class Membership:
                 with contextlib.suppress(DiskFull, HomeNotWritable):
                     await asyncio.to_thread(self._teams.confirm, now)
         if isinstance(answer, CopiesWanted):
-            # The team's node cannot reach a member, so its query comes as an answer.
+            # The team server cannot reach a member, so its query comes as an answer.
             for subject in answer.subjects:
                 copies = await self._copies(Subject.parse(subject))
                 await self._client.ask(CopiesReport(self._machine, subject, copies[:MAX_COPIES]))

@@ -1,7 +1,7 @@
 """What a node shows of its team, in `dpip team` and on the web page. Pure.
 
 Each byte that the internet has not had to send is counted once. A member counts what it had itself,
-or got from a peer. What it got from the team's node, that node counts: as saved if it had the file.
+or got from a peer. What it got from the team server, that node counts: as saved if it had the file.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class Member(msgspec.Struct, frozen=True):
-    """A machine as the team's node knows it. All but the first three fields are its own word.
+    """A machine as the team server knows it. All but the first three fields are its own word.
 
     `last_contact` is in seconds since the epoch. `is_invited` is false once its invitation has
     expired or was revoked. `has_current_rules` is None while the node issues no rules after a

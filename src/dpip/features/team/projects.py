@@ -73,7 +73,7 @@ def problems_in(
     strategies += [document.get("index-strategy") for document in documents]
     strategy = next(filter(None, strategies), "first-index")
     if strategy != "first-index" and _asks_team_first(folder, team):
-        yield "index-strategy makes uv ask the public index for private names too: unset it"
+        yield "index-strategy makes uv ask PyPI for private names too: unset it"
 
 
 def _tool_of(folder: Path) -> str:
@@ -125,7 +125,7 @@ def _remedy(folder: Path, team: Invitation) -> str:
 
 
 def _asks_team_first(folder: Path, team: Invitation) -> bool:
-    """Return whether a project names the team's node for all packages."""
+    """Return whether a project names the team server for all packages."""
     indexes = project_indexes(folder)
     return any(index.for_all_names and _is_of_team(index.url, team) for index in indexes)
 

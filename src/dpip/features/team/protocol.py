@@ -1,4 +1,4 @@
-"""What a member asks its team's node, and how it knows that the answer is the node's.
+"""What a member asks its team server, and how it knows that the answer is the node's.
 
 A member posts a query to `/team/`, with a random nonce. The node signs its answer together with
 the hash of that request, with its KOI-net key. So an answer fits one request only: it cannot be

@@ -1,4 +1,4 @@
-"""`/team/`: what members ask their team's node. `features/team/protocol.py` has the messages."""
+"""`/team/`: what members ask their team server. `features/team/protocol.py` has the messages."""
 
 from __future__ import annotations
 

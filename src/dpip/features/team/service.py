@@ -64,7 +64,7 @@ if TYPE_CHECKING:
 PAGE_POLICY = FreshnessPolicy(max_age=1.0, max_absent_age=0, first_delay=0, max_delay=0)
 """For the team's names. While its node is away, asking for them fails at once."""
 PARALLEL_PAGES = 8
-"""Pages that `dpip private list` requests from the team's node at once."""
+"""Pages that `dpip private list` requests from the team server at once."""
 
 
 def choose_team(settings: Settings, databases: Databases) -> None:
@@ -89,7 +89,7 @@ def choose_team(settings: Settings, databases: Databases) -> None:
 
 
 class TeamSource:
-    """The team's node as a source. On a node that is no member, `index` is None."""
+    """The team server as a source. On a node that is no member, `index` is None."""
 
     def __init__(self, foundation: Foundation) -> None:
         settings = foundation.settings
@@ -141,7 +141,7 @@ class TeamService(Service, Explainer):
         )
         self._issuer = RulesIssuer(core, guard)
         self._server = TeamServer(core, tokens, self._issuer, self.members, self._key)
-        # Members believe only what the team's node has signed, so it signs refusals too.
+        # Members believe only what the team server has signed, so it signs refusals too.
         self.routes = [
             Route(
                 protocol.PATH,
@@ -232,7 +232,7 @@ class TeamService(Service, Explainer):
             supervisor.start("rules of the team", self.membership.follow)
 
     async def aclose(self) -> None:
-        """Save who was seen, and close the connection to the team's node."""
+        """Save who was seen, and close the connection to the team server."""
         await self.members.save()
         if self.membership is not None:
             await self.membership.aclose()
@@ -240,7 +240,7 @@ class TeamService(Service, Explainer):
             await self.index.client.aclose()
 
     async def status(self) -> dict[str, Any] | None:
-        """Ask the team's node for the rules, and return what `_member_of` does."""
+        """Ask the team server for the rules, and return what `_member_of` does."""
         if self.membership is not None:
             await self.membership.refresh()
         return await self._member_of()
@@ -352,7 +352,7 @@ class TeamService(Service, Explainer):
             url = index.client.invitation.private_url
             return replace(refusal, hint=f"name the team's index in the project: {url}")
         if not index.client.is_connected:
-            message = f"{name} comes only from the team's node, but {refusal.message}"
+            message = f"{name} comes only from the team server, but {refusal.message}"
             return replace(refusal, message=message)
         return refusal
 

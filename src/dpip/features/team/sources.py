@@ -1,4 +1,4 @@
-"""The team's node as a source of pages and files.
+"""The team server as a source of pages and files.
 
 The team's names have no other source. For public packages it is only the nearer one: whatever goes
 wrong with it, the index itself is asked.
@@ -75,14 +75,14 @@ class TeamIndex(FilesByUrl):
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Raise, so that the stored projects are listed."""
-        raise UpstreamUnavailable("the projects of the team's node are not listed here")
+        raise UpstreamUnavailable("the projects of the team server are not listed here")
 
     async def copy_of(self, index: str, name: str, known: Validators | None) -> PageResponse | None:
-        """Return the response of a public index for a page, if the team's node has it."""
+        """Return the response of a public index for a page, if the team server has it."""
         if not self.client.is_connected:
             return None
         sender = TEAM_SENDER + self.client.invitation.key
-        # The team's node can vouch for its own copy and for the index's page, but not for a peer's.
+        # The team server can vouch for its own copy and for the index's page, but not for a peer's.
         etag = known.etag if known and known.sender in {"", sender} else None
         try:
             answer = await self.client.ask(AskPage(name, index, etag))
@@ -112,10 +112,10 @@ class TeamIndex(FilesByUrl):
             return None
         path = f"/files/{record.sha256}/{quote(record.filename)}"
         if record.is_known_by_digest:
-            # Where plain uv would ask the team's node for it.
+            # Where plain uv would ask the team server for it.
             path = f"/upstream/{location_of(record.url)}"
         elif record.index_url == PUBLIC_URLS:
-            # The team's node needs the URL to download the file for all members.
+            # The team server needs the URL to download the file for all members.
             path = f"/upstream/{location_of(record.url)}?sha256={record.sha256}"
         record = record._replace(url=client.invitation.url + path)
         there = replace(request, record=record, origin=None, origin_error=None)
@@ -165,7 +165,7 @@ class _TeamReader(BlobReader):
         try:
             return await self._reader.read(sink, last_resort=last_resort)
         except (FileNotFound, UpstreamInvalid, UpstreamUnavailable) as error:
-            log.info("a file does not come from the team's node: %s", error.message)
+            log.info("a file does not come from the team server: %s", error.message)
             self._reader = None
             return False
 

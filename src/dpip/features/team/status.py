@@ -28,11 +28,11 @@ if TYPE_CHECKING:
 VARIABLE = "DPIP_TEAM"
 MAX_NAMED = 10
 OLD_RULES = 1800.0
-"""Seconds after which each install mentions that the team's node cannot be reached."""
+"""Seconds after which each install mentions that the team server cannot be reached."""
 
 
 class NoTeamRules(DpipError):
-    """The home belongs to a team, but has never received its rules."""
+    """The data directory belongs to a team, but has never received its rules."""
 
     slug = "no-team-rules"
     exit_code = 6
@@ -114,7 +114,7 @@ def attention_lines(facts: dict[str, Any], resume_hint: str = RESUME_HINT) -> li
 
 
 def team_lines(team: dict[str, Any]) -> list[str]:
-    """Return the team's node, the age of its rules and any problem, for `status` and `doctor`."""
+    """Return the team server, the age of its rules and any problem, for `status` and `doctor`."""
     lines = [f"team: {team['url']} ({rules_age(team)})"]
     if problem := team["problem"]:
         lines += [f"  {problem['message']}", f"    hint: {problem['hint']}"]
@@ -126,7 +126,7 @@ def overridden_lines(names: Sequence[str]) -> list[str]:
     if not names:
         return []
     shown = ", ".join(names[:MAX_NAMED]) + (", …" if len(names) > MAX_NAMED else "")
-    return [f"{shown}: these come from the team, not from this home's own uploads or routes"]
+    return [f"{shown}: these come from the team, not from this node's own uploads or routes"]
 
 
 def rules_age(team: dict[str, Any]) -> str:
@@ -143,4 +143,4 @@ def still_holding(age: float) -> str:
     units = (("day", 86400), ("hour", 3600), ("minute", 60))
     unit, seconds = next((each for each in units if age >= each[1]), ("second", 1))
     count = int(age // seconds)
-    return f"its rules of {count} {unit}{'' if count == 1 else 's'} ago still hold"
+    return f"its rules of {count} {unit}{'' if count == 1 else 's'} ago still apply"

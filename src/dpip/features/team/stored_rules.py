@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from dpip.store.databases import Databases
     from dpip.store.state import State
 
-SETTING_LOST = "this home has the rules of a team, but the setting team is missing"
+SETTING_LOST = "this node has the rules of a team, but the setting team is missing"
 SETTING_LOST_HINT = "run `dpip join` with your invitation, or end the rules with `dpip leave`"
 _ADD_SERIAL = "INSERT INTO known_serials (highest, lowest) VALUES (?,?) ON CONFLICT DO NOTHING"
 _LAST_ISSUED = (
@@ -29,7 +29,7 @@ class RulesOutdated(Exception):
 
 
 class KeptRules(NamedTuple):
-    """The version of a member's rules, and when the team's node last confirmed it (epoch)."""
+    """The version of a member's rules, and when the team server last confirmed it (epoch)."""
 
     serial: int
     confirmed_at: float

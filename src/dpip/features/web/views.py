@@ -121,7 +121,7 @@ class Views:
     async def uv_file(self, url: str, name: str) -> bytes:
         """Return one of the two files with which uv uses this node, for image builds."""
         if not (files := await self.run(_uv_files, url, self._core.defaults.public_hosts)):
-            raise FileNotFound("this node has no pip, so it does not know the public index")
+            raise FileNotFound("this node has no pip, so it does not know PyPI")
         return f"{files[name]}\n".encode()
 
     async def search(self, visitor: Visitor, query: Query) -> View:
@@ -155,7 +155,7 @@ class Views:
         readme, is_complete = await asyncio.gather(
             self._readmes.render(release.readme, release.readme_type), self._update_index()
         )
-        # A lock file must have the address of the team's node, not that of a member's own.
+        # A lock file must have the address of the team server, not that of a member's own.
         team_index = self._core.defaults.team_index_of(name)
         return "project", {
             "readme": readme,

@@ -127,10 +127,10 @@ def _activity(core: NodeCore) -> Iterator[Metric]:
         "dpip_upstream_transfers", "File downloads started since start.", core.origin.transfers
     )
     yield GaugeMetricFamily(
-        "dpip_disk_free_bytes", "Free bytes on the disk of the node's home.", disk.free
+        "dpip_disk_free_bytes", "Free bytes on the disk of the node's data directory.", disk.free
     )
     yield GaugeMetricFamily(
-        "dpip_disk_size_bytes", "Size of the disk of the node's home.", disk.total
+        "dpip_disk_size_bytes", "Size of the disk of the node's data directory.", disk.total
     )
     yield GaugeMetricFamily(
         "dpip_time_seconds", "The node's clock, in seconds since 1970.", time.time()

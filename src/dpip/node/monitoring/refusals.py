@@ -306,7 +306,7 @@ class Refusals:
             source = index.named_sources.get(index.routes().source_of(name))
             # A source that projects name as their index is no surprise, and explains itself.
             if refusal.is_missing and not (source and source.url):
-                message = f"{name} does not come from the public index, because it has a route"
+                message = f"{name} does not come from PyPI, because it has a route"
                 return Refusal(name, refusal.error, message, "see `dpip rules route list`")
         elif refusal.error in UNKNOWN and (rule := await self._excluded(name)) is not None:
             return rule

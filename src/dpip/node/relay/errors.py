@@ -15,14 +15,14 @@ class NotForPackages(DpipError):
 
 
 class NotOnThisIndex(DpipError):
-    """A lock file would say that a private package comes from the public index."""
+    """A lock file would say that a private package comes from PyPI."""
 
     slug = "not-on-this-index"
     http_status = 403
 
 
 class PrivateIndexNotNamed(NotOnThisIndex):
-    """Plain uv asks the public index for a private package: the project names no index for it."""
+    """Plain uv asks PyPI for a private package: the project names no index for it."""
 
     slug = "private-index-not-named"
     # For 403 and 404, uv shows its own message in place of ours.
@@ -32,7 +32,7 @@ class PrivateIndexNotNamed(NotOnThisIndex):
 
 
 class NoPublicUrls(DpipError):
-    """uv wants the URLs that files have on the public index, but upstream has paths of its own."""
+    """uv wants the URLs that files have on PyPI, but upstream has paths of its own."""
 
     slug = "no-public-urls"
     # For 403 and 404, uv shows its own message in place of ours.
@@ -44,7 +44,7 @@ class NoPublicUrls(DpipError):
 
 
 class NotFollowed(FileNotFound):
-    """A lock file names a file of a published index that this home does not follow."""
+    """A lock file names a file of a published index that this data directory does not follow."""
 
     slug = "index-not-followed"
     default_hint = "ask the author of the lock file for the index, and run `dpip index use INDEX`"

@@ -138,7 +138,7 @@ class Relay:
         return response
 
     async def _for_named_source(self, http: Request, source: NamedSource, path: str) -> Response:
-        """Answer for a source such as the team's node: this one has the token and stored files."""
+        """Answer for a source such as the team server: this one has the token and stored files."""
         if path.startswith("/files/"):
             key, _, filename = path.removeprefix("/files/").partition("/")
             return await self.own.serve_file(http, key, filename)

@@ -39,7 +39,7 @@ _END_OF_ARCHIVE = 2 * tarfile.BLOCKSIZE
 
 
 class BackupFailed(DpipError):
-    """The home could not be copied consistently, or the file is not a backup."""
+    """The data directory could not be copied consistently, or the file is not a backup."""
 
     slug = "backup-failed"
 
@@ -213,7 +213,7 @@ def _check_without_manifest(files: Mapping[str, FileDigest]) -> None:
     # The databases come first. Without any other file, the rest was overwritten with zeros.
     others = (Path(name).parts[0] for name in files if not name.endswith(DATABASES))
     if not any(Path(name).stem in ENTRIES for name in others):
-        raise ValueError("it lacks the files of a home")
+        raise ValueError("it lacks the files of a data directory")
     # `state.created` comes almost last, and a catalog is never made before the state.
     state = [Home.state.as_posix(), Home.state_mark.as_posix()]
     if files.keys() & {*state, Home.catalog.as_posix()}:

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 
 class HomeNotEmpty(DpipError):
-    """A backup can only be restored into an empty home, so that nothing is overwritten."""
+    """A backup is only restored into an empty data directory, so that nothing is overwritten."""
 
     slug = "home-not-empty"
     default_hint = (

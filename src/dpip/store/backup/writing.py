@@ -111,11 +111,11 @@ _DECISIONS = (
 
 
 class BackupWouldLoseData(BackupFailed):
-    """An earlier backup is not replaced, because it may have what the home has lost."""
+    """An earlier backup is not replaced, because it may have what the data directory has lost."""
 
     slug = "backup-would-lose-data"
     default_hint = (
-        "restore that backup; or, if the home is as you want it, rename the file and back up again"
+        "restore that backup; or, if nothing is missing, rename the file and back up again"
     )
 
 
@@ -143,9 +143,11 @@ def backup(
     elif Home(home).cache_mark.exists():
         raise database_url_missing(home)  # The cache may be months old.
     if not home.is_dir():
-        raise BackupFailed(f"home directory not found: {home}")
+        raise BackupFailed(f"data directory not found: {home}")
     if target.resolve().is_relative_to(home.resolve()):
-        raise BackupFailed(f"{target} is inside the home", hint="choose another directory")
+        raise BackupFailed(
+            f"{target} is inside the data directory", hint="choose another directory"
+        )
     if target.is_dir():
         raise BackupFailed(f"{target} is a directory", hint="specify a file name")
     output.check(target)
@@ -173,7 +175,9 @@ def backup(
             raise
         except OSError as error:
             raise from_os(error, target) from None
-    raise BackupFailed("the home changed during the backup", hint="try again when it is less busy")
+    raise BackupFailed(
+        "the data directory changed during the backup", hint="try again when it is less busy"
+    )
 
 
 def _check(
@@ -195,7 +199,7 @@ def _check(
         raise BackupWouldLoseData(
             f"{target} is not replaced, because the new backup would lack"
             f" {counted(len(lost), 'upload')}: {lost[0]}",
-            hint="`dpip store verify` lists them, and says how to repair the home; until then,"
+            hint="`dpip store verify` lists them, and says how to repair them; until then,"
             " write backups to new files",
         )
     with _unpacked_state_and_keys(target, home) as earlier:

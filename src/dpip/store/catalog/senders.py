@@ -1,6 +1,6 @@
 """Who has sent a page, if not its index, and how all that they have said is forgotten.
 
-The team's node and trusted peers may tell this node what an index lists, and peers that
+The team server and trusted peers may tell this node what an index lists, and peers that
 it has deleted a project. That is a claim, and holds only as long as the trust in whoever made it.
 So their name is stored with the page, and with the rows of the files that it lists. The index
 itself has the empty name.

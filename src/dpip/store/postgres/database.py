@@ -287,7 +287,7 @@ def _require_no_loss(
         raise WrongDatabase(
             "the database has gone back in time: it lacks changes that this server has",
             hint="to keep them, create an empty database and run `dpip node migrate` on this"
-            " server. To give them up, start each server with an empty home",
+            " server. To give them up, start each server with an empty data directory",
         )
 
 
@@ -295,7 +295,7 @@ def _empty() -> WrongDatabase:
     return WrongDatabase(
         "the database has no team",
         hint="check the setting database_url. If the team is new or the database was lost,"
-        " run `dpip node migrate` on a server that still has its home, or run"
+        " run `dpip node migrate` on a server that still has its data directory, or run"
         " `dpip node restore FILE`",
     )
 

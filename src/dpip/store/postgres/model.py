@@ -20,7 +20,7 @@ class DatabaseUnavailable(DpipError):
 
 
 class WrongDatabase(DatabaseUnavailable):
-    """The database is empty or another team's, or does not fit this home or this release."""
+    """The database is empty or another team's, or does not fit this node or this release."""
 
     slug = "wrong-database"
     exit_code = 3
@@ -56,7 +56,7 @@ def bucket_location(archive_url: str) -> str:
 def check_database(database: Position, cached: Position, bucket: str) -> None:
     """Raise WrongDatabase unless a server with this cache and bucket may use a database."""
     if cached.team_id not in {"", database.team_id}:
-        raise WrongDatabase("the database belongs to another team than this home")
+        raise WrongDatabase("the database belongs to another team than this data directory")
     if database.created < cached.created:
         raise WrongDatabase("the team has moved from this database to a newer one")
     if database.bucket != bucket:

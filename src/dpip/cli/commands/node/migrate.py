@@ -43,13 +43,15 @@ def run(args: argparse.Namespace) -> int:
     from dpip.store import move_to_postgres  # noqa: PLC0415 - psycopg is optional
 
     if outcome := move_to_postgres.finish_if_migrated(loaded):
-        text = "Nothing has changed: the database has a team, and this home is one of its servers"
+        text = "Nothing has changed: the database has a team, and this is one of its servers"
         if outcome == "finished":
             text = "Marked the bucket as the team's. Check its uploads with `dpip store verify`."
         print_result({"migrated": None}, text, as_json=args.json)
         return 0
     if read_record(loaded.home) is not None:
-        raise AlreadyRunning("the node of this home is running", hint="run `dpip node stop` first")
+        raise AlreadyRunning(
+            "the node of this data directory is running", hint="run `dpip node stop` first"
+        )
     was_cache = Home(loaded.home).cache_mark.exists()
     with home_lock(loaded.home), Progress("copying uploads", unit="B") as progress:
         migrated = move_to_postgres.migrate(loaded, progress.show)
@@ -64,8 +66,8 @@ def run(args: argparse.Namespace) -> int:
     if was_cache:
         sys.stderr.write(
             "warning: this was a copy of the team's earlier database, without the changes since"
-            " this home last reached it\nhint: point all servers at the new database, and check"
-            " `dpip status` on each before you delete its home\n"
+            " this node last reached it\nhint: point all servers at the new database, and check"
+            " `dpip status` on each before you delete its data directory\n"
         )
     for loss in migrated.lost_uploads:
         sys.stderr.write(f"warning: {loss}\n")

@@ -45,12 +45,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     for command in (run, start):
         _add_settings(command)
     backup = commands.add_parser(
-        "backup", help="Write a backup of the home to a file; the node may be running"
+        "backup", help="Write a backup of the data directory to a file; the node may be running"
     )
     backup.add_argument(
         "--packages-only", action="store_true", help="Leave out keys, tokens and settings"
     )
-    restore = commands.add_parser("restore", help="Restore a backup into an empty home")
+    restore = commands.add_parser("restore", help="Restore a backup into an empty data directory")
     for command in (backup, restore):
         command.add_argument("file", type=Path, metavar="FILE")
     add_json(run, start, restart, stop, backup, restore)
@@ -127,7 +127,7 @@ def _start_for_shell(home: Path) -> None:
     if not control.needs_port(home):
         # A new home would have another port, and none of the rules.
         raise NotRunning(
-            f"pip and uv are set up for dpip's home {home}, which was moved or replaced",
+            f"pip and uv are set up for dpip's data directory {home}, which was moved or replaced",
             hint="put it back, or run `dpip setup` again",
         )
     # The node serves all shells, so it has only the saved settings.

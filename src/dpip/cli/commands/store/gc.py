@@ -129,7 +129,7 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
     if not args.dry_run:
         command_table: CommandTable = args.command_table
         for notify in command_table.after_store_change():
-            notify(config, "garbage is collected in this home")
+            notify(config, "garbage is collected on this node")
     print_result(
         answer, *_lines(done, over, answer["size"], dry_run=args.dry_run), as_json=args.json
     )

@@ -94,7 +94,7 @@ def run(args: argparse.Namespace) -> int:
     word = "pinned" if is_add else "unpinned"
     result = f"{word} {counted(changed, noun)}" if changed else f"nothing was {word}"
     for notify in command_table.after_store_change():
-        notify(loaded, f"{result} in this home")
+        notify(loaded, f"{result} on this node")
     answer = {word: [str(root) for root in roots]}
     if installed is not None:
         answer |= {"taken": installed.taken, "missing": installed.missing}

@@ -121,4 +121,4 @@ def _lines(report: Report) -> list[str]:
     repaired = sum(one.repaired for one in report.findings)
     result = counted(len(report.findings), "error") if report.findings else "no errors"
     result += f", {repaired:,} repaired" if repaired else ""
-    return [*lines, f"Checked {checked or 'the home'}: {result}"]
+    return [*lines, f"Checked {checked or 'the data directory'}: {result}"]

@@ -58,7 +58,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         parser.set_defaults(rule_action=Action.BLOCK)
         add("subjects", metavar="PACKAGE", nargs="+", help=PACKAGE_HELP)
         add("--why", metavar="TEXT", default="", help=f"{WHY_HELP}; required, except with --undo")
-        text = "Lift a block that was made in this home"
+        text = "Lift a block that was made on this node"
         add("--undo", dest="rule_action", action="store_const", const=Action.UNBLOCK, help=text)
     add_json(parser)
 
@@ -105,9 +105,9 @@ def _check_blocked(subject: Subject, home: Path) -> None:
         return
     if similar := [str(each) for each in own if subject.name and each.name == subject.name]:
         hint = f"name a block as it was made: {', '.join(map(repr, similar))}"
-        raise UsageError(f"this home has no block of exactly {subject}", hint=hint)
+        raise UsageError(f"this node has no block of exactly {subject}", hint=hint)
     hint = "see `dpip rules`; a block or a quarantine can only be lifted where it was made"
-    raise UsageError(f"this home has not blocked {subject}", hint=hint)
+    raise UsageError(f"this node has not blocked {subject}", hint=hint)
 
 
 def _add(entry: RuleEntry, home: Path, *, is_member: bool) -> list[str]:
@@ -135,7 +135,7 @@ def _add(entry: RuleEntry, home: Path, *, is_member: bool) -> list[str]:
             f"Installed copies are not removed. Find them with `dpip rules who-has {shown}`."
         )
         if subject.name and not _is_known(subject.name, home):
-            sys.stderr.write(f"warning: this home has never seen {subject.name}; is it misspelt?\n")
+            sys.stderr.write(f"warning: this node has never seen {subject.name}; is it misspelt?\n")
     else:
         lines += [
             f"{each.subject} is still blocked by {issuer_name(each)}: {each.why}"

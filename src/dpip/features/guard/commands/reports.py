@@ -87,7 +87,7 @@ def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
     phrases = {"stored": "stored as", "installed": "installed in", "downloaded": "downloaded by"}
     nodes: dict[str, list[str]] = {}
     for copy in holdings["copies"]:
-        node = f"{copy['node']} on {copy['machine']} ({copy['url'] or 'this home'})"
+        node = f"{copy['node']} on {copy['machine']} ({copy['url'] or 'this node'})"
         where = f"{phrases.get(copy['kind'], '')} {copy['where']}"
         line = f"{copy['release']}  since {moment(copy['since'])}  {where}"
         nodes.setdefault(short_line(node), []).append(f"  {short_line(line)}")

@@ -146,5 +146,5 @@ def serve(config: settings.Settings, address: str | None, command: str) -> None:
     if UpstreamSharing(config).is_restricted():
         sys.stderr.write(
             "warning: this node serves only readers, because upstream needs credentials\n"
-            "hint: publish from another home, or run `dpip config set share_upstream on`\n"
+            "hint: publish from another node, or run `dpip config set share_upstream on`\n"
         )

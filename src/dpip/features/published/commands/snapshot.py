@@ -134,7 +134,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     use.add_argument(
         "--include-private",
         action="store_true",
-        help="Add the private packages in FILE.car to those of this home",
+        help="Add the private packages in FILE.car to those of this node",
     )
     use.add_argument(
         "--allow-project",
@@ -189,7 +189,7 @@ def _create(config: Settings, args: argparse.Namespace) -> None:
     _mention_repositories([*public, *private])
     if is_restricted := UpstreamSharing(config).is_restricted():
         sys.stderr.write(
-            "warning: upstream needs credentials, but a home that imports this snapshot shares it\n"
+            "warning: upstream needs credentials, but a node that imports this snapshot shares it\n"
             "hint: run `dpip config set share_upstream off` there first\n"
         )
     with opened(config.home) as archives:
@@ -203,13 +203,13 @@ def _create(config: Settings, args: argparse.Namespace) -> None:
                 output.OutputFile(args.output, private=bool(private) or is_restricted) as file,
             ):
                 written = write_car(snapshot, file, known, progress.show)
-    kubo.update_daemon(config, f"the snapshot {snapshot.root} is stored in this home")
+    kubo.update_daemon(config, f"the snapshot {snapshot.root} is stored on this node")
     summary = f"Made a snapshot of {_summary([*public, *private])}"
     summary += f", {len(private)} private" if private else ""
     if written is not None:
         summary += f"; wrote {format_size(written)} to {args.output}"
     elif not args.serve:
-        summary += "; it is in this home only, -o FILE.car writes it to a file"
+        summary += "; it is on this node only, -o FILE.car writes it to a file"
     made_for = sorted(
         {
             f"Python {task.python} on {platforms.platform_name(platforms.system_of(task.target))}"
@@ -486,8 +486,8 @@ def _check_private(
     ]
     if of_team:
         raise UsageError(
-            f"{path} has packages that come only from the team's node: {_names(of_team)}",
-            hint="import it into a home that is not a member of the team",
+            f"{path} has packages that come only from the team server: {_names(of_team)}",
+            hint="import it into a data directory that is not a member of the team",
         )
     try:
         for each in private:
@@ -498,8 +498,8 @@ def _check_private(
         # The usual hint is for the author of a release.
         raise FileExists(
             f"{path} is not imported: the private package {error.message}",
-            hint="the name keeps its content in this home, even after a deletion; use another home"
-            " (DPIP_HOME). For two builds in one new home, make one snapshot of both projects",
+            hint="the name keeps its content on this node, even after a deletion; use another"
+            " DPIP_HOME. To import two builds there, make one snapshot of both projects",
         ) from None
 
 
@@ -525,7 +525,7 @@ def _remove(config: Settings, args: argparse.Namespace) -> None:
     with opened(config.home) as archives:
         was_made = archives.pins.remove(CID.parse(gone.root), PIN)
     if was_made:
-        kubo.update_daemon(config, f"the snapshot {gone.root} is removed from this home")
+        kubo.update_daemon(config, f"the snapshot {gone.root} is removed from this node")
     if was_used or was_made:
         print_summary(
             "Removed the snapshot. Its packages stay in the cache; `dpip store gc --cache` empties"

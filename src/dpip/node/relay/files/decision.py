@@ -223,7 +223,7 @@ def _unlisted(query: FileQuery) -> FilePlan:
         return _missing_offline(query)
     if query.is_private and query.is_at_pypi:
         # PyPI must not learn a private name, nor send a stranger's file under it.
-        return _refuse(FileNotFound(f"{query.project!r} has another source than the public index"))
+        return _refuse(FileNotFound(f"{query.project!r} has another source than PyPI"))
     # A tool may have kept an extra index's page from before the name was private.
     is_chosen = query.way is WayIn.DIRECT_URL or query.has_explicit_index
     if query.is_private and not is_chosen and query.route not in query.indexes:

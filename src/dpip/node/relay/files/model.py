@@ -189,7 +189,7 @@ class SourceKind(enum.StrEnum):
 
     STORE = "store"
     PEERS = "peers"
-    """Other nodes, by the hash: a shared bucket, peers, then the team's node."""
+    """Other nodes, by the hash: a shared bucket, peers, then the team server."""
     HOST = "host"
     """The node downloads it from the URL."""
     STALE_COPY = "stale copy"

@@ -59,4 +59,4 @@ def run(args: argparse.Namespace) -> None:
             value = {"Name": path.name, "Hash": str(file.cid), "Size": str(file.tsize)}
             text = str(file.cid) if args.quiet else f"added {file.cid} {path.name}"
             print_value(args, value, text)
-    kubo.update_daemon(home_settings(), "added to this home")
+    kubo.update_daemon(home_settings(), "added to this node")

@@ -46,7 +46,7 @@ def import_(args: argparse.Namespace) -> None:
                 store.archives.pins.add(root)
             roots = [str(root) for root in reader.roots]
             print_value(args, {"Roots": roots}, "\n".join(roots))
-    kubo.update_daemon(home_settings(), "imported into this home")
+    kubo.update_daemon(home_settings(), "imported into this node")
 
 
 def export(args: argparse.Namespace) -> None:
