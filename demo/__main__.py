@@ -363,9 +363,7 @@ def main() -> int:
         return 130 if SIGNALS else 1
     except Interrupted:
         return 130
-    heading(
-        f"Done in {time.monotonic() - began:.0f} s. All nodes and their data directories are removed."
-    )
+    heading(f"Done in {time.monotonic() - began:.0f} s. All nodes and their data are removed.")
     return 0
 
 

@@ -34,6 +34,7 @@ def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LocalNo
         index.add("young", aged(wheel("young", "1.0"), 30), aged(wheel("young", "2.0"), 1))
         for version in ("1.0", "2.0"):
             index.add("desk", aged(wheel("desk", version, requires=[f"lamp=={version}"]), 30))
+        index.add("busy", *(aged(wheel("busy", f"{number}.0"), 1) for number in range(1, 6)))
         for name, value in (index.variables | {"NO_PROXY": "127.0.0.1"}).items():
             monkeypatch.setenv(name, value)
         monkeypatch.setenv("no_proxy", "127.0.0.1")
@@ -162,3 +163,10 @@ def test_the_cooldown_applies_although_uv_has_cached_the_page(
         assert "+ young==2.0" in run(*uv, "direct")[1]
         assert "+ young==1.0" in run(*through_node, "guarded")[1]
         assert "+ young==1.0" in run(*through_node, "offline", "--offline")[1]
+
+
+def test_the_hint_does_not_guess_among_many_releases_in_cooldown(running: LocalNode) -> None:
+    assert install("uv", running, "busy==1.0")[0] == 1
+    status = command(running.home, "status")
+    assert "2 more withheld" in status
+    assert "dpip rules allow busy==VERSION" in status
