@@ -337,7 +337,10 @@ def check(form: UploadForm, path: Path, grant: TokenPermissions) -> Upload:
             f"the file belongs to {distribution.name!r}, not to {form.first('name')!r}"
         )
     if not grant.covers(distribution.name):
-        raise UploadForbidden(f"this token is not valid for {distribution.name!r}")
+        raise UploadForbidden(
+            f"this token is not valid for {distribution.name!r}",
+            hint="create one with `dpip private token add NAME --project PROJECT`",
+        )
     attestations = _attestations(form.first("attestations"))
     return Upload(
         distribution, path, form.size, form.sha256, grant.owner, attestations,

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 MEMBERS_MARK = "members"
 """The mark in the catalog under which a team's server keeps the list of its members."""
-WAITING = "this node has gone back to an earlier state, and sends its team no rules"
+WAITING = "this server was restored, and sends no rules to its members until you resume it"
 RESUME_HINT = "see what it has lost with `dpip team`, and then run `dpip team resume`"
 
 

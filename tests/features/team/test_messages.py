@@ -89,9 +89,7 @@ def test_a_member_lists_the_teams_packages_and_blocks_only_for_itself(server: Lo
     assert names == [f"acme_tool-{version}-py3-none-any.whl" for version in ("1.0", "2.0")]
     assert listed.stderr == ""
     block = ("block", "demo", "--why", "steals")
-    assert (
-        f"machine only. For the whole team, run it on its node, {server.url}" in dpip(*block).stdout
-    )
+    assert f"machine only. For the whole team, run it on {server.url}" in dpip(*block).stdout
     assert "machine only" not in dpip(*block, "--home", str(server.home)).stdout
 
 

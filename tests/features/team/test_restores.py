@@ -408,10 +408,10 @@ def test_the_owner_sees_what_was_lost_and_a_revoked_token_stays_revoked(tmp_path
             assert (doctor.returncode, "dpip team resume" in doctor.stdout) == (1, True)
             assert "dpip team resume" in command(home, "block", "idna", "--why", "later")
             overview = command(home, "team")
-            assert "keeps its own" in overview
+            assert "using its last rules" in overview
         for shown in (overview, command(home, "team", "resume")):
-            assert "taken back: block six==1.16.0 (incident)" in shown
-            assert "taken back: the revocation of the token bob" in shown
+            assert "recovered: block six==1.16.0 (incident)" in shown
+            assert "recovered: the revocation of the token bob" in shown
         with nodes.node(home, *flags, port=port):
             assert "its rules are current" in command(laptop, "status")
             assert "status: ok" in command(home, "status")

@@ -227,7 +227,7 @@ def about_open_shells(restored: Iterable[str]) -> list[str]:
     if not any(Path(name).name == shell_files.SCRIPT_NAME for name in restored):
         return []
     # It stops if the variables name an index that was in uv.toml, such as a team's.
-    return [f"note: in open shells, uv stops or asks the node until `unset {PROXY_VARIABLE}`"]
+    return [f"note: in open shells, run `unset {PROXY_VARIABLE}`, or uv may fail"]
 
 
 def _public_hosts(config: Settings) -> PublicHosts:

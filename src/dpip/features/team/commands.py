@@ -122,7 +122,10 @@ def own_url(loaded: Settings, listening: str) -> str:
 
 
 def _join(args: argparse.Namespace) -> Result:
-    invitation = Invitation.parse(args.invitation or os.environ.get(VARIABLE, ""))
+    if not (given := args.invitation or os.environ.get(VARIABLE)):
+        hint = "ask for one: `dpip invite NAME` prints it on the team server"
+        raise UsageError(f"no invitation was given, and {VARIABLE} is empty", hint=hint)
+    invitation = Invitation.parse(given)
     # The node that is started below must not take it from here: `leave` could not undo that.
     os.environ.pop(VARIABLE, None)
     loaded = settings.load()
@@ -238,7 +241,7 @@ def _about_tools(done: dict[str, Any]) -> list[str]:
     tools = dict.fromkeys(each["tool"] for each in done["changed"] if each["tool"] != SHELLS)
     line = f"set up:  {', '.join(tools) or 'nothing'}"
     if tools.keys() - {"pip"}:
-        line += " (keep their settings secret)"
+        line += " (their settings now contain a token)"
     if done["uv"] and (command := done["uv"]["command"]):
         line += f"; for uv, open a new shell or run `{command}`"
     return [line, *setup.describe_problems(done)]
@@ -353,7 +356,7 @@ def _leave(_: argparse.Namespace) -> Result:
     with Databases(home) as databases:
         forget_senders(databases.catalog, lambda name: not name.startswith(TEAM_SENDER)).result()
     lines = [
-        f"Left {url}: its rules no longer apply, and its names may come from PyPI",
+        f"Left {url}: its rules no longer apply, and its private names may now come from PyPI",
         "Deleted the pages that came from it: run `dpip prefetch` before you install offline",
     ]
     lines += [*(f"Restored {name}" for name in restored), *setup.about_open_shells(restored)]

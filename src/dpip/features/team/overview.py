@@ -46,7 +46,7 @@ class Member(msgspec.Struct, frozen=True):
         if not self.is_invited:
             return "invitation ended"
         if self.has_current_rules is None:
-            return "keeps its own"
+            return "using its last rules"
         return "current" if self.has_current_rules else "outdated"
 
 

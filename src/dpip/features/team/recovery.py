@@ -48,11 +48,11 @@ class Recovery(msgspec.Struct, frozen=True):
 
     def details(self) -> list[str]:
         """Return what was lost, as lines for people."""
-        lines = [f"taken back: {text}" for text in self.taken_back]
+        lines = [f"recovered: {text}" for text in self.taken_back]
         if self.lost_cooldown:
             cooldown = format_days(self.lost_cooldown)
             lines.append(f"lost: a cooldown of {cooldown}, which `dpip team resume` sets again")
-        lines += [f"to repeat: {text}" for text in self.to_repeat]
+        lines += [f"still missing: {text}" for text in self.to_repeat]
         lines = lines or ["So far, no member has returned anything that this node lacks."]
         if self.backup_created is not None:
             lines.insert(0, f"backup: made at {moment(self.backup_created)}")

@@ -113,7 +113,7 @@ def _resume(loaded: settings.Settings, *, as_json: bool) -> None:
         lines = [
             *recovery.details(),
             "Resumed: this node sends rules to its members again.",
-            "Members that connect later still return their private names and blocks.",
+            "Lost rules are also recovered from members that connect later.",
             "Repeat the lost uploads and invitations, and check `dpip private token list`.",
         ]
     print_result({"recovery": seen}, *lines, as_json=as_json, is_prose=True)

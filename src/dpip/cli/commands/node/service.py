@@ -16,7 +16,9 @@ if TYPE_CHECKING:
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the commands."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
-    actions.add_parser("install", help="Start the node now, and at each login")
+    actions.add_parser(
+        "install", help="Start the node now and at each login; as root, at each boot"
+    )
     actions.add_parser("uninstall", help="Stop the node, and do not start it at login")
 
 

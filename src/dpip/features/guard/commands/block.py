@@ -73,7 +73,7 @@ def run(args: argparse.Namespace) -> int:
     ]
     if loaded.team:
         url = Invitation.parse(loaded.team).url
-        note = f"This applies on this machine only. For the whole team, run it on its node, {url}."
+        note = f"This applies on this machine only. For the whole team, run it on {url}."
         lines.insert(1, note)
     print_result(msgspec.to_builtins(rule_entries), *lines, as_json=args.json, is_prose=True)
     return 0

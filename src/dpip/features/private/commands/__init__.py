@@ -235,7 +235,7 @@ def _add_token(home: Path, args: argparse.Namespace) -> None:
     token = add_token(home, args.name, args.project, args.expires)
     print_result(token, token["secret"], as_json=args.json)
     if not args.json:
-        usage = "user name __token__, this password; shown only once"
+        usage = "use it as the password of the user __token__; it is shown only once"
         sys.stderr.write(f"token {token['id']}: {usage}\n")
 
 
