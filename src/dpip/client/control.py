@@ -442,7 +442,7 @@ def wait_for(home: Path, seconds: float | None = None) -> RunningNode | None:
 @contextlib.contextmanager
 def _announcing_slow_start() -> Iterator[None]:
     """Tell the user what the command is waiting for, if the block takes more than a moment."""
-    message = "dpip: starting the node; this takes longer than usual, please wait\n"
+    message = "dpip: starting the node, please wait\n"
     seconds = Timeouts.from_environment().silent_node_start
     timer = threading.Timer(seconds, sys.stderr.write, [message])
     timer.start()

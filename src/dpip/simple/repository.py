@@ -85,7 +85,7 @@ class NoResponse(UpstreamUnavailable):
     """The upstream index does not respond at all."""
 
     default_hint = (
-        "stored packages can still be installed; check the network, and run `dpip node stop` if"
+        "stored packages can still be installed; check the network, and run `dpip node restart` if"
         " your proxy or certificates have changed"
     )
 

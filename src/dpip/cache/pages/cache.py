@@ -198,7 +198,7 @@ class PageCache:
             case FreshnessDecision.OFFLINE:
                 unknown = ProjectNotFound(
                     f"project {name!r} is not stored, and the node is offline",
-                    hint="offline, only projects that were requested before can be installed",
+                    hint="install or prefetch it once while you are connected",
                 )
                 return self._during_outage(lookup, otherwise=unknown)
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
-    text = "Only list the ways to install to which blocks and other rules do not apply"
+    text = "List only the ways to install that bypass blocks and other rules"
     parser.add_argument("--gaps", action="store_true", help=text)
     add_json(parser)
 

@@ -60,14 +60,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         ("global", "Set up all users of this machine or container image"),
     ):
         scopes.add_argument(f"--{name}", dest="scope", action="store_const", const=name, help=text)
-    parser.add_argument("--undo", action="store_true", help="Undo this, everywhere or for a scope")
+    parser.add_argument(
+        "--undo", action="store_true", help="Undo the setup; limit that with --user or --global"
+    )
     parser.add_argument("--dry-run", action="store_true", help="Only print what would change")
     parser.add_argument("--port", type=int, help="Port of the node (default: one that is free)")
     parser.add_argument(
         "--uv",
         choices=[way.value for way in UvWay],
-        help="Tell uv by variables of your shells (default), or by its file uv.toml, which needs no"
-        f" shell but {FILE_STOPS}",
+        help="Configure uv with environment variables (default), or only in the file uv.toml."
+        f" That needs no shell, but {FILE_STOPS}",
     )
     parser.add_argument("--no-service", action="store_true", help=NO_SERVICE_HELP)
     add_json(parser)
@@ -81,7 +83,7 @@ def run(args: argparse.Namespace) -> int:
         restored = [name for name, scope in record.files.items() if args.scope in {None, scope}]
         if not args.dry_run:
             undo(config.home, record, restored)
-        verb = "Would restore" if args.dry_run else "Restored"
+        verb = "Would restore" if args.dry_run else "Undid the changes to"
         lines = [f"{verb} {path}" for path in restored] or ["Nothing to undo"]
         lines += [] if args.dry_run else about_open_shells(restored)
         print_result({"restored": restored}, *lines, as_json=args.json, is_prose=True)
@@ -205,13 +207,13 @@ def _about_uv(scope: str, way: UvWay, indexes: Mapping[str, str]) -> dict[str, A
     command = shell_files.command_for(shell_files.script_path(scope, os.environ))
     shells, option = ("login shells", " --global") if scope == "global" else ("shells", "")
     reach = (
-        f"uv uses the node in new {shells}. In this one, and in scripts and CI jobs that no such"
-        f" shell starts, first run `{command}`"
+        f"uv uses the node in new {shells}. In this shell, in cron jobs and in CI,"
+        f" first run `{command}`"
     )
     older = f"a uv older than {FIRST_UV_TEXT} works as before, without the node and its rules"
     other_way = (
-        f"uv will warn that proxy indexes are experimental. `dpip setup{option} --uv file` ends"
-        " that, and needs no shell, but it stops every older uv"
+        f"uv will warn that proxy indexes are experimental. `dpip setup{option} --uv file` turns"
+        " that warning off, but an older uv then fails"
     )
     notes = [reach, older, other_way]
     if setup.chosen_indexes(indexes):

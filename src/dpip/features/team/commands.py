@@ -359,5 +359,6 @@ def _leave(_: argparse.Namespace) -> Result:
         f"Left {url}: its rules no longer apply, and its private names may now come from PyPI",
         "Deleted the pages that came from it: run `dpip prefetch` before you install offline",
     ]
-    lines += [*(f"Restored {name}" for name in restored), *setup.about_open_shells(restored)]
+    lines += [f"Undid the changes to {name}" for name in restored]
+    lines += setup.about_open_shells(restored)
     return {"url": url, "restored": restored}, [*lines, *about_setup]

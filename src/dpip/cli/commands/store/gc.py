@@ -41,7 +41,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--cache",
         action="store_true",
-        help="Also delete downloaded packages that are not pinned by name",
+        help="Also delete downloaded packages that you have not pinned",
     )
     parser.add_argument(
         "--deleted",

@@ -123,7 +123,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--include-private",
         action="store_true",
-        help="Write private packages and those of other indexes into the file, too",
+        help="Also include private packages, and those from indexes that are not public",
     )
     show = actions.add_parser("show", help="List the packages in a snapshot, and check its file")
     use = actions.add_parser("use", help="Install from a snapshot from now on; needs no network")
