@@ -204,7 +204,7 @@ def test_plain_uv_and_a_mirror_with_paths_of_its_own(place: Place) -> None:
 
             project = PYPROJECT.replace("demo", "mirrored")
             (place.folder / "pyproject.toml").write_text(project)
-            with pytest.raises(AssertionError, match="upstream has other paths; name upstream as"):
+            with pytest.raises(AssertionError, match=r"has other paths; .* name upstream as"):
                 place.run(uv, "lock", UV_NO_WRAP="1")
             assert not (place.folder / "uv.lock").exists()
             # The settings of `dpip setup` are in the user's file.

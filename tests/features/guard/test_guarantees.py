@@ -237,7 +237,9 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[CachedInd
     """The public index of a user with empty caches, whose system has no service manager."""
     (tmp_path / "bin").mkdir()
     (tmp_path / "bin" / "systemctl").symlink_to("/bin/false")
-    paths = [str(tmp_path / "bin"), str(require("uv").parent), os.environ["PATH"]]
+    # Not uv's whole folder: dpip would use the old pip in it, which has a cache of its own.
+    (tmp_path / "bin" / "uv").symlink_to(require("uv"))
+    paths = [str(tmp_path / "bin"), os.environ["PATH"]]
     with CachedIndex(folder=tmp_path) as fixture:
         for name, value in {
             **fixture.variables, "HOME": str(tmp_path / "user"), "PATH": os.pathsep.join(paths),

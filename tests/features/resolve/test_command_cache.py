@@ -243,7 +243,7 @@ def test_secrets_are_not_cached(
         assert not path.is_file() or b"s3cret" not in path.read_bytes()
 
 
-@pytest.mark.parametrize("setting", sorted(SECRETS - {"team"}))
+@pytest.mark.parametrize("setting", sorted(SECRETS - {"team", "database_url"}))
 def test_secret_settings_are_not_cached(
     index: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, setting: str
 ) -> None:
@@ -255,11 +255,18 @@ def test_secret_settings_are_not_cached(
         assert not path.is_file() or b"s3cret" not in path.read_bytes()
 
 
-def test_nothing_is_cached_with_an_invitation_in_a_variable(
-    monkeypatch: pytest.MonkeyPatch,
+@pytest.mark.parametrize(
+    ("variable", "value"),
+    [
+        ("DPIP_TEAM", Invitation("https://team.example", "0" * 64, "s3cret").text),
+        ("DPIP_DATABASE_URL", "postgresql://db.example/dpip?password=s3cret"),
+    ],
+)
+def test_nothing_is_cached_with_a_team_in_a_variable(
+    monkeypatch: pytest.MonkeyPatch, variable: str, value: str
 ) -> None:
     assert warm._key(["app"]) is not None
-    monkeypatch.setenv("DPIP_TEAM", Invitation("https://team.example", "0" * 64, "s3cret").text)
+    monkeypatch.setenv(variable, value)
     assert warm._key(["app"]) is None
 
 

@@ -28,7 +28,7 @@ _NAMED = frozenset(
     {"HOME", "USERPROFILE", "VIRTUAL_ENV", "CONDA_PREFIX", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"}
     | {"CONDA_DEFAULT_ENV"}
 )
-_SECRETS = frozenset({"DPIP_CLUSTER_SECRET", "DPIP_DATABASE_URL"})
+_SECRETS = frozenset({"DPIP_CLUSTER_SECRET"})
 """The variables of `settings.SECRETS` that change no result. That module is too slow to import."""
 
 
@@ -114,6 +114,8 @@ def _key(argv: "Sequence[str]") -> str | None:
     inputs = [*variables, *argv]
     if "--" in argv or any("@" in each for each in inputs):
         return None
+    if os.environ.get("DPIP_DATABASE_URL"):
+        return None  # Another server may change the rules, and no local file would show that.
     machine = tuple(os.uname()) if hasattr(os, "uname") else (sys.platform,)
     program = (_FORMAT, __version__, sys.version)
     return "\0".join((*program, sys.prefix, *machine, *_pythons(), *inputs))
