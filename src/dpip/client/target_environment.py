@@ -79,7 +79,7 @@ def pip_command(
         if name in _NEED_ENVIRONMENT and options.isdisjoint(_NO_ENVIRONMENT_OPTIONS):
             raise NoEnvironment("no virtual environment found")
         python = Path(sys.executable)
-    if not _is_chosen(python, environ) and _is_tracked(Path(".venv")):
+    if not _is_chosen(python, environ) and is_tracked(Path(".venv")):
         raise NoEnvironment(
             ".venv is tracked by git, so it may have come with the repository",
             hint="activate it if you trust it, or create another one",
@@ -266,18 +266,18 @@ def _recorded_version(folder: Path) -> str:
     raise NoEnvironment(f"{folder} does not say which version of Python it has", hint=hint)
 
 
-def _is_tracked(path: Path) -> bool:
-    """Return whether git tracks something at or below a path in the current folder."""
+def is_tracked(path: Path) -> bool:
+    """Return whether git tracks something at or below a path."""
     # Left to itself, git would also take a committed folder for a repository, with its settings.
-    here = Path.cwd()
-    root = next((each for each in (here, *here.parents) if (each / ".git").exists()), None)
+    parents = path.absolute().parents
+    root = next((each for each in parents if (each / ".git").exists()), None)
     # Commands that install keep relative entries in PATH.
     git = find_program("git", path=os.pathsep.join(filter(os.path.isabs, os.get_exec_path())))
     if root is None or git is None or not path.exists():
         return False
     command = [git, f"--git-dir={root / '.git'}", f"--work-tree={root}"]
-    command += ["-c", "core.fsmonitor=", "ls-files", "--", f":(icase){path}"]
-    listed = subprocess.run(command, capture_output=True, check=False).stdout
+    command += ["-c", "core.fsmonitor=", "ls-files", "--", f":(icase){path.name}"]
+    listed = subprocess.run(command, cwd=path.parent, capture_output=True, check=False).stdout
     return bool(listed)
 
 

@@ -181,7 +181,65 @@ def test_a_repair_keeps_what_pip_has_done_since_the_kill(
     assert expected[-3:] in (outdated.site / "lamp/__init__.py").read_text()
 
 
-@pytest.mark.parametrize("path", ["../precious", "link/precious", "link/..", ".git/hooks"])
+def test_a_repair_keeps_the_files_of_others_in_a_folder_that_was_new(
+    sides: Sides, index: FixtureIndex
+) -> None:
+    """With --user, that folder may be ~/.local/share."""
+    index.add("desk", wheel("desk", "1.0", files={"desk-1.0.data/data/share/desk/icon": b""}))
+    before = sides.files()
+    moments = killed_at_each_move(sides, lambda: sides.by_dpip("install", "--no-compile", "desk"))
+    go_back_to(moments[-1], sides)
+    (sides.prefix / "share/diary").touch()
+    subprocess.run([sides.python, "-Ic", "import desk"], check=True)  # It writes bytecode.
+    assert staging.repair([str(sides.python)], {})
+    assert sides.files().keys() - before.keys() == {"venv/share", "venv/share/diary"}
+
+
+@pytest.mark.full
+def test_a_package_that_is_uninstalled_after_a_kill_does_not_come_back(outdated: Sides) -> None:
+    go_back_to(killed_at_each_move(outdated, lambda: outdated.by_dpip(*UPGRADE))[-1], outdated)
+    assert dpip("uninstall", "-y", "lamp", VIRTUAL_ENV=str(outdated.prefix)).returncode == 0
+    outdated.by_dpip("install", "bulb")
+    assert not list(outdated.site.glob("lamp*"))
+
+
+def test_old_files_that_cannot_be_deleted_do_not_end_the_fast_path(outdated: Sides) -> None:
+    """Such as bytecode that root has written, or files on NFS that are still open."""
+    unlink = os.unlink
+
+    def refusing(path: str, **options: Any) -> None:
+        if Path(path).name == "gone.py":
+            raise PermissionError
+        unlink(path, **options)
+
+    with patch("os.unlink", refusing):
+        first = outdated.by_dpip("install", "lamp==1.0")
+        assert not outdated.by_dpip("install", "bulb==1.0").fallback_to_pip
+    assert "cannot delete" in first.output
+
+
+def test_a_journal_that_came_with_a_repository_is_not_obeyed(sides: Sides) -> None:
+    clone = sides.folder / "clone"
+    (clone / STAGING_FOLDER).mkdir(parents=True)
+    (clone / STAGING_FOLDER / "x").write_text("planted")
+    entry = json.dumps(["remove", f"{STAGING_FOLDER}/x", ".env"])
+    (clone / staging.JOURNAL).write_text(f"{entry}\n")
+    subprocess.run(["sh", "-c", "git init -q && git add ."], cwd=clone, check=True)
+    (clone / ".env").write_text("the user's")
+    with pytest.raises(staging.RepairFailed, match="tracked by git"):
+        sides.by_dpip("download", "bulb", "-d", "clone")
+    assert (clone / ".env").read_text() == "the user's"
+
+
+def test_a_planted_lock_creates_nothing_outside(sides: Sides) -> None:
+    (sides.prefix / f"{STAGING_FOLDER}.lock").symlink_to(sides.folder / "nologin")
+    assert sides.by_dpip("install", "bulb").fallback_to_pip
+    assert not (sides.folder / "nologin").exists()
+
+
+@pytest.mark.parametrize(
+    "path", ["../precious", "link/precious", "link/..", ".git/hooks", "inner/.git/hooks"]
+)
 def test_a_planted_journal_changes_nothing_outside(tmp_path: Path, path: str) -> None:
     (tmp_path / "precious").touch()
     (tmp_path / "clone" / STAGING_FOLDER).mkdir(parents=True)

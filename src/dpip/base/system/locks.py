@@ -57,7 +57,7 @@ def writing(path: Path) -> Iterator[None]:
             yield
     else:
         while True:
-            with path.open("ab") as file:
+            with open(path, "ab", opener=_open_no_link) as file:
                 try:
                     fcntl.flock(file, fcntl.LOCK_EX)
                     if not os.path.samestat(os.fstat(file.fileno()), path.stat()):
@@ -68,3 +68,8 @@ def writing(path: Path) -> Iterator[None]:
                     pass
                 yield
                 return
+
+
+def _open_no_link(path: str, flags: int) -> int:
+    """A link that has come with a repository could otherwise create a file anywhere."""
+    return os.open(path, flags | getattr(os, "O_NOFOLLOW", 0), 0o666)

@@ -17,9 +17,7 @@ from dpip.client.pip_commands import INSTALLS, LOCAL, command_name
 from dpip.client.target_environment import pip_command, pip_process
 from dpip.client.temporary_home import without_new_home
 from dpip.client.tool_run import run_through_node
-from dpip.client.without_node import (
-    NO_NODE,
-)
+from dpip.client.without_node import NO_NODE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -57,7 +55,7 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     if asks_help and name in {"install", "download"}:
         sys.stdout.write(_HELP.format(name=name))
         sys.stdout.flush()
-    elif name == "install" and command_table.repair_install(command, os.environ):
+    elif name in {"install", "uninstall"} and command_table.repair_install(command, os.environ):
         # The environment may have got its pip back.
         command = pip_command(name, arguments, os.environ)
     uses_no_index = not name or name in LOCAL or asks_help

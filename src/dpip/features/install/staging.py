@@ -10,15 +10,16 @@ the move has been made. So the undoing can itself be interrupted and begun again
 
 Between a kill and the repair, pip or uv may have installed something that relies on what they have
 found. Going back would then break their work. So the journal also lists the packages that dpip knew
-of. If there are others, only the package that was left half-way is put back.
+of. If there are others, only the package that was left half-way is put back. Likewise, a new folder
+such as `bin` may have got the files of others since. Those stay.
 
 The journal has one JSON list on each line. Paths are relative to the destination.
 
-    ["site", PATH]            a folder with .dist-info folders
-    ["known", DIGEST, …]      the RECORD files that were there, or were to be installed
-    ["package", NAME]         the following moves replace this package; without a name, it is done
-    ["remove", STAGED, PATH]  PATH is moved to STAGED
-    ["add", STAGED, PATH]     STAGED is moved to PATH
+    ["site", PATH]                  a folder with .dist-info folders
+    ["known", DIGEST, …]            the RECORD files that were there, or were to be installed
+    ["package", NAME]               the next moves replace this package; without a name, it is done
+    ["remove", STAGED, PATH]        PATH is moved to STAGED
+    ["add", STAGED, PATH, FILE, …]  STAGED is moved to PATH; a folder has these files in it
 """
 
 from __future__ import annotations
@@ -29,19 +30,20 @@ import hashlib
 import itertools
 import json
 import os
+import re
 import shutil
 import site
 import stat
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.base.system.files import inherited_ownership
 from dpip.base.system.locks import is_held, writing
 from dpip.base.system.places import environment_of
 from dpip.client.command_files import option_values
-from dpip.client.target_environment import STAGING_FOLDER, is_ours
+from dpip.client.target_environment import STAGING_FOLDER, is_ours, is_tracked
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.signals import Stopped
 from dpip.simple.names import normalize
@@ -64,6 +66,16 @@ class RepairFailed(DpipError):
         "remove the cause and run `dpip install` again; or delete the folder .dpip-staging there,"
         " and install with --force-reinstall"
     )
+
+
+class _Move(NamedTuple):
+    """An entry "add" or "remove" of the journal."""
+
+    kind: str
+    staged: Path
+    path: Path
+    files: frozenset[str]
+    """Those in a folder that is added, relative to it."""
 
 
 class FileTransaction:
@@ -132,10 +144,13 @@ class FileTransaction:
                 raise FallbackToPip(f"{path} would be replaced by another kind of file")
 
     def _write_moves(self, kind: str, moves: Sequence[tuple[Path, Path]]) -> None:
-        for _, path in moves:
+        entries = []
+        for staged, path in moves:
             if not _may_change(path, self.root):
                 raise FallbackToPip(f"dpip does not write to {path}")
-        self._write([[kind, *map(self._relative, move)] for move in moves])
+            files = _files_in(staged) if kind == "add" else ()
+            entries.append([kind, self._relative(staged), self._relative(path), *files])
+        self._write(entries)
 
     def _write(self, entries: Sequence[list[str]]) -> None:
         with (self.root / JOURNAL).open("a", encoding="ascii") as journal:
@@ -159,6 +174,7 @@ def staging(target: Path) -> Iterator[FileTransaction]:
         lock.unlink(missing_ok=True)
 
     with _created(root), writing(lock):
+        _refuse_planted_journal(root)
         try:
             if _roll_back(root):
                 sys.stderr.write(f"dpip: repaired {target} after an interrupted install\n")
@@ -212,6 +228,15 @@ def _created(target: Path) -> Iterator[None]:
                 each.rmdir()
 
 
+def _refuse_planted_journal(root: Path) -> None:
+    """Raise RepairFailed if a journal may be a stranger's, who could replace any file with it."""
+    if not (root / JOURNAL).is_file():
+        return
+    folder = root / STAGING_FOLDER
+    if folder.is_symlink() or not is_ours(folder) or is_tracked(folder):
+        raise RepairFailed(f"{folder} is a link, belongs to another user, or is tracked by git")
+
+
 def _roll_back(root: Path) -> bool:
     """Undo the journal, and delete the staging folder. Returns whether there was a journal."""
     has_journal = (root / JOURNAL).is_file()
@@ -219,21 +244,29 @@ def _roll_back(root: Path) -> bool:
         try:
             moves = _moves_to_undo(root)
             (root / _RESERVE).unlink(missing_ok=True)
-            for kind, staged, path in reversed(moves):
-                _undo(kind, root / staged, root / path, root)
+            for move in reversed(moves):
+                _undo(move, root)
             (root / JOURNAL).unlink()
         except (OSError, ValueError, TypeError) as error:
             raise RepairFailed(f"cannot undo an interrupted install in {root}: {error}") from None
-    shutil.rmtree(root / STAGING_FOLDER, ignore_errors=True)
+    _discard(root / STAGING_FOLDER)
     return has_journal
 
 
-def _moves_to_undo(root: Path) -> list[list[str]]:
-    if (root / STAGING_FOLDER).is_symlink() or not is_ours(root / STAGING_FOLDER):
-        raise ValueError("its folder is a link, or belongs to another user")
+def _discard(folder: Path) -> None:
+    """Delete the staging folder, or at least free its name for the next install."""
+    shutil.rmtree(folder, ignore_errors=True)
+    with contextlib.suppress(OSError):
+        if folder.exists():
+            # An old version may have bytecode that root has written.
+            rest = folder.rename(f"{folder}-{os.urandom(4).hex()}")
+            sys.stderr.write(f"dpip: warning: cannot delete {rest}, which is no longer needed\n")
+
+
+def _moves_to_undo(root: Path) -> list[_Move]:
     sites = []
     known = set()
-    moves: list[list[str]] = []
+    moves: list[_Move] = []
     unfinished: list[str] = []
     its_first_move = 0
     # The last line is empty, or was cut off before its move was made.
@@ -246,7 +279,8 @@ def _moves_to_undo(root: Path) -> list[list[str]]:
             unfinished = values
             its_first_move = len(moves)
         else:
-            moves.append([kind, *values])
+            staged, path, *files = values
+            moves.append(_Move(kind, root / staged, root / path, frozenset(files)))
     by_others = {name for digest, name in _packages_in(sites).items() if digest not in known}
     if not by_others:
         return moves
@@ -262,8 +296,9 @@ def _packages_in(sites: Iterable[Path]) -> dict[str, str]:
     return packages
 
 
-def _undo(kind: str, staged: Path, path: Path, root: Path) -> None:
-    # A journal may have come with a repository, so it is trusted no further than a wheel.
+def _undo(move: _Move, root: Path) -> None:
+    kind, staged, path, files = move
+    # A journal may have come with an archive of a project, so its paths are checked again.
     staged = Path(os.path.normpath(staged.parent.resolve() / staged.name))
     path = Path(os.path.normpath(path.parent.resolve() / path.name))
     if root / STAGING_FOLDER not in staged.parents or not _may_change(path, root):
@@ -272,14 +307,46 @@ def _undo(kind: str, staged: Path, path: Path, root: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         _move(staged, path)
     elif kind == "add" and not os.path.lexists(staged):
+        _take_back(path, staged, files)
+
+
+def _take_back(path: Path, staged: Path, files: frozenset[str]) -> None:
+    """Remove what was added at `path`, and note that by leaving something at `staged`."""
+    present = set(_files_in(path))
+    ours = {name for name in present if name in files or _source_of(name) in files}
+    if ours == present:
         try:
             path.rename(staged)
         except OSError as error:
-            if error.errno == errno.EXDEV:
-                shutil.rmtree(path)  # The kill was in an earlier layer of an image.
-            elif error.errno != errno.ENOENT:
+            # The kill was in an earlier layer of an image, or somebody has removed it already.
+            if error.errno not in {errno.EXDEV, errno.ENOENT} or path.is_symlink():
                 raise
-            staged.mkdir()
+        else:
+            return
+    for name in ours:
+        (path / name).unlink()
+    folders = {path / parent for name in (*files, *ours) for parent in Path(name).parents}
+    for folder, _, _ in os.walk(path, topdown=False):
+        if Path(folder) in folders:
+            with contextlib.suppress(OSError):  # It is not empty.
+                Path(folder).rmdir()
+    staged.mkdir()
+
+
+def _files_in(folder: Path, prefix: str = "") -> Iterator[str]:
+    """Yield the files and links below a folder, relative to it. A file or a link has none."""
+    if folder.is_symlink() or not folder.is_dir():
+        return
+    for entry in list(os.scandir(folder)):
+        if entry.is_dir(follow_symlinks=False):
+            yield from _files_in(Path(entry), f"{prefix}{entry.name}/")
+        else:
+            yield prefix + entry.name
+
+
+def _source_of(bytecode: str) -> str:
+    """Return the module whose import writes a file. Other names stay as they are."""
+    return re.sub(r"__pycache__/([^./]+)[^/]*\.pyc$", r"\1.py", bytecode)
 
 
 def _may_change(path: Path, root: Path) -> bool:
@@ -287,7 +354,7 @@ def _may_change(path: Path, root: Path) -> bool:
     return (
         bool(parts)
         and not parts[0].lower().startswith(STAGING_FOLDER)
-        and parts[0].lower() != ".git"
+        and ".git" not in map(str.lower, parts)
     )
 
 
