@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import os
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from unittest.mock import patch
@@ -153,6 +154,29 @@ def test_a_build_is_not_repeated_when_pip_takes_over(sides: Sides, pip: str, wan
     assert (sides.site / "room-1.0.dist-info/INSTALLER").read_text() == "pip\n"
     assert (sides.folder / "room/builds").read_text() == "x"
     assert sides.files() == expected
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("pip", ["pip"])
+@pytest.mark.parametrize("option", ["--target=room/out", "--target=room", "--prefix=room/out"])
+def test_a_build_sees_no_folder_that_pip_would_create_later(sides: Sides, option: str) -> None:
+    """setuptools would take `out` for the project's package, and leave its only module out."""
+    write_project(sides.folder / "room", wheel("room", "1.0"))
+    done = sides.by_dpip("install", "./room", option, "--no-build-isolation")
+    assert "inside a project" in done.fallback_to_pip
+    assert not (sides.folder / "room/builds").exists()
+    assert not (sides.folder / "room/out").exists()
+
+
+def test_a_user_site_that_another_install_has_just_created(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    sides = Sides(tmp_path, "pip", "python", is_virtual=False)
+    shutil.rmtree(tmp_path / "user")
+    # Both get the same answer of the probe, like two commands that start together.
+    for pin in ("bulb==1.0", "bulb==2.0"):
+        sides.by_dpip("install", "--user", pin, "-i", index.url)
+    assert len(list(tmp_path.glob("user/**/bulb-*.dist-info"))) == 1
 
 
 @pytest.mark.full

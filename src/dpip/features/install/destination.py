@@ -35,6 +35,7 @@ class Destination(NamedTuple):
         Raises FallbackToPip if it does so in a way that dpip does not.
         """
         folder = old.path.parent.resolve()
+        # pip compares the text, so for it /opt/venv-2 is inside /opt/venv.
         if python.is_virtual and not str(folder).startswith(os.path.realpath(python.prefix)):
             return False  # It is inherited from the system, and only gets hidden.
         if folder not in self.sites():

@@ -164,6 +164,7 @@ class _Job:
     def install(self, destination: Destination) -> int:
         """Install what is missing or has to be replaced; return the number of packages."""
         options = self._options
+        self._check_destination(destination)
         environment = installed_in(self._python.path)
         if destination.kind != "target" and not options.get("ignore-installed"):
             self._installed = environment
@@ -198,6 +199,21 @@ class _Job:
         if is_root and not self._python.is_virtual and options.get("root-user-action") != "ignore":
             self._say(messages.AS_ROOT, WARNING)
         return len(new)
+
+    def _check_destination(self, destination: Destination) -> None:
+        """Raise FallbackToPip if the probe's answer is outdated, or a build would see our files."""
+        if destination.kind == "user":
+            # Python has the user's site on its path only if that folder existed at its start.
+            imported = {Path(folder).resolve() for folder in self._python.path}
+            if any(site.exists() and site not in imported for site in destination.sites()):
+                raise FallbackToPip("another install has just created the user's site")
+        elif destination.kind in {"target", "prefix"}:
+            # pip creates nothing there before the build, and setuptools would take a new folder
+            # for a package of the project.
+            places = [_place(wanted) for wanted, _ in self._wanted.direct]
+            projects = [local_path(url).resolve() for url in places if url.startswith("file:")]
+            if any(map(self._transaction.root.is_relative_to, projects)):
+                raise FallbackToPip(f"{destination.root} is inside a project that has to be built")
 
     # Choosing and downloading
 

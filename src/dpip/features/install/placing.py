@@ -71,6 +71,7 @@ def place_in_target(
         _merge(trees[name], merged)
     names = dict.fromkeys((destination.scheme.purelib, destination.scheme.platlib))
     sites = [merged / name for name in names if (merged / name).exists()]
+    # pip compares the text of these paths, so it leaves out a data folder `li` as well as `lib`.
     data = [x for x in merged.iterdir() if not any(str(site).startswith(str(x)) for site in sites)]
     transaction.watch(destination.sites(), sites)
     warnings = []
