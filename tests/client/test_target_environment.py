@@ -67,6 +67,32 @@ def test_the_python_of_the_pip_on_path_comes_before_our_own(tmp_path: Path, scri
         target_python(environ, for_pip=True)
 
 
+def write_program(path: str, text: str = "") -> None:
+    """Write a script; by default, one that answers like a Python that is asked for its path."""
+    Path(path).parent.mkdir(parents=True, exist_ok=True)
+    Path(path).write_text(text or '#!/bin/sh\nprintf "$0"')
+    Path(path).chmod(0o755)
+
+
+def test_the_python_of_a_pip_is_not_guessed(tmp_path: Path) -> None:
+    for python in ("first/python3", "first/python3.11", "real/python3"):
+        write_program(python)
+    environ = {"PATH": f"{tmp_path}/first:{tmp_path}/bin"}
+    write_program("bin/pip", "#!/usr/bin/env python3.11\n")
+    assert target_python(environ, for_pip=True) == tmp_path / "first/python3.11"
+    write_program("bin/pip", '#!/bin/sh\nexec "$(dirname "$(realpath "$0")")/python3" -m pip "$@"')
+    with pytest.raises(NoEnvironment, match="first pip on PATH"):
+        target_python(environ, for_pip=True)
+    Path("bin/pip").symlink_to(Path("bin/pip").rename(tmp_path / "real/pip"))
+    assert target_python(environ, for_pip=True) == tmp_path / "real/python3"
+
+
+def test_the_doctor_names_the_python_of_the_pip_on_path(tmp_path: Path) -> None:
+    write_program("image/bin/python")
+    write_program("image/bin/pip", f"#!{tmp_path}/image/bin/python\n")
+    assert f"{tmp_path}/image/bin/python" in dpip("doctor", PATH=f"{tmp_path}/image/bin").stdout
+
+
 def test_a_pip_that_cannot_lock_is_replaced_for_that_command() -> None:
     venv.create(".venv", symlinks=True)
     [packages] = Path(".venv").glob("lib/*/site-packages")

@@ -28,9 +28,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, UsageError
-from dpip.base.http.pip_config import public_index_url, settings_on
+from dpip.base.http.pip_config import CONFIGURED_PYTHON, public_index_url, settings_on
 from dpip.base.http.urls import index_root, origin
 from dpip.base.system.locks import try_lock
+from dpip.base.system.places import environment_of
 from dpip.base.system.processes import is_in_foreground
 from dpip.base.system.programs import as_in_shell, find_program
 from dpip.client.proxy_process import serving
@@ -213,16 +214,19 @@ def proxy_variables(
 
 
 def as_activated(program: str, environ: Mapping[str, str]) -> Mapping[str, str]:
-    """Return `environ` with a program's virtual environment active, if that configures pip.
+    """Return `environ` with a program's environment active, if that configures pip.
 
     pip reads this configuration in any case, but `pip_config.py` only that of an active one.
     """
-    folder = Path(find_program(program) or program).absolute().parent.parent
+    path = Path(find_program(program) or program).absolute()
+    folder = environment_of(path)
     is_configured = any((folder / name).is_file() for name in ("pip.conf", "pip.ini"))
     # For other tools, the variable would also change where they install.
     is_pip = re.fullmatch(r"(?:python|pip)[\d.]*|pip-\w+", Path(program).name.removesuffix(".exe"))
     if is_pip and is_configured and (folder / "pyvenv.cfg").is_file():
         return {**environ, "VIRTUAL_ENV": str(folder)}
+    if is_pip and is_configured and path.name.startswith("python"):
+        return {**environ, CONFIGURED_PYTHON: str(path)}
     return environ
 
 

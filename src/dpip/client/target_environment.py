@@ -203,20 +203,29 @@ def _python_of(program: Path, environ: Mapping[str, str]) -> Path:
     if program.stem.startswith("python"):
         return program
     with suppress(OSError, subprocess.SubprocessError):
-        with program.open("rb") as script:
-            named = _INTERPRETER.search(script.read(2**18))
+        with program.open("rb") as file:
+            script = file.read(2**18)
+        named = _INTERPRETER.search(script)
         if named and (python := Path(os.fsdecode(named[1] or named[2]))).is_file():
             return python
-        # It is a shim, as of pyenv, or begins with `#!/usr/bin/env python`.
-        path = os.pathsep.join(
-            [str(program.parent), *filter(os.path.isabs, os.get_exec_path(environ))]
-        )
-        if not named and (shim := find_program("python3", path) or find_program("python", path)):
+        if not named and (shim := _python_command(program, script, environ)):
             code = "import os, sys; os.write(1, os.fsencode(sys.executable))"
             output = subprocess.check_output([shim, "-Ic", code], env=environ, timeout=60)
             if (python := Path(os.fsdecode(output.rpartition(b"\n")[2]))).is_file():
                 return python
     raise NoEnvironment(f"cannot find the Python of {program}, which is the first pip on PATH")
+
+
+def _python_command(pip: Path, script: bytes, environ: Mapping[str, str]) -> str | None:
+    """Return the program that starts the same Python as a pip whose script has no path of one."""
+    if by_env := re.match(rb"#! ?\S*/env ((?:python|pypy)[\w.]*)", script):
+        path = os.pathsep.join(filter(os.path.isabs, os.get_exec_path(environ)))
+        return find_program(by_env[1].decode(), path)
+    # A shim, as of pyenv, has one for Python beside it. One elsewhere on PATH may be any other.
+    # On Windows, conda has its Python above the scripts.
+    folders = [pip.parent, pip.resolve().parent, *[environment_of(pip)] * (os.name == "nt")]
+    found = (find_program(name, str(each)) for each in folders for name in ("python3", "python"))
+    return next(filter(None, found), None)
 
 
 def target_version(environ: Mapping[str, str]) -> str | None:
@@ -245,10 +254,8 @@ def _is_chosen(python: Path, environ: Mapping[str, str]) -> bool:
     """Return whether the user has chosen a Python, rather than dpip having found `./.venv`."""
     folders = (environ.get("VIRTUAL_ENV"), environ.get("CONDA_PREFIX"))
     active = [environment_program(folder).absolute() for folder in folders if folder]
-    if python != environment_program(".venv").absolute() or python in {
-        Path(sys.executable),
-        *active,
-    }:
+    is_local = python == environment_program(".venv").absolute()
+    if not is_local or python in {Path(sys.executable), *active}:
         return True
     return str(python.parent) in environ.get("PATH", "").split(os.pathsep)
 

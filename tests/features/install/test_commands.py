@@ -81,6 +81,12 @@ def test_a_newer_pip_is_accepted_for_a_year_unless_it_has_changed(
         known_pips.check(PipFacts(version, str(tmp_path), "", [], {}, [], [], "", {}))
 
 
+def whole_python_with_pip_script(prefix: Path) -> None:
+    whole_python(prefix)
+    (prefix / "bin/pip").write_text(f"#!{prefix}/bin/python\n")
+    (prefix / "bin/pip").chmod(0o755)
+
+
 class Installs:
     """Runs `dpip install` through a node, for an environment without pip, as from `uv venv`."""
 
@@ -166,9 +172,7 @@ def test_blocks_and_private_names_hold_for_each_target(tmp_path: Path, target: s
     if target == "venv":
         venv.create(python, symlinks=True)
     else:
-        whole_python(python)
-        (python / "bin/pip").write_text(f"#!{python}/bin/python\n")
-        (python / "bin/pip").chmod(0o755)
+        whole_python_with_pip_script(python)
     with (
         FixtureIndex() as index,
         node(Path(os.environ["DPIP_HOME"]), "--index-url", index.url) as running,
@@ -187,9 +191,30 @@ def test_blocks_and_private_names_hold_for_each_target(tmp_path: Path, target: s
             )  # fmt: skip
             assert "dpip has done the job" in done.stderr, done.stderr
         assert index.count("/simple/room/") == asked
-    place = tmp_path / "saved" if TARGETS[target] else python
+        place = tmp_path / "saved" if TARGETS[target] else python
+        assert str(place) in dpip("rules", "who-has", "lamp").stdout
     assert "2.0" in next(place.rglob("lamp/__init__.py")).read_text()
     assert "1.0" in next(place.rglob("room/__init__.py")).read_text()
+
+
+@pytest.mark.full
+@pytest.mark.process
+def test_the_pip_conf_of_a_python_that_only_path_selects(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    python = tmp_path / "python"
+    whole_python_with_pip_script(python)
+    (next(python.glob("lib/*/site-packages")) / "pip").symlink_to(OWN_PIP)
+    home = Path(os.environ["DPIP_HOME"])
+    monkeypatch.chdir(tmp_path)
+    with FixtureIndex() as public, FixtureIndex() as own, node(home, "--index-url", public.url):
+        own.add("lamp", wheel("lamp", "1.0"))
+        (python / "pip.conf").write_text(f"[global]\nindex-url = {own.url}\n")
+        for name in ("PIP_CONFIG_FILE", "VIRTUAL_ENV", "CONDA_PREFIX"):
+            monkeypatch.delenv(name, raising=False)
+        done = dpip("install", "lamp", PATH=f"{python}/bin", HOME=str(tmp_path))
+        assert done.returncode == 0, done.stderr
+        assert any(home.rglob("lamp-*.whl")), "it has come through the node"
 
 
 @pytest.mark.full_except("new")

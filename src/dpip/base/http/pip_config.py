@@ -88,7 +88,17 @@ _FILES = frozenset(
     | {"SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"}
 )
 """Variables that name a file."""
-_OF_ONE_COMMAND = ("PIP_", "UV_", "POETRY_", "PDM_", "VIRTUAL_ENV", "CONDA_PREFIX")
+CONFIGURED_PYTHON = "DPIP_CONFIGURED_PYTHON"
+"""The variable with a command's Python, if that has a pip.conf and cannot be activated."""
+_OF_ONE_COMMAND = (
+    "PIP_",
+    "UV_",
+    "POETRY_",
+    "PDM_",
+    "VIRTUAL_ENV",
+    "CONDA_PREFIX",
+    CONFIGURED_PYTHON,
+)
 """Prefixes of the variables that may be set for one command or one shell only."""
 
 
@@ -119,12 +129,12 @@ class PipSettings(NamedTuple):
 def environment_python(environ: Mapping[str, str] = os.environ) -> Path:
     """Return the Python whose pip is asked for its configuration.
 
-    The first of these that has pip: the active virtual environment, the conda environment, the
-    environment of dpip, Python on PATH.
+    The first of these that has pip: the active virtual environment, the conda environment,
+    `CONFIGURED_PYTHON`, the environment of dpip, Python on PATH.
     """
     folders = [environ.get("VIRTUAL_ENV"), environ.get("CONDA_PREFIX")]
     pythons = [environment_program(folder) for folder in folders if folder]
-    pythons.append(Path(sys.executable))
+    pythons += map(Path, filter(None, (environ.get(CONFIGURED_PYTHON), sys.executable)))
     # PATH is searched only if none of these has pip.
     on_path = (Path(program) for name in ("python3", "python") if (program := find_program(name)))
     for python in chain(pythons, on_path):
