@@ -254,3 +254,40 @@ def test_a_cached_file_that_is_gone_is_forgotten_completely(blank: Team) -> None
         assert "lost-archive" in blank.attempt("one", "store", "verify", **ALONE).stdout
         Limit(databases, 0).forget_lost(archives)
     blank.run("one", "store", "verify", **ALONE)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("engine", ["SQLite", "PostgreSQL"])
+def test_a_restored_home_misses_no_cached_file(team: Team, postgres: Postgres, engine: str) -> None:
+    server, backup = team.start("one"), str(team.folder / "nightly.tar")
+    team.publish(server)
+    assert versions(server, "lamp")
+    assert download(server, LAMP)[0] == 200
+    server.stop()
+    team.run("one", "store", "gc")
+    team.run("one", "node", "backup", backup)
+    variables = ALONE if engine == "SQLite" else {"DPIP_DATABASE_URL": postgres.database()}
+    team.run("restored", "node", "restore", backup, **variables)
+    team.run("restored", "store", "verify", **variables)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("catalog", ["has it", "has forgotten it"])
+def test_a_repair_forgets_an_upload_that_a_restore_has_dropped(
+    team: Team, postgres: Postgres, catalog: str
+) -> None:
+    server, backup = team.start("one"), str(team.folder / "nightly.tar")
+    team.run("one", "node", "backup", backup)
+    team.publish(server)
+    server.stop()
+    team.run("one", "store", "gc")
+    postgres.replace(team.database_url, postgres.database())
+    connect(team.archive_url).delete(f"uploads/{ACME.sha256}/archive")
+    team.run("restored", "node", "restore", backup)
+    if catalog == "has forgotten it":
+        with Databases(server.home) as databases:
+            databases.catalog.drop_archive(ACME.sha256).result()
+    found = team.attempt("one", "store", "verify")
+    assert "lost-archive" in found.stdout, found.stderr
+    team.run("one", "store", "verify", "--repair")
+    team.run("one", "store", "verify")

@@ -90,7 +90,7 @@ class Scan:
         for stored in (contents.listing(), contents.new()):
             for archive in stored:
                 if self._catalog.archive(archive.sha256) is None:
-                    self._check(archive, is_recorded=False)
+                    self._check(archive)
 
     def projects(self, names: Iterable[str]) -> None:
         """Check the archives of some projects, whichever index they are from."""
@@ -109,9 +109,7 @@ class Scan:
         elif self._catalog.read("PRAGMA quick_check(1)") != [("ok",)]:
             yield FileFinding("damaged-catalog", name, "stop the node and delete it; it is rebuilt")
 
-    def _check(
-        self, archive: ArchiveRecord | Archive | StoredArchive, *, is_recorded: bool = True
-    ) -> None:
+    def _check(self, archive: ArchiveRecord | Archive | StoredArchive) -> None:
         deep, sha256 = self._deep, archive.sha256
         if sha256 in self._skipped:
             return
@@ -130,7 +128,7 @@ class Scan:
         if finding is not None and finding.kind == LOST:
             if not (self._catalog.archive(sha256) or self._contents.find(sha256)):
                 return  # The node has removed it meanwhile.
-            if self._repair and is_recorded:
+            if self._repair:
                 self._contents.remove(sha256)
                 self._catalog.drop_archive(sha256).result()
                 self._on_discard(sha256)

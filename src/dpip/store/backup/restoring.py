@@ -27,7 +27,8 @@ from dpip.base.units import counted
 from dpip.base.unpack import unpack_tar
 from dpip.home import ENTRIES, Home, belongs_to_process, disk_errors
 from dpip.store.backup.manifest import BackupDamaged, BackupFailed, files_in, open_backup, verify
-from dpip.store.content_store import open_local_uploads
+from dpip.store.content_store import Limit, open_local_uploads, opened
+from dpip.store.databases import Databases
 from dpip.store.home_check import check_home
 from dpip.store.restores import note_restore
 from dpip.store.state import State, StateLost, require_postgres
@@ -80,7 +81,23 @@ def restore(source: Path, home: Path, progress: ShowProgress = lambda *_: None) 
             restored = _check(source, manifest, staging)
             if settings.has_database(home):
                 _move_to_database(staging, progress)
+            _forget_absent_cache(manifest, staging)
             return restored
+
+
+def _forget_absent_cache(manifest: Manifest, staging: Home) -> None:
+    """Forget the cached files that a backup has left out, so that they do not count as lost."""
+    # A single server keeps its list of the files in its bucket, which may be out of reach now.
+    lists_bucket = any(Path(name).is_relative_to(Home.bucket_lists) for name in manifest.files)
+    if lists_bucket or not (staging.catalog.exists() and staging.has_state()):
+        return
+    # This must not fail a restore. The node's maintenance does the same later.
+    with (
+        suppress(DpipError, OSError),
+        Databases(staging.root) as databases,
+        opened(staging.root) as archives,
+    ):
+        Limit(databases, 0).forget_lost(archives)
 
 
 def _move_to_database(staging: Home, progress: ShowProgress) -> None:
