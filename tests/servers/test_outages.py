@@ -10,6 +10,7 @@ from unittest.mock import patch
 import psutil
 import pytest
 from tests.ipfs.s3 import S3Server
+from tests.node.nodes import dpip_process
 from tests.node.uploading import upload
 from tests.servers.postgres import PASSWORD, Postgres, sql
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get, versions
@@ -66,6 +67,23 @@ def test_a_server_that_starts_without_the_database_serves_nothing(
         assert team.json(home, "status")["status"] == "not-ready"
     assert versions(server, "acme") == ["1.0"]
     assert get(server, "/readyz")[0] == 200
+
+
+@pytest.mark.full
+def test_the_doctor_fails_without_the_database(team: Team, postgres: Postgres) -> None:
+    team.start("one")
+    with postgres.stopped():
+        done = team.attempt("one", "doctor")
+    assert done.returncode == 1
+    assert "problem: Without the database" in done.stdout
+    team.run("one", "doctor")
+
+
+@pytest.mark.full
+def test_a_backup_without_the_database_warns_once(team: Team, postgres: Postgres) -> None:
+    with postgres.stopped():
+        done = dpip_process("node", "backup", str(team.folder / "b.tar"), **team.variables("first"))
+    assert (done.returncode, done.stderr.count("database is unavailable")) == (0, 1)
 
 
 def test_a_database_that_hangs_is_waited_for_only_once(team: Team, postgres: Postgres) -> None:

@@ -27,6 +27,7 @@ import sqlite3
 import threading
 import time
 from dataclasses import dataclass, replace
+from functools import cache
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
@@ -178,7 +179,7 @@ class State:
                 return  # The node serves nothing until the database is back.
             if for_node or not self.database_id():
                 raise
-            log.warning("%s; using this server's last copy of it", error.message)
+            _warn_of_outage(error.message)
 
     @property
     def version(self) -> object:
@@ -452,6 +453,12 @@ def database_url_missing(home: Path) -> WrongDatabase:
         hint="set it, and restart the node if it runs without it. To go back to SQLite, restore a"
         " backup into a new home",
     )
+
+
+@cache
+def _warn_of_outage(message: str) -> None:
+    """Warn only once: a command may open the state several times."""
+    log.warning("%s; using this server's last copy of it", message)
 
 
 def _discard_if_damaged(home: Home) -> None:

@@ -46,6 +46,7 @@ def run(args: argparse.Namespace) -> int:
     of_home = [examine(config) for examine in command_table.doctor_of_home()]
     node_url, problem = _node(config.home)
     of_home.insert(0, _losses(config.home, asks_node=bool(node_url and not problem)))
+    of_home.insert(0, _outages(config.home, node_url))
     record = SetupRecord.of(config.home)
     used = record.node or node_url or config.url
     tools = list(plain_tools(Path.cwd(), os.environ, used))
@@ -92,7 +93,7 @@ def run(args: argparse.Namespace) -> int:
 def _python() -> tuple[str | None, str]:
     """Return the Python for which `dpip install` would install here, or why there is none."""
     try:
-        python = target_python(os.environ)
+        python = target_python(os.environ, for_pip=True)
     except NoEnvironment as error:
         return None, error.message
     return (str(python), "") if python else (None, "no virtual environment here")
@@ -104,11 +105,26 @@ def _losses(home: Path, *, asks_node: bool) -> DoctorReport:
         losses = find_losses(home, control.admin(home) if asks_node else None)
     except DpipError as error:
         return DoctorReport({}, [f"warning: the home was not checked: {error.message}"])
-    lines = []
-    for problem in as_problems(losses):
-        lines += [f"problem: {problem['message']}", f"    hint: {problem['hint']}"]
+    lines = _lines(as_problems(losses))
     facts = {"state_problem": losses.state, "lost_uploads": list(map(asdict, losses.uploads))}
     return DoctorReport(facts, lines, failed=bool(lines))
+
+
+def _outages(home: Path, node_url: str | None) -> DoctorReport:
+    """Fail if the node cannot use its database or its bucket."""
+    try:
+        problems = control.readiness(home, node_url).get("problems", ()) if node_url else ()
+    except DpipError as error:
+        return DoctorReport({}, [f"warning: the node was not checked: {error.message}"])
+    outages = [problem for problem in problems if problem["part"] in {"database", "bucket"}]
+    return DoctorReport({"outages": outages}, _lines(outages), failed=bool(outages))
+
+
+def _lines(problems: list[dict[str, str]]) -> list[str]:
+    lines = []
+    for problem in problems:
+        lines += [f"problem: {problem['message']}", f"    hint: {problem['hint']}"]
+    return lines
 
 
 def _node(home: Path) -> tuple[str | None, str]:
