@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 import subprocess
 import sys
@@ -280,7 +281,8 @@ def test_a_repair_forgets_an_upload_that_a_restore_has_dropped(
     team.run("one", "node", "backup", backup)
     team.publish(server)
     server.stop()
-    team.run("one", "store", "gc")
+    with patch.dict(os.environ, team.variables("one")), opened(server.home) as archives:
+        archives.add(ACME.sha256, split=False)  # as the node's maintenance does
     postgres.replace(team.database_url, postgres.database())
     connect(team.archive_url).delete(f"uploads/{ACME.sha256}/archive")
     team.run("restored", "node", "restore", backup)
