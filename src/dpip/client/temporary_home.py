@@ -13,10 +13,11 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import NotRunning
+from dpip.base.errors import DpipError, NotRunning
 from dpip.base.system.files import is_mount_point
 from dpip.client import control
-from dpip.settings import find_home
+from dpip.client.environment import Children
+from dpip.settings import find_home, load
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -33,6 +34,7 @@ def without_new_home() -> Iterator[None]:
         before = {name: os.environ[name] for name in variables if name in os.environ}
         os.environ.update(variables)
         try:
+            _start_node()
             yield
         finally:
             for name in variables:
@@ -40,6 +42,15 @@ def without_new_home() -> Iterator[None]:
             os.environ.update(before)
             with contextlib.suppress(NotRunning):
                 control.stop(Path(folder))
+
+
+def _start_node() -> None:
+    """Start the node, and obey a signal only afterwards: one that is starting cannot be stopped."""
+    # The command tries again, and decides what a failure means.
+    with Children() as waiting, contextlib.suppress(DpipError):
+        control.ensure_running(load(for_node=True))
+    if waiting.signals:
+        raise SystemExit(128 + waiting.signals[0])
 
 
 def _is_wanted(home: Path) -> bool:

@@ -5,6 +5,9 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+import signal
+import subprocess
+import sys
 import sysconfig
 import venv
 from pathlib import Path
@@ -235,6 +238,23 @@ def test_no_cache_dir_leaves_packages_only_in_a_home_that_is_wanted(
         Installs(tmp_path, index).without_pip("--no-cache-dir", "lamp")
         assert any(tmp_path.rglob("*.whl")) == (home != "new")
         assert (tmp_path / "cache/home").exists() == (home != "new")
+
+
+@pytest.mark.full
+@pytest.mark.process
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_signal_while_its_node_starts_leaves_no_temporary_home(
+    tmp_path: Path, number: int
+) -> None:
+    code = (
+        "import runpy, signal; from dpip.client import control; wait = control._line;"
+        f"control._line = lambda *args: signal.raise_signal({number}) or wait(*args);"
+        "runpy.run_module('dpip', run_name='__main__')"
+    )
+    argv = [sys.executable, "-c", code, "install", "--no-cache-dir", "--no-index", "lamp"]
+    command = subprocess.run(argv, env={**os.environ, "TMPDIR": str(tmp_path)}, check=False)
+    assert command.returncode == 128 + number
+    assert not any(tmp_path.glob("dpip-home*"))
 
 
 @pytest.mark.process
