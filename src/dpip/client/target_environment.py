@@ -79,7 +79,7 @@ def pip_command(
         if name in _NEED_ENVIRONMENT and options.isdisjoint(_NO_ENVIRONMENT_OPTIONS):
             raise NoEnvironment("no virtual environment found")
         python = Path(sys.executable)
-    if not _is_chosen(python, environ) and _is_tracked(Path(".venv")):
+    if not _is_chosen(python, environ) and is_tracked(Path(".venv")):
         raise NoEnvironment(
             ".venv is tracked by git, so it may have come with the repository",
             hint="activate it if you trust it, or create another one",
@@ -203,20 +203,29 @@ def _python_of(program: Path, environ: Mapping[str, str]) -> Path:
     if program.stem.startswith("python"):
         return program
     with suppress(OSError, subprocess.SubprocessError):
-        with program.open("rb") as script:
-            named = _INTERPRETER.search(script.read(2**18))
+        with program.open("rb") as file:
+            script = file.read(2**18)
+        named = _INTERPRETER.search(script)
         if named and (python := Path(os.fsdecode(named[1] or named[2]))).is_file():
             return python
-        # It is a shim, as of pyenv, or begins with `#!/usr/bin/env python`.
-        path = os.pathsep.join(
-            [str(program.parent), *filter(os.path.isabs, os.get_exec_path(environ))]
-        )
-        if not named and (shim := find_program("python3", path) or find_program("python", path)):
+        if not named and (shim := _python_command(program, script, environ)):
             code = "import os, sys; os.write(1, os.fsencode(sys.executable))"
             output = subprocess.check_output([shim, "-Ic", code], env=environ, timeout=60)
             if (python := Path(os.fsdecode(output.rpartition(b"\n")[2]))).is_file():
                 return python
     raise NoEnvironment(f"cannot find the Python of {program}, which is the first pip on PATH")
+
+
+def _python_command(pip: Path, script: bytes, environ: Mapping[str, str]) -> str | None:
+    """Return the program that starts the same Python as a pip whose script has no path of one."""
+    if by_env := re.match(rb"#! ?\S*/env ((?:python|pypy)[\w.]*)", script):
+        path = os.pathsep.join(filter(os.path.isabs, os.get_exec_path(environ)))
+        return find_program(by_env[1].decode(), path)
+    # A shim, as of pyenv, has one for Python beside it. One elsewhere on PATH may be any other.
+    # On Windows, conda has its Python above the scripts.
+    folders = [pip.parent, pip.resolve().parent, *[environment_of(pip)] * (os.name == "nt")]
+    found = (find_program(name, str(each)) for each in folders for name in ("python3", "python"))
+    return next(filter(None, found), None)
 
 
 def target_version(environ: Mapping[str, str]) -> str | None:
@@ -245,10 +254,8 @@ def _is_chosen(python: Path, environ: Mapping[str, str]) -> bool:
     """Return whether the user has chosen a Python, rather than dpip having found `./.venv`."""
     folders = (environ.get("VIRTUAL_ENV"), environ.get("CONDA_PREFIX"))
     active = [environment_program(folder).absolute() for folder in folders if folder]
-    if python != environment_program(".venv").absolute() or python in {
-        Path(sys.executable),
-        *active,
-    }:
+    is_local = python == environment_program(".venv").absolute()
+    if not is_local or python in {Path(sys.executable), *active}:
         return True
     return str(python.parent) in environ.get("PATH", "").split(os.pathsep)
 
@@ -266,18 +273,18 @@ def _recorded_version(folder: Path) -> str:
     raise NoEnvironment(f"{folder} does not say which version of Python it has", hint=hint)
 
 
-def _is_tracked(path: Path) -> bool:
-    """Return whether git tracks something at or below a path in the current folder."""
+def is_tracked(path: Path) -> bool:
+    """Return whether git tracks something at or below a path."""
     # Left to itself, git would also take a committed folder for a repository, with its settings.
-    here = Path.cwd()
-    root = next((each for each in (here, *here.parents) if (each / ".git").exists()), None)
+    parents = path.absolute().parents
+    root = next((each for each in parents if (each / ".git").exists()), None)
     # Commands that install keep relative entries in PATH.
     git = find_program("git", path=os.pathsep.join(filter(os.path.isabs, os.get_exec_path())))
     if root is None or git is None or not path.exists():
         return False
     command = [git, f"--git-dir={root / '.git'}", f"--work-tree={root}"]
-    command += ["-c", "core.fsmonitor=", "ls-files", "--", f":(icase){path}"]
-    listed = subprocess.run(command, capture_output=True, check=False).stdout
+    command += ["-c", "core.fsmonitor=", "ls-files", "--", f":(icase){path.name}"]
+    listed = subprocess.run(command, cwd=path.parent, capture_output=True, check=False).stdout
     return bool(listed)
 
 
