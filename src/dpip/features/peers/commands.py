@@ -129,7 +129,7 @@ def _peer_line(row: dict[str, Any]) -> str:
     files = counted(row["files"], "file")
     directions = [
         _subscription(row["tells_us"], row["we_tell"]),
-        f"{row['waiting']} events waiting" if row["waiting"] else "",
+        f"events waiting: {row['waiting']}" if row["waiting"] else "",
         "trusted" if row["trusted"] else "",
     ]
     facts = [row["url"] or "no address", ", ".join(filter(None, directions))] if row["rid"] else []

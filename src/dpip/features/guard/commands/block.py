@@ -128,7 +128,9 @@ def _add(entry: RuleEntry, home: Path, *, is_member: bool) -> list[str]:
                 else "No node is running: members and peers get this after `dpip node start`."
             )
         elif action is Action.BLOCK and admin.get("is_private", subject=subject):
-            lines.append("The package is not public here, so only members are told, and no peers.")
+            lines.append(
+                "The package is private, so only members and other token holders are told."
+            )
     if action is Action.BLOCK:
         shown = f"'{subject}'" if subject.is_range else subject
         lines.append(
