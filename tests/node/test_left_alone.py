@@ -44,7 +44,6 @@ def test_a_renewed_certificate_is_loaded_and_a_broken_one_is_not(tmp_path: Path)
 
     port = free_port()
     with node(tmp_path / "home", "--offline", port=0, **with_tls(tmp_path, port)) as server:
-        until(lambda: listens(port))
         assert days_left() == 1
         self_signed(tmp_path, days=90)
         assert days_left() == 90
@@ -57,7 +56,7 @@ def test_plain_http_is_kept_to_loopback(tmp_path: Path) -> None:
     port, outside = free_port(), "127.0.0.2"
     variables = with_tls(tmp_path, port) | {"DPIP_HTTPS_ONLY": "on"}
     with node(tmp_path / "home", "--offline", "--host", outside, port=0, **variables) as server:
-        until(lambda: listens(port, outside))
+        assert listens(port, outside), "HTTPS listens by the time that the node is ready"
         assert not listens(urlsplit(server.url).port, outside)
         assert dpip("status", "--home", str(server.home)).returncode == 0
 

@@ -51,6 +51,8 @@ class Node:
         self._kept_pages = KeptPages(self.stored.state, self.stored.catalog)
         self._kept_at_commit = -1
         self._serving_https = asyncio.Lock()
+        self.https_tried = asyncio.Event()
+        """Set when the port for HTTPS listens, or when the first attempt at that has failed."""
         core.changes.after_reloading(self._remove_no_rules_mark)
         self._http = NodeApplication(core, extensions, launch or Launch())
         self.routes, self.application = self._http.routes, self._http.asgi
@@ -112,16 +114,23 @@ class Node:
         await asyncio.to_thread(self.stored.close)
 
     async def _serve_https(self) -> None:
-        async with self._serving_https:
-            await server.serve(
-                self.application,
-                host=self.settings.host,
-                port=self.settings.tls_port,
-                ready=lambda url: log.info("ready at %s", url),
-                stop=self.stop,
-                grace=self.settings.stop_timeout,
-                tls=self.core.certificate,
-            )
+        def ready(url: str) -> None:
+            log.info("ready at %s", url)
+            self.https_tried.set()
+
+        try:
+            async with self._serving_https:
+                await server.serve(
+                    self.application,
+                    host=self.settings.host,
+                    port=self.settings.tls_port,
+                    ready=ready,
+                    stop=self.stop,
+                    grace=self.settings.stop_timeout,
+                    tls=self.core.certificate,
+                )
+        finally:
+            self.https_tried.set()
 
     async def _find_private_blocks(self) -> None:
         """Find those that another process has added to the store, such as its maintenance."""

@@ -134,6 +134,12 @@ async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> No
     and DiskFull.
     """
     settings = node.settings
+
+    async def announce_after_https(url: str) -> None:
+        # A script that has started a server will connect to it right away.
+        await node.https_tried.wait()
+        on_ready(url)
+
     with contextlib.ExitStack() as until_stopped:
 
         def ready(url: str) -> None:
@@ -142,7 +148,10 @@ async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> No
                 process.node_record(settings.home, url, settings.stop_timeout)
             )
             log.info("ready at %s", url)
-            on_ready(url)
+            if node.core.certificate is None:
+                on_ready(url)
+            else:
+                until_stopped.callback(asyncio.create_task(announce_after_https(url)).cancel)
             node.start_background(url)
 
         try:

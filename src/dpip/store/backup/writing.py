@@ -114,9 +114,7 @@ class BackupWouldLoseData(BackupFailed):
     """An earlier backup is not replaced, because it may have what the data directory has lost."""
 
     slug = "backup-would-lose-data"
-    default_hint = (
-        "restore that backup; or, if nothing is missing, rename the file and back up again"
-    )
+    default_hint = "if that is intended, rename the file and back up again; otherwise restore it"
 
 
 class _HomeChanged(Exception):
