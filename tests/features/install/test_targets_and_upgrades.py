@@ -156,6 +156,16 @@ def test_a_build_is_not_repeated_when_pip_takes_over(sides: Sides, pip: str, wan
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("option", ["--target", "--prefix"])
+def test_a_build_does_not_see_the_new_destination(sides: Sides, option: str) -> None:
+    # setuptools would take that folder for the project's package, and leave out its module.
+    write_project(sides.folder, wheel("room", "1.0"))
+    with (sides.folder / "backend.py").open("a") as backend:
+        backend.write("import os; assert not os.path.exists('saved')")
+    sides.step("install", ".", option, "saved", "--no-build-isolation")
+
+
+@pytest.mark.full
 def test_no_binary(sides: Sides, index: FixtureIndex) -> None:
     index.add("bulb", source_archive("bulb-2.0", wheel("bulb", "2.0", files={"built.py": b""})))
     sides.step("install", "lamp", "--no-binary=:all:", "--only-binary=lamp", "--no-build-isolation")

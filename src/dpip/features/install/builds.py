@@ -55,18 +55,17 @@ class BuiltWheel(NamedTuple):
 
 
 class PipBuilds:
-    """Runs pip in the staging `folder`. Its methods raise FallbackToPip, Stopped and OSError."""
+    """Runs pip in temporary folders. Its methods raise FallbackToPip, Stopped and OSError."""
 
-    def __init__(self, examined: ExaminedCommand, folder: Path, kept: KeptBuilds) -> None:
+    def __init__(self, examined: ExaminedCommand, kept: KeptBuilds) -> None:
         self._command, self._options, _, _ = examined
-        self._folder = folder
         self._kept = kept
         self.warnings = ""
         """What pip has printed, such as that something is deprecated."""
 
     def build(self, wanted: Sequence[GivenOption]) -> dict[str, BuiltWheel]:
         """Return the wheels for some requirements, by the names of their projects."""
-        output = Path(tempfile.mkdtemp(dir=self._folder))
+        output = self._kept.new_folder()
         self._run(wanted, output=output)
         built = {}
         for path in output.glob("*.whl"):
@@ -79,7 +78,7 @@ class PipBuilds:
 
     def describe(self, wanted: Sequence[GivenOption]) -> dict[str, PackageMetadata]:
         """Return the metadata by name, building no more than `pip download` would."""
-        report, described = self._folder / "report.json", {}
+        report, described = self._kept.new_folder() / "report.json", {}
         self._run(wanted, "--dry-run", "--report", str(report))
         for fields in (each["metadata"] for each in json.loads(report.read_bytes())["install"]):
             written = CoreMetadata(
@@ -100,7 +99,7 @@ class PipBuilds:
             if each.place == "file"
         ]
         arguments = [arg for each in given if each.place == "argument" for arg in each.argv()]
-        with tempfile.TemporaryDirectory(dir=self._folder) as private:
+        with tempfile.TemporaryDirectory(prefix="dpip-") as private:
             requirements = Path(private, "requirements.txt")
             requirements.write_text("\n".join(lines), "utf-8-sig")
             arguments += ["--no-deps", "--ignore-installed", "--quiet", "--no-input"]

@@ -36,7 +36,7 @@ from dpip.base.system.files import user_id
 from dpip.base.units import counted, format_duration
 from dpip.cli.streams import print_summary
 from dpip.features.install import decision, messages, spelling
-from dpip.features.install.builds import PipBuilds, archive_requirement
+from dpip.features.install.builds import BuiltWheel, PipBuilds, archive_requirement
 from dpip.features.install.destination import Destination, destination_of
 from dpip.features.install.distributions import installed_in
 from dpip.features.install.environment import python_version
@@ -60,7 +60,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from dpip.features.install.distributions import PackageMetadata
-    from dpip.features.install.environment import ExaminedCommand
+    from dpip.features.install.environment import ExaminedCommand, PipFacts
     from dpip.features.install.fetching import DownloadedFile
     from dpip.features.install.with_pip import KeptBuilds
     from dpip.resolver import UserRequirement
@@ -76,7 +76,7 @@ INFO, WARNING, ERROR = 0, -1, -2
 """The lowest verbosity at which pip prints a message. Each `-q` is one less."""
 
 
-def run(examined: ExaminedCommand, builds: KeptBuilds) -> None:
+def run(examined: ExaminedCommand, kept: KeptBuilds) -> None:
     """Carry out a command that `decision.py` has accepted.
 
     Raises FallbackToPip, CannotWrite and RepairFailed.
@@ -91,12 +91,16 @@ def run(examined: ExaminedCommand, builds: KeptBuilds) -> None:
         wanted = WantedPackages(options, examined.pip, examined.command.environ)
         decision.check_options(wanted.options)
         decision.check_sources(wanted.options, examined.pip)
+        examined = examined._replace(options=wanted.options)
+        builds = PipBuilds(examined, kept)
+        # The destination may be inside a project, whose build must not find dpip's folders there.
+        built = _build_direct(examined, wanted, builds) if destination and wanted.direct else {}
         waiting = progress(options, "waiting")
         waiting.show(0, 0, f"another install into {target}")
         with closing(waiting), staging(target) as transaction:
             waiting.close()
-            job = _Job(examined._replace(options=wanted.options), wanted, transaction, builds)
-            count = job.install(destination) if destination else job.download(target)
+            job = _Job(examined, wanted, transaction, builds)
+            count = job.install(destination, built) if destination else job.download(target)
         if destination is None or destination.kind == "target":
             target.mkdir(parents=True, exist_ok=True)  # pip does so even if it stays empty
     except RepairFailed:
@@ -120,6 +124,39 @@ def run(examined: ExaminedCommand, builds: KeptBuilds) -> None:
         print_summary(f"{done} in {format_duration(time.monotonic() - began)}")
 
 
+def _build_direct(
+    examined: ExaminedCommand, packages: WantedPackages, builds: PipBuilds
+) -> dict[str, BuiltWheel]:
+    """Have the paths and URLs built. That takes long, so what can be checked is checked first."""
+    _, options, python, pip = examined
+    if options.get("require-hashes") or any(map(options.get, FOR_TAGS)):
+        raise FallbackToPip("a path or a URL is wanted with hashes, or for another platform")
+    always_builds = any(map(options.get, ("target", "ignore-installed", "force-reinstall")))
+    for wanted, _ in packages.direct:
+        place = _place(wanted)
+        is_remote_source = not place.startswith("file:") and not place.endswith(".whl")
+        if is_remote_source and not always_builds and _is_among(wanted, installed_in(python.path)):
+            raise FallbackToPip("a project from a URL is installed, so pip may need no build")
+        if wanted.editable and not _makes_editable_wheel(wanted.requirement.url, pip):
+            raise FallbackToPip("an editable project is a repository, or has no pyproject.toml")
+    return builds.build([given for _, given in packages.direct])
+
+
+def _is_among(wanted: UserRequirement, installed: Mapping[str, PackageMetadata]) -> bool:
+    """Return whether a package with the name or the origin of a URL is installed."""
+    origins = tuple(url for each in installed.values() if (url := each.direct_url()[0]))
+    has_origin = _place(wanted).removeprefix("git+").startswith(origins)
+    return has_origin or wanted.requirement.name in installed
+
+
+def _makes_editable_wheel(url: str, pip: PipFacts) -> bool:
+    """Otherwise pip clones into the environment, or runs `setup.py develop`."""
+    if not url.startswith("file:"):
+        return False
+    is_new = pip.release >= FIRST_PIP_WITHOUT_SETUP_PY_DEVELOP
+    return is_new or (local_path(url.partition("#")[0]) / "pyproject.toml").is_file()
+
+
 class _Job:
     """The steps of one command, which work in the folder of a transaction."""
 
@@ -128,14 +165,14 @@ class _Job:
         examined: ExaminedCommand,
         wanted: WantedPackages,
         transaction: FileTransaction,
-        builds: KeptBuilds,
+        builds: PipBuilds,
     ) -> None:
         self._examined = examined
         self._command, self._options, self._python, self._pip = examined
         self._wanted = wanted
         self._transaction = transaction
         self._folder = transaction.folder
-        self._builds = PipBuilds(examined, self._folder, builds)
+        self._builds = builds
         self._installed: dict[str, PackageMetadata] = {}
         """Empty if pip is told to ignore what is installed."""
         self._built: dict[str, PackageMetadata] = {}
@@ -161,7 +198,7 @@ class _Job:
             self._say(f"Successfully downloaded {' '.join(self._name(each) for each in choices)}")
         return len(choices)
 
-    def install(self, destination: Destination) -> int:
+    def install(self, destination: Destination, built: Mapping[str, BuiltWheel]) -> int:
         """Install what is missing or has to be replaced; return the number of packages."""
         options = self._options
         environment = installed_in(self._python.path)
@@ -169,7 +206,7 @@ class _Job:
             self._installed = environment
         if destination.kind == "user" and not options.get("user"):
             self._say(messages.DEFAULTING_TO_USER)
-        choices, files = self._fetch(self._build_direct())
+        choices, files = self._fetch(self._add_direct(built))
         new = {}
         for choice in choices:
             name = choice.record.name
@@ -206,7 +243,7 @@ class _Job:
     ) -> tuple[list[PipChoice], dict[str, DownloadedFile]]:
         """Return pip's choices, and the files that were downloaded for them.
 
-        `direct` are the paths and URLs, as `_build_direct` names them. The files in the folder
+        `direct` are the paths and URLs, as `_add_direct` names them. The files in the folder
         `have` are not downloaded again.
         """
         options, is_install = self._options, self._options.command == "install"
@@ -284,29 +321,12 @@ class _Job:
 
     # What pip builds
 
-    def _build_direct(self) -> list[UserRequirement]:
-        """Have the paths and URLs built; return them as requirements with names."""
-        direct, options = self._wanted.direct, self._options
-        if not direct:
-            return []
-        if options.get("require-hashes") or any(map(options.get, FOR_TAGS)):
-            raise FallbackToPip("a path or a URL is wanted with hashes, or for another platform")
-        # A build takes long, so this is checked beforehand as far as possible.
-        origins = tuple(url for each in self._installed.values() if (url := each.direct_url()[0]))
-        for wanted, _ in direct:
-            place = _place(wanted)
-            is_remote_source = not place.startswith("file:") and not place.endswith(".whl")
-            is_installed = wanted.requirement.name in self._installed
-            is_installed |= place.removeprefix("git+").startswith(origins)
-            if is_remote_source and is_installed and not options.get("force-reinstall"):
-                raise FallbackToPip("a project from a URL is installed, so pip may need no build")
-            if wanted.editable and not self._makes_editable_wheel(wanted.requirement.url):
-                raise FallbackToPip("an editable project is a repository, or has no pyproject.toml")
-        built = self._builds.build([given for _, given in direct])
+    def _add_direct(self, built: Mapping[str, BuiltWheel]) -> list[UserRequirement]:
+        """Take the wheels of the paths and URLs; return those as requirements with names."""
         by_place = {json.loads(x.direct_url)["url"].rstrip("/"): name for name, x in built.items()}
         only = next(iter(built)) if len(built) == 1 else ""
         requirements = []
-        for wanted, _ in direct:
+        for wanted, _ in self._wanted.direct:
             name = only or wanted.requirement.name or by_place.get(_place(wanted), "")
             if name not in built:
                 raise FallbackToPip("dpip cannot tell which package was built from which path")
@@ -326,13 +346,6 @@ class _Job:
         is_local_source = _place(wanted).startswith("file:") and not _place(wanted).endswith(".whl")
         is_same = Version(installed.record.version) == Version(record.version)
         return is_same and not is_editable and not is_local_source
-
-    def _makes_editable_wheel(self, url: str) -> bool:
-        """Otherwise pip clones into the environment, or runs `setup.py develop`."""
-        if not url.startswith("file:"):
-            return False
-        is_new = self._pip.release >= FIRST_PIP_WITHOUT_SETUP_PY_DEVELOP
-        return is_new or (local_path(url.partition("#")[0]) / "pyproject.toml").is_file()
 
     def _build(self, files: Sequence[CandidateFile]) -> dict[CandidateFile, Dependencies]:
         """Have source archives from an index built; return their dependencies."""

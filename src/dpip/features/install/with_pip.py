@@ -44,7 +44,18 @@ class KeptBuilds:
 
     def has_any(self) -> bool:
         """Return whether a build has succeeded."""
-        return self._folder is not None and any(Path(self._folder.name).iterdir())
+        return self._folder is not None and any(Path(self._folder.name).glob("kept/*"))
+
+    def new_folder(self) -> Path:
+        """Return an empty folder that only the user can read, until `close`. Raises OSError."""
+        return Path(tempfile.mkdtemp(dir=self._subfolder("work")))
+
+    def _subfolder(self, name: str) -> Path:
+        if self._folder is None:
+            self._folder = tempfile.TemporaryDirectory(prefix="dpip-", ignore_cleanup_errors=True)
+        folder = Path(self._folder.name, name)
+        folder.mkdir(exist_ok=True)
+        return folder
 
     def pip_argv(
         self, command: PipCommand, arguments: Sequence[str], output: Path | None = None
@@ -53,10 +64,8 @@ class KeptBuilds:
 
         With `output`, that pip keeps what it builds, and copies wheels there instead of installing.
         """
-        if self._folder is None:
-            self._folder = tempfile.TemporaryDirectory(prefix="dpip-", ignore_cleanup_errors=True)
         code = Path(__file__).with_name("pip_hooks.py").read_text("utf-8") + "\nmain()"
-        folders = [command.pip_folder, self._folder.name, output or ""]
+        folders = [command.pip_folder, self._subfolder("kept"), output or ""]
         return with_safe_path(command.python, "-c", code, *folders, *arguments)
 
 
