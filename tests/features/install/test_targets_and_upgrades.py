@@ -166,6 +166,16 @@ def test_a_build_does_not_see_the_new_destination(sides: Sides, option: str) -> 
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("wanted", ["{path}", "DESK-Lamp@{url}", "./room"])
+def test_the_headers_of_a_path_go_where_pip_puts_them(sides: Sides, wanted: str) -> None:
+    made = wheel("Desk_Lamp", "1.0", files={"Desk_Lamp-1.0.data/headers/lamp.h": b""})
+    write_project(sides.folder / "room", made)
+    path = sides.folder / "room" / made.filename
+    words = [word.format(path=path, url=path.as_uri()) for word in wanted.split()]
+    sides.step("install", *words, "--no-build-isolation")
+
+
+@pytest.mark.full
 def test_no_binary(sides: Sides, index: FixtureIndex) -> None:
     index.add("bulb", source_archive("bulb-2.0", wheel("bulb", "2.0", files={"built.py": b""})))
     sides.step("install", "lamp", "--no-binary=:all:", "--only-binary=lamp", "--no-build-isolation")

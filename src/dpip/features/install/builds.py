@@ -52,6 +52,8 @@ class BuiltWheel(NamedTuple):
     package: PackageMetadata
     direct_url: str
     """The text of direct_url.json."""
+    spelling: str
+    """What pip calls it, which may come from the requirement, the file name or the metadata."""
 
 
 class PipBuilds:
@@ -71,7 +73,8 @@ class PipBuilds:
         for path in output.glob("*.whl"):
             package = read_wheel(path, to_install=True)
             direct_url = path.with_suffix(".json").read_text("utf-8")
-            built[package.record.name] = BuiltWheel(package, direct_url)
+            spelling = path.with_suffix(".name").read_text("utf-8")
+            built[package.record.name] = BuiltWheel(package, direct_url, spelling)
         if len(built) != len(wanted):
             raise FallbackToPip("a build has not given one ordinary package")
         return built

@@ -178,6 +178,8 @@ class _Job:
         self._built: dict[str, PackageMetadata] = {}
         self._direct_urls: dict[str, str] = {}
         """The text of direct_url.json for each path or URL that is to be installed."""
+        self._direct_names: list[str] = []
+        """What pip calls the paths and URLs, however other requirements spell them."""
         self._packages: dict[str, PackageMetadata] = {}
         """The installed and built packages, and the downloaded wheels. The last of these count."""
         self._spellings: dict[str, list[str]] = {}
@@ -263,8 +265,8 @@ class _Job:
             if name not in self._built:
                 self._packages[name] = read_wheel(file.path, to_install=is_install)
         self._check_extras(choices)
-        names = [self._built[each.requirement.name].written.name for each in direct]
-        self._spellings = spelling.spellings([*self._wanted.lines, *names], choices, self._packages)
+        lines = [*self._direct_names, *self._wanted.lines]
+        self._spellings = spelling.spellings(lines, choices, self._packages)
 
         for each in self._wanted.ignored:
             self._say(f"Ignoring {each.name}: markers '{each.marker}' don't match your environment")
@@ -331,6 +333,7 @@ class _Job:
             if name not in built:
                 raise FallbackToPip("dpip cannot tell which package was built from which path")
             self._built[name] = built[name].package
+            self._direct_names.append(built[name].spelling)
             if not self._keeps_installed(wanted, built[name].package.record):
                 self._direct_urls[name] = built[name].direct_url
             named = Requirement(name, extras=wanted.requirement.extras)

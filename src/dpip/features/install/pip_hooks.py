@@ -84,7 +84,7 @@ def _extract_metadata(wheel: Path) -> str:
 
 
 def hand_over_wheels(output: Path) -> None:
-    """Make pip copy each wheel to `output` instead of installing it, with its direct_url.json."""
+    """Make pip copy each wheel to `output` and not install it, with its name and its origin."""
     requirements = _module("req.req_install")
     install = requirements.InstallRequirement.install
 
@@ -94,9 +94,10 @@ def hand_over_wheels(output: Path) -> None:
             sys.exit(1)
         install(requirement, *args, **kwargs)
 
-    def copy(_name: str, wheel: str, *, direct_url: Any, **_: Any) -> None:
+    def copy(name: str, wheel: str, *, direct_url: Any, **_: Any) -> None:
         path = Path(shutil.copy(wheel, output))
         path.with_suffix(".json").write_text(direct_url.to_json(), "utf-8")
+        path.with_suffix(".name").write_text(name, "utf-8")
 
     requirements.InstallRequirement.install = install_only_wheels
     # Older pips have imported it by now, and newer ones do so when they need it.
