@@ -176,6 +176,13 @@ def test_the_headers_of_a_path_go_where_pip_puts_them(sides: Sides, wanted: str)
 
 
 @pytest.mark.full
+def test_a_name_before_its_path_is_left_to_pip(sides: Sides) -> None:
+    room = wheel("room", "1.0")
+    (sides.folder / room.filename).write_bytes(room.content)
+    assert "both by name" in sides.compare("install", "room", room.filename).fallback_to_pip
+
+
+@pytest.mark.full
 def test_no_binary(sides: Sides, index: FixtureIndex) -> None:
     index.add("bulb", source_archive("bulb-2.0", wheel("bulb", "2.0", files={"built.py": b""})))
     sides.step("install", "lamp", "--no-binary=:all:", "--only-binary=lamp", "--no-build-isolation")

@@ -332,6 +332,9 @@ class _Job:
             name = only or wanted.requirement.name or by_place.get(_place(wanted), "")
             if name not in built:
                 raise FallbackToPip("dpip cannot tell which package was built from which path")
+            if any(each.requirement.name == name for each in self._wanted.named):
+                # If pip meets the name first, it fails unless an index has a matching version.
+                raise FallbackToPip(f"{name} is required both by name and by a path or a URL")
             self._built[name] = built[name].package
             self._direct_names.append(built[name].spelling)
             if not self._keeps_installed(wanted, built[name].package.record):
