@@ -183,6 +183,22 @@ def test_a_name_before_its_path_is_left_to_pip(sides: Sides) -> None:
 
 
 @pytest.mark.full
+def test_the_output_of_a_build_is_shown_only_if_verbose(sides: Sides) -> None:
+    write_project(sides.folder / "room", wheel("room", "1.0"))
+    with (sides.folder / "room/backend.py").open("a") as backend:
+        backend.write("print('no compiler found')")
+    argv = ["install", "./room", "--no-build-isolation"]
+    # `by_dpip` adds one -v.
+    assert "no compiler found" in sides.by_dpip(*argv).output
+    assert "no compiler found" not in sides.by_dpip(*argv, "-q").output
+
+
+def test_a_path_that_its_marker_excludes_is_named(sides: Sides) -> None:
+    done = sides.by_dpip("install", "bulb", './room-1.0-py3-none-any.whl; os_name == "none"')
+    assert "room-1.0-py3-none-any.whl: markers" in done.output
+
+
+@pytest.mark.full
 def test_no_binary(sides: Sides, index: FixtureIndex) -> None:
     index.add("bulb", source_archive("bulb-2.0", wheel("bulb", "2.0", files={"built.py": b""})))
     sides.step("install", "lamp", "--no-binary=:all:", "--only-binary=lamp", "--no-build-isolation")

@@ -102,10 +102,13 @@ class PipBuilds:
             if each.place == "file"
         ]
         arguments = [arg for each in given if each.place == "argument" for arg in each.argv()]
+        # With -v, pip shows what a build prints: that is how people watch a compiler.
+        is_verbose = self._options.verbosity > 0
+        arguments.append("--verbose" if is_verbose else "--quiet")
         with tempfile.TemporaryDirectory(prefix="dpip-") as private:
             requirements = Path(private, "requirements.txt")
             requirements.write_text("\n".join(lines), "utf-8-sig")
-            arguments += ["--no-deps", "--ignore-installed", "--quiet", "--no-input"]
+            arguments += ["--no-deps", "--ignore-installed", "--no-input"]
             arguments += ["--disable-pip-version-check", "-r", str(requirements), *more]
             # Whatever its settings are, and even if a hook has no effect, pip changes nothing.
             arguments += [
@@ -127,13 +130,18 @@ class PipBuilds:
                 ) as pip,
             ):
                 children.add(pip)
-                line.show(0, 0, ", ".join(map(_shown, wanted)))
-                _, errors = pip.communicate()
+                assert pip.stderr is not None
+                errors = (x.decode(sys.getfilesystemencoding(), "replace") for x in pip.stderr)
+                if is_verbose:
+                    for text in errors:
+                        sys.stderr.write(text)
+                else:
+                    line.show(0, 0, ", ".join(map(_shown, wanted)))
+                    self.warnings += "".join(errors)
         if children.signals:
             raise Stopped(children.signals[0])
         if pip.returncode:
             raise FallbackToPip("a build has failed")
-        self.warnings += errors.decode(sys.getfilesystemencoding(), "replace")
 
 
 def _shown(requirement: GivenOption) -> str:

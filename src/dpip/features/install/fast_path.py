@@ -8,7 +8,7 @@
 6. Remove old versions and move the new ones into place (`placing.py`), all or nothing
    (`staging.py`), and say what pip would say (`messages.py`).
 
-Nothing is printed before the end, and the last step can be undone. So any step may find that pip
+No result is printed before the end, and the last step can be undone. So any step may find that pip
 has to do the job, and every error means just that. The one exception is a full disk, where pip
 would stop half-way.
 """
@@ -31,7 +31,7 @@ from msgspec.structs import replace
 from packaging.version import Version
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import local_path
+from dpip.base.http.urls import local_path, without_credentials
 from dpip.base.system.files import user_id
 from dpip.base.units import counted, format_duration
 from dpip.cli.streams import print_summary
@@ -269,7 +269,8 @@ class _Job:
         self._spellings = spelling.spellings(lines, choices, self._packages)
 
         for each in self._wanted.ignored:
-            self._say(f"Ignoring {each.name}: markers '{each.marker}' don't match your environment")
+            shown = each.name or without_credentials(each.url)
+            self._say(f"Ignoring {shown}: markers '{each.marker}' don't match your environment")
         warnings = messages.warnings(choices, with_extras=not options.get("no-deps"))
         for line in (*self._builds.warnings.splitlines(), *warnings):
             self._say(line, WARNING)
