@@ -156,18 +156,6 @@ def test_a_build_is_not_repeated_when_pip_takes_over(sides: Sides, pip: str, wan
     assert sides.files() == expected
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("pip", ["pip"])
-@pytest.mark.parametrize("option", ["--target=room/out", "--target=room", "--prefix=room/out"])
-def test_a_build_sees_no_folder_that_pip_would_create_later(sides: Sides, option: str) -> None:
-    """setuptools would take `out` for the project's package, and leave its only module out."""
-    write_project(sides.folder / "room", wheel("room", "1.0"))
-    done = sides.by_dpip("install", "./room", option, "--no-build-isolation")
-    assert "inside a project" in done.fallback_to_pip
-    assert not (sides.folder / "room/builds").exists()
-    assert not (sides.folder / "room/out").exists()
-
-
 def test_a_user_site_that_another_install_has_just_created(
     tmp_path: Path, index: FixtureIndex
 ) -> None:
@@ -177,6 +165,49 @@ def test_a_user_site_that_another_install_has_just_created(
     for pin in ("bulb==1.0", "bulb==2.0"):
         sides.by_dpip("install", "--user", pin, "-i", index.url)
     assert len(list(tmp_path.glob("user/**/bulb-*.dist-info"))) == 1
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("option", ["--target", "--prefix"])
+def test_a_build_does_not_see_the_new_destination(sides: Sides, option: str) -> None:
+    # setuptools would take that folder for the project's package, and leave out its module.
+    write_project(sides.folder, wheel("room", "1.0"))
+    with (sides.folder / "backend.py").open("a") as backend:
+        backend.write("import os; assert not os.path.exists('saved')")
+    sides.step("install", ".", option, "saved", "--no-build-isolation")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("wanted", ["{path}", "DESK-Lamp@{url}", "./room"])
+def test_the_headers_of_a_path_go_where_pip_puts_them(sides: Sides, wanted: str) -> None:
+    made = wheel("Desk_Lamp", "1.0", files={"Desk_Lamp-1.0.data/headers/lamp.h": b""})
+    write_project(sides.folder / "room", made)
+    path = sides.folder / "room" / made.filename
+    words = [word.format(path=path, url=path.as_uri()) for word in wanted.split()]
+    sides.step("install", *words, "--no-build-isolation")
+
+
+@pytest.mark.full
+def test_a_name_before_its_path_is_left_to_pip(sides: Sides) -> None:
+    room = wheel("room", "1.0")
+    (sides.folder / room.filename).write_bytes(room.content)
+    assert "both by name" in sides.compare("install", "room", room.filename).fallback_to_pip
+
+
+@pytest.mark.full
+def test_the_output_of_a_build_is_shown_only_if_verbose(sides: Sides) -> None:
+    write_project(sides.folder / "room", wheel("room", "1.0"))
+    with (sides.folder / "room/backend.py").open("a") as backend:
+        backend.write("print('no compiler found')")
+    argv = ["install", "./room", "--no-build-isolation"]
+    # `by_dpip` adds one -v.
+    assert "no compiler found" in sides.by_dpip(*argv).output
+    assert "no compiler found" not in sides.by_dpip(*argv, "-q").output
+
+
+def test_a_path_that_its_marker_excludes_is_named(sides: Sides) -> None:
+    done = sides.by_dpip("install", "bulb", './room-1.0-py3-none-any.whl; os_name == "none"')
+    assert "room-1.0-py3-none-any.whl: markers" in done.output
 
 
 @pytest.mark.full

@@ -52,34 +52,36 @@ class BuiltWheel(NamedTuple):
     package: PackageMetadata
     direct_url: str
     """The text of direct_url.json."""
+    spelling: str
+    """What pip calls it, which may come from the requirement, the file name or the metadata."""
 
 
 class PipBuilds:
-    """Runs pip in the staging `folder`. Its methods raise FallbackToPip, Stopped and OSError."""
+    """Runs pip in temporary folders. Its methods raise FallbackToPip, Stopped and OSError."""
 
-    def __init__(self, examined: ExaminedCommand, folder: Path, kept: KeptBuilds) -> None:
+    def __init__(self, examined: ExaminedCommand, kept: KeptBuilds) -> None:
         self._command, self._options, _, _ = examined
-        self._folder = folder
         self._kept = kept
         self.warnings = ""
         """What pip has printed, such as that something is deprecated."""
 
     def build(self, wanted: Sequence[GivenOption]) -> dict[str, BuiltWheel]:
         """Return the wheels for some requirements, by the names of their projects."""
-        output = Path(tempfile.mkdtemp(dir=self._folder))
+        output = self._kept.new_folder()
         self._run(wanted, output=output)
         built = {}
         for path in output.glob("*.whl"):
             package = read_wheel(path, to_install=True)
             direct_url = path.with_suffix(".json").read_text("utf-8")
-            built[package.record.name] = BuiltWheel(package, direct_url)
+            spelling = path.with_suffix(".name").read_text("utf-8")
+            built[package.record.name] = BuiltWheel(package, direct_url, spelling)
         if len(built) != len(wanted):
             raise FallbackToPip("a build has not given one ordinary package")
         return built
 
     def describe(self, wanted: Sequence[GivenOption]) -> dict[str, PackageMetadata]:
         """Return the metadata by name, building no more than `pip download` would."""
-        report, described = self._folder / "report.json", {}
+        report, described = self._kept.new_folder() / "report.json", {}
         self._run(wanted, "--dry-run", "--report", str(report))
         for fields in (each["metadata"] for each in json.loads(report.read_bytes())["install"]):
             written = CoreMetadata(
@@ -100,10 +102,13 @@ class PipBuilds:
             if each.place == "file"
         ]
         arguments = [arg for each in given if each.place == "argument" for arg in each.argv()]
-        with tempfile.TemporaryDirectory(dir=self._folder) as private:
+        # With -v, pip shows what a build prints: that is how people watch a compiler.
+        is_verbose = self._options.verbosity > 0
+        arguments.append("--verbose" if is_verbose else "--quiet")
+        with tempfile.TemporaryDirectory(prefix="dpip-") as private:
             requirements = Path(private, "requirements.txt")
             requirements.write_text("\n".join(lines), "utf-8-sig")
-            arguments += ["--no-deps", "--ignore-installed", "--quiet", "--no-input"]
+            arguments += ["--no-deps", "--ignore-installed", "--no-input"]
             arguments += ["--disable-pip-version-check", "-r", str(requirements), *more]
             # Whatever its settings are, and even if a hook has no effect, pip changes nothing.
             arguments += [
@@ -125,13 +130,18 @@ class PipBuilds:
                 ) as pip,
             ):
                 children.add(pip)
-                line.show(0, 0, ", ".join(map(_shown, wanted)))
-                _, errors = pip.communicate()
+                assert pip.stderr is not None
+                errors = (x.decode(sys.getfilesystemencoding(), "replace") for x in pip.stderr)
+                if is_verbose:
+                    for text in errors:
+                        sys.stderr.write(text)
+                else:
+                    line.show(0, 0, ", ".join(map(_shown, wanted)))
+                    self.warnings += "".join(errors)
         if children.signals:
             raise Stopped(children.signals[0])
         if pip.returncode:
             raise FallbackToPip("a build has failed")
-        self.warnings += errors.decode(sys.getfilesystemencoding(), "replace")
 
 
 def _shown(requirement: GivenOption) -> str:
