@@ -37,5 +37,7 @@ def test_emptying_the_cache_deletes_the_bytecode(tmp_path: Path) -> None:
     BytecodeStore(home).put("a", "3.12", {"lamp.py": b"code"})
     assert dpip("store", "gc", "--home", str(home)).returncode == 0
     assert BytecodeStore(home).get("a", "3.12")
-    assert dpip("store", "gc", "--cache", "--home", str(home)).returncode == 0
+    done = dpip("store", "gc", "--cache", "--home", str(home))
+    assert done.returncode == 0
+    assert "of bytecode" in done.stdout
     assert not BytecodeStore(home).get("a", "3.12")

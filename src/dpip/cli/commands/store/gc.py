@@ -77,6 +77,7 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
         opened(config.home) as archives,
     ):
         size_limit, compiled = _size_limit(config), BytecodeStore(config.home)
+        cleared = compiled.trim(0, dry_run=True) if args.cache else 0
         if args.cache and not args.dry_run:
             compiled.clear()
             shutil.rmtree(Home(config.home).repositories, ignore_errors=True)
@@ -130,13 +131,14 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
         command_table: CommandTable = args.command_table
         for notify in command_table.after_store_change():
             notify(config, "garbage is collected on this node")
-    print_result(
-        answer, *_lines(done, over, answer["size"], dry_run=args.dry_run), as_json=args.json
-    )
+    lines = _lines(done, over, answer["size"], bytecode=cleared, dry_run=args.dry_run)
+    print_result(answer, *lines, as_json=args.json)
     return 0
 
 
-def _lines(done: CollectionResult, over: list[Archive], size: int, *, dry_run: bool) -> list[str]:
+def _lines(
+    done: CollectionResult, over: list[Archive], size: int, *, bytecode: int, dry_run: bool
+) -> list[str]:
     """Return what is removed, and as the last line the sum and the size of the store."""
     verb = "Would remove" if dry_run else "Removed"
     lines = [f"{verb} {archive.filename}: over the limit" for archive in over]
@@ -147,6 +149,8 @@ def _lines(done: CollectionResult, over: list[Archive], size: int, *, dry_run: b
         parts.append(f"{what} ({format_size(done.size)})")
     if over:
         parts.append(f"{counted(len(over), 'file')} over the limit")
+    if bytecode:
+        parts.append(f"{format_size(bytecode)} of bytecode")
     result = f"{verb} {', and '.join(parts)}" if parts else "Nothing to remove"
     return [*lines, f"{result}; the store has {format_size(size)}"]
 
