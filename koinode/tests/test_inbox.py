@@ -13,6 +13,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from koinode import RID, EventType, KnowledgeObject, KoiNetNode
 from koinode.errors import QueueFull, UnreadableState
+from koinode.knowledge import KnowledgeSource
 from koinode.processor import inbox as module
 from koinode.processor.inbox import Inbox, SequenceRange
 from koinode.store import Store
@@ -143,12 +144,16 @@ def test_strangers_share_one_quota(queue: Queue, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(module, "MAX_UNTRUSTED_BYTES", 100)
     friend = KoiNetNode("x", "1")
     queue.inbox.is_stranger = lambda sender: sender != friend
+    rid = RID.from_string("orn:a.b:c")
+    unsigned = KnowledgeObject(rid, source=KnowledgeSource.External)
     queue.add("a", "b", "c")
-    with pytest.raises(QueueFull):
-        queue.add("d")
-    queue.inbox.add([KnowledgeObject(RID.from_string("orn:a.b:c"), sender=friend)])
+    for refused in (unsigned, KnowledgeObject(rid, sender=KoiNetNode("y", "2"))):
+        with pytest.raises(QueueFull):
+            queue.inbox.add([refused])
+    queue.inbox.add([KnowledgeObject(rid, sender=friend)])
+    queue.add("the node's own")
     queue.rest()
-    queue.add("d")
+    queue.inbox.add([unsigned])
 
 
 def test_rolled_back_objects_are_processed_again(queue: Queue) -> None:

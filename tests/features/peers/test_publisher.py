@@ -25,6 +25,7 @@ class Heard:
 
     def __init__(self) -> None:
         self.projects: list[str] = []
+        self.queue_size = 0
 
     def accept(self, kobjs: Iterable[KnowledgeObject]) -> None:
         self.projects += [each.rid.reference for each in kobjs]
@@ -79,6 +80,18 @@ def test_new_changes_are_published_before_the_backlog(
     assert set(heard.projects) == {"a", "b", "c", "d", "e", "new"}
     assert teller.step() == 0
     assert database.cursor(catalog.epoch) == catalog.last_change()
+
+
+def test_the_publisher_waits_for_a_long_queue_and_skips_nothing(
+    catalog: Catalog, database: PeerDatabase, tmp_path: Path
+) -> None:
+    change(catalog, "a", "b")
+    teller, heard = telling(catalog, database, tmp_path)
+    heard.queue_size = publisher.SHORT_QUEUE
+    assert teller.step() == 0
+    heard.queue_size = 0
+    teller.step()
+    assert heard.projects == ["a", "b"]
 
 
 def test_interrupted_publisher_loses_nothing(

@@ -112,7 +112,7 @@ class Inbox:
                     return False
             rows = [(encode(kobj), kobj.sender) for kobj in kobjs]
             if kobjs:
-                self._check_capacity(kobjs[0].sender, len(rows))
+                self._check_capacity(kobjs[0], len(rows))
             with self._store.change(later=later) as connection:
                 if token:
                     self._store_token(connection, token)
@@ -129,10 +129,13 @@ class Inbox:
                     self._of_sender[sender] += 1
         return True
 
-    def _check_capacity(self, sender: KoiNetNode | None, more: int) -> None:
+    def _check_capacity(self, first: KnowledgeObject, more: int) -> None:
+        sender = first.sender
+        # The node's own objects have no sender, and neither have unsigned ones.
+        is_own = sender is None and first.source is KnowledgeSource.Internal
         mine = self._of_sender[sender] + more if sender else 0
         full = self.size + more > MAX_QUEUED or mine > MAX_PER_SENDER
-        if full or (self._bytes > MAX_UNTRUSTED_BYTES and self.is_stranger(sender)):
+        if full or (self._bytes > MAX_UNTRUSTED_BYTES and not is_own and self.is_stranger(sender)):
             raise QueueFull(f"{self.size} objects are queued; retry later")
 
     def accept_token(self, token: bytes) -> bool:

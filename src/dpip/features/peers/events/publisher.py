@@ -46,6 +46,8 @@ IDLE_INTERVAL = 1.0
 BATCH = 200
 BACKLOG_BATCH = 10
 """Projects per batch of the backlog."""
+SHORT_QUEUE = 1000
+"""Objects in the node's queue from which on the publisher waits: a block would wait behind them."""
 
 
 class EventPublisher:
@@ -113,7 +115,10 @@ class EventPublisher:
         old: list[int] = []
         if cursor < self._start:
             old = self._publish(cursor, BACKLOG_BATCH)
-            cursor = old[-1] if old else self._start
+            if old:
+                cursor = old[-1]
+            elif not self._catalog.changed_since(cursor, 1):
+                cursor = self._start
         if cursor >= self._start:
             cursor = max(cursor, self._ahead)
         if cursor != before:
@@ -122,10 +127,13 @@ class EventPublisher:
 
     def _publish(self, since: int, limit: int) -> list[int]:
         """Publish the changes after a number; return the numbers of the published ones."""
-        changes = self._catalog.changed_since(since, limit)
-        for _, name in changes:
+        published = []
+        for number, name in self._catalog.changed_since(since, limit):
+            if self._processor.queue_size >= SHORT_QUEUE:
+                break
             self._processor.accept(self.events(name))
-        return [number for number, _ in changes]
+            published.append(number)
+        return published
 
     def events(self, name: str) -> list[KnowledgeObject]:
         """Return the events about a project from its current page."""
