@@ -35,16 +35,20 @@ def test_restored_home_is_identical(tmp_path: Path) -> None:
     found = sorted(
         path.relative_to(again).as_posix() for path in again.rglob("*") if path.is_file()
     )
-    assert [name for name in found if name not in {".gitignore", "machine.lock"}] == [
-        f"archives/readers/{ACME.sha256}",
-        "archives/whole/ab/c/f.whl",
-        "cache.db",
-        "config.toml",
-        "keys/self.pem",
-        "state.created",
-        "state.db",
-        f"uploads/whole/{ACME.sha256[:2]}/{ACME.sha256}/{ACME.filename}",
-    ]
+    assert (
+        [name for name in found if name not in {".gitignore", "machine.lock"}]
+        == [
+            f"archives/readers/{ACME.sha256}",
+            "archives/whole/ab/c/f.whl",
+            "blocks/index.sqlite",  # created when the restore looks for absent cached files
+            "cache.db",
+            "config.toml",
+            "keys/self.pem",
+            "state.created",
+            "state.db",
+            f"uploads/whole/{ACME.sha256[:2]}/{ACME.sha256}/{ACME.filename}",
+        ]
+    )
     with Databases(again) as databases:
         assert PrivatePackages(databases.state).projects() == ["acme"]
 

@@ -231,7 +231,7 @@ async def test_a_rollback_is_noticed_even_after_new_rules_and_without_a_token(
     await assert_protected(office, alice)
     invitation = await office.invite()
     code, output = await dpip(office, "alice", "join", "--no-setup", invitation.text)
-    assert (code, "still hold" in output) == (0, True), output
+    assert (code, "still apply" in output) == (0, True), output
 
 
 @in_office()
