@@ -18,6 +18,8 @@ from tests.attacks.test_web_pages import ask
 from tests.features.peers.processes import fetch
 from tests.node.nodes import node_process
 from tests.node.seeded import download
+from tests.node.test_left_alone import with_tls
+from tests.ports import free_port
 from tests.programs import ROOT, require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
@@ -80,7 +82,7 @@ def test_faults_raise_alerts_and_every_panel_has_data(tmp_path: Path) -> None:
     (home / "cache.db").write_bytes(b"rubbish" * 1000)
     with (
         FixtureIndex() as index,
-        node_process(home, "--index-url", index.url) as running,
+        node_process(home, "--index-url", index.url, **with_tls(tmp_path, free_port())) as running,
         prometheus(tmp_path, running.url) as url,
     ):
 
@@ -115,7 +117,8 @@ def test_faults_raise_alerts_and_every_panel_has_data(tmp_path: Path) -> None:
         expressions = re.findall(r"\b(?:dpip|process)_\w+", RULES.read_text())
         for panel in json.loads(DASHBOARD.read_text())["panels"]:
             expressions += [target["expr"] for target in panel["targets"]]
-        for expression in expressions:
+        # Only a server with a database and a bucket has these: see tests/servers/test_outages.py.
+        for expression in sorted(set(expressions) - {"dpip_database_up", "dpip_bucket_up"}):
             filled = re.sub(r"\$__\w+", "5m", expression).replace("$instance", ".*")
             until(partial(query, filled))
         running.kill()

@@ -294,7 +294,8 @@ class _Installation:
                 continue  # Old build tools have added what is generated below.
             recorded = rows.get(name, ["", "", ""])[1:]
             changed = self._extract(members[name], path, is_script=bool(script))
-            rows[name] = changed or [self._in_record(path), *recorded]
+            # pip computes no hash for a file that RECORD does not list, even if it has changed.
+            rows[name] = changed if changed and name in rows else [self._in_record(path), *recorded]
 
         added = []
         for name, entry_point in self._scripts.names(scripts).items():
