@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from cachetools import LRUCache
 
 from dpip.base.storage_threads import to_storage_thread
-from dpip.simple.repository import UploadLost
+from dpip.simple.repository import FileUnreadable, UploadLost
 from dpip.store.home_check import REPAIR_HINT, Losses, check_uploads, current_losses
 from dpip.store.uploads import ObjectStoreUnavailable
 
@@ -68,17 +68,18 @@ class LossWatch:
             return
         # A bucket verifies what is read from it, so its files need not be downloaded twice.
         is_in_bucket = self._state.is_shared if stored is None else stored.path is None
-        if lost := await to_storage_thread(self._lost, sha256, quick=is_in_bucket):
+        if lost := await to_storage_thread(self._lost, sha256, is_in_bucket=is_in_bucket):
             self._note(lost)
             raise UploadLost(f"the server has lost {lost[0]}", hint=REPAIR_HINT)
         if stored is not None:
             self._verified[sha256] = (stored.size, stored.modified)
 
-    def _lost(self, sha256: str, *, quick: bool) -> list[LostUpload]:
+    def _lost(self, sha256: str, *, is_in_bucket: bool) -> list[LostUpload]:
         uploads = self._state.listed_uploads(sha256)
-        checked = check_uploads(self._state, self._uploads, uploads, quick=quick)
+        checked = check_uploads(self._state, self._uploads, uploads, quick=is_in_bucket)
         if checked.unchecked:
-            raise ObjectStoreUnavailable(checked.unchecked[0].problem, retry_after=1)
+            error = ObjectStoreUnavailable if is_in_bucket else FileUnreadable
+            raise error(checked.unchecked[0].problem, retry_after=1)
         return checked.lost
 
     def _note(self, lost: list[LostUpload]) -> None:

@@ -12,6 +12,7 @@ they were kept in the cache.
 
 from __future__ import annotations
 
+import errno
 import logging
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
     from dpip.store.uploads import UploadStore
 
 log = logging.getLogger(__name__)
+_OUT_OF_RESOURCES = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
+"""Errors of a busy process, which say nothing about the file that it has tried to read."""
 MISSING = "the uploaded file is missing"
 DAMAGED = "the uploaded file is damaged"
 REPAIR_HINT = (
@@ -42,7 +45,7 @@ REPAIR_HINT = (
 
 @dataclass(slots=True)
 class HomeCheck:
-    """The uploads that are `lost`, and those that are `unchecked` because their bucket is down."""
+    """The uploads that are `lost`, and those that are `unchecked`, as when their bucket is down."""
 
     lost: list[LostUpload] = field(default_factory=list)
     unchecked: list[LostUpload] = field(default_factory=list)
@@ -121,6 +124,11 @@ def check_uploads(
             outage = str(error.strerror)
             result.unchecked.append(LostUpload(upload.filename, upload.sha256, outage))
             continue
+        except OSError as error:
+            if error.errno not in _OUT_OF_RESOURCES:
+                raise
+            result.unchecked.append(LostUpload(upload.filename, upload.sha256, str(error.strerror)))
+            continue
         if problem and not state.listed_uploads(upload.sha256):
             continue  # It was deleted while this check ran.
         if problem:
@@ -135,7 +143,7 @@ def check_uploads(
 
 
 def _problem(upload: UploadRecord, stored: StoredArchive | None, *, quick: bool = False) -> str:
-    """Return what is wrong with a copy of an upload, or "". Raises RemoteStoreError."""
+    """Return what is wrong with a copy of an upload, or "". Raises OSError if it cannot tell."""
     if stored is None:
         return MISSING
     try:
@@ -145,6 +153,8 @@ def _problem(upload: UploadRecord, stored: StoredArchive | None, *, quick: bool 
     except RemoteStoreError:
         raise
     except OSError as error:
+        if error.errno in _OUT_OF_RESOURCES:
+            raise
         return f"the uploaded file cannot be read: {error.strerror}"
     return "" if is_intact else DAMAGED
 
