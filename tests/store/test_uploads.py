@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import json
 import shutil
 import urllib.request
@@ -18,10 +19,12 @@ from tests.simple.fixture_index import wheel
 from tests.store.homes import ACME, add_to_cache, add_uploads, erase_page_with, file_of, flip_a_bit
 
 from dpip.ipfs import disk
+from dpip.ipfs.archive import StoredArchive
 from dpip.simple.upload import FileExists
 from dpip.store.bucket import connect
 from dpip.store.content_store import opened
 from dpip.store.databases import Databases
+from dpip.store.home_check import check_home
 from dpip.store.rebuild import compute_missing_cids
 from dpip.store.state import StateLost
 from dpip.store.stores import Stores
@@ -97,6 +100,20 @@ def test_a_new_catalog_keeps_the_record_of_a_damaged_upload(home: Path) -> None:
     with Stores(home) as stored:
         asyncio.run(compute_missing_cids(stored.catalog, stored.contents.files))
         assert stored.catalog.archive(ACME.sha256) is not None
+
+
+@pytest.mark.parametrize(("number", "is_lost"), [(errno.EMFILE, False), (errno.EIO, True)])
+def test_a_lack_of_file_descriptors_is_no_loss(
+    home: Path, monkeypatch: pytest.MonkeyPatch, number: int, *, is_lost: bool
+) -> None:
+    def fail(_: StoredArchive) -> str:
+        raise OSError(number, "cannot read")
+
+    with Stores(home) as stored:
+        monkeypatch.setattr(StoredArchive, "hash", fail)
+        checked = check_home(stored.state, stored.uploads)
+        assert bool(checked.lost) == bool(stored.state.lost_uploads()) == is_lost
+        assert bool(checked.unchecked) != is_lost
 
 
 def test_a_cached_copy_repairs_an_upload(home: Path) -> None:

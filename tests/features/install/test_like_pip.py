@@ -144,6 +144,19 @@ def test_a_record_may_be_empty_but_not_missing(sides: Sides, index: FixtureIndex
     sides.step("install", "lamp")
 
 
+@pytest.mark.full
+@pytest.mark.parametrize(
+    "wanted", ["desk wire==2.0b1", "wire==2.0b1 desk", "desk shelf", "chair desk wire==2.0b1"]
+)
+def test_a_pinned_pre_release_with_extras(sides: Sides, index: FixtureIndex, wanted: str) -> None:
+    for version in ("1.0", "2.0b1", "2.0b2"):
+        index.add("wire", wheel("wire", version, extras=["red"], requires=['bulb; extra == "red"']))
+    index.add("desk", wheel("desk", "1.0", requires=["wire[red]==2.0b1"]))
+    index.add("shelf", wheel("shelf", "1.0", requires=["wire==2.0b1"]))
+    index.add("chair", wheel("chair", "1.0", requires=["wire>=1"]))
+    sides.step("install", *wanted.split())
+
+
 def test_hashes(sides: Sides, index: FixtureIndex) -> None:
     lamp, (old, new) = index.projects["lamp"][0], index.projects["bulb"]
     path, first = sides.folder / "r.txt", f"lamp==1.0 \\\n    --hash=sha256:{lamp.sha256}\n"

@@ -336,7 +336,9 @@ class PipSearch:
         if last is not None and len(seen.all()) > 1:
             # Before 23.3, what allows such a file for `lamp` does not allow it for `lamp[red]`.
             is_early = project.candidates.is_prerelease(last) and not self._request.pre
-            is_exception = is_early or last.yanked is not None
+            # Exact pins each allow it by themselves, as in a lock file with OpenTelemetry's betas.
+            is_pinned = all(map(is_pin, decisive if project.by_user else seen.all()))
+            is_exception = (is_early and not is_pinned) or last.yanked is not None
             # `--upgrade lamp[red]` does not apply to what others require as `lamp` or `lamp[big]`.
             if project.name in self._request.to_upgrade and project.by_user:
                 only_extras = all(each.requirement.extras for each in project.by_user)
