@@ -64,7 +64,8 @@ def median_ratios(page: str) -> dict[str, dict[str, float]]:
     found: dict[str, dict[str, dict[str, float]]] = defaultdict(lambda: defaultdict(dict))
     for command, name, output in _TABLE.findall(page):
         index = "distant" if "--indexes distant" in command else "near"
-        is_shown = name == "install" and "floor" not in command
+        # These parts measure only one application, so they have no median.
+        is_shown = name == "install" and not re.search("floor|whole-python", command)
         for project, tool, state, ratio in _RATIO.findall(output) if is_shown else ():
             plain_tool = "pip" if tool.startswith(("dpip install", "dpip download")) else "uv"
             label = f"{tool} ÷ {plain_tool}, {index} index"
