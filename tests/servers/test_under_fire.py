@@ -162,6 +162,7 @@ def test_one_round(tmp_path: Path) -> None:
 @pytest.mark.alone
 @pytest.mark.long
 @pytest.mark.timeout(1800)
+@pytest.mark.process
 def test_ten_minutes(tmp_path: Path) -> None:
     work_under_fire(tmp_path, seconds=600)
 
