@@ -60,6 +60,7 @@ def test_nothing_is_lost_on_a_few_bad_days(days: type[BadDays]) -> None:
     go_through_days(examples=3, steps=20, days=days)
 
 
+@pytest.mark.process
 @pytest.mark.long
 @pytest.mark.timeout(7200)
 def test_nothing_is_lost_on_many_bad_days(days: type[BadDays]) -> None:
