@@ -82,7 +82,9 @@ def test_faults_raise_alerts_and_every_panel_has_data(tmp_path: Path) -> None:
     (home / "cache.db").write_bytes(b"rubbish" * 1000)
     with (
         FixtureIndex() as index,
-        node_process(home, "--index-url", index.url, **with_tls(tmp_path, free_port())) as running,
+        node_process(
+            home, "--index-url", index.url, port=0, **with_tls(tmp_path, free_port())
+        ) as running,
         prometheus(tmp_path, running.url) as url,
     ):
 
