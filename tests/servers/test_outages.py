@@ -65,7 +65,9 @@ def test_a_server_that_starts_without_the_database_serves_nothing(
             assert get(server, path)[0] == 503
         assert get(server, "/healthz")[0] == 200
         assert team.json(home, "status")["status"] == "not-ready"
-    assert versions(server, "acme") == ["1.0"]
+    # However recently the server has tried in vain, the next request is served.
+    with patch("dpip.node.team_database.LEASE", 3600):
+        assert versions(server, "acme") == ["1.0"]
     assert get(server, "/readyz")[0] == 200
 
 

@@ -87,8 +87,10 @@ class DatabaseFollower:
         self._thread.shutdown()
 
     async def _require_current(self) -> None:
-        oldest = time.monotonic() - LEASE
-        if self._looked_at <= oldest + LEASE / 2:
+        # Until its first rules, a server has nothing to rely on, so it tries for each request.
+        lease = 0 if self._applied is None else LEASE
+        oldest = time.monotonic() - lease
+        if self._looked_at <= oldest + lease / 2:
             self._start_looking()  # Early, so that on a busy server no request has to wait.
         # While the database hangs, only the background task waits for it. One that refuses
         # connections is tried as usual, so that it is used from the moment when it is back.
