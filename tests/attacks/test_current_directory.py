@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -59,15 +60,13 @@ def mark(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return mark
 
 
-@pytest.mark.process
-@pytest.mark.timeout(300)
-def test_commands_that_only_look_start_no_program_of_the_repository(mark: Path) -> None:
+def run_commands_that_only_look(mark: Path, first_on_path: str) -> None:
     setup = "setup --no-service"
     commands = ["doctor", setup, "setup --undo", "resolve demo", "prefetch"]
     commands += ["prefetch --check", "status", "rules who-has demo"]
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0"))
-        environ = {"PATH": f".::{os.environ['PATH']}", "DPIP_INDEX_URL": index.url}
+        environ = {"PATH": f"{first_on_path}:{os.environ['PATH']}", "DPIP_INDEX_URL": index.url}
         try:
             for command in commands:
                 done = nodes.dpip(*command.split(), **environ)
@@ -75,6 +74,25 @@ def test_commands_that_only_look_start_no_program_of_the_repository(mark: Path) 
                 assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
         finally:
             nodes.dpip("node", "stop")
+
+
+@pytest.mark.process
+@pytest.mark.timeout(300)
+def test_commands_that_only_look_start_no_program_of_the_repository(mark: Path) -> None:
+    run_commands_that_only_look(mark, first_on_path=".:")
+
+
+@pytest.mark.process
+@pytest.mark.timeout(300)
+def test_no_shim_starts_a_program_of_the_repository(mark: Path, tmp_path: Path) -> None:
+    """With `python path:./x` in .tool-versions, a shim of asdf runs a program of the repository."""
+    shutil.rmtree(".venv")
+    shims = tmp_path / "shims"
+    shims.mkdir()
+    for name in ("pip", "python", "python3", "uv", "poetry", "pdm"):
+        (shims / name).write_text(f'#!/bin/sh\n[ -x ./uv ] && exec ./uv {name} "$@"\n')
+        (shims / name).chmod(0o755)
+    run_commands_that_only_look(mark, first_on_path=str(shims))
 
 
 @pytest.mark.process

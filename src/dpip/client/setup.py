@@ -88,7 +88,7 @@ SHELLS = "shells"
 
 
 class UvWay(enum.StrEnum):
-    """How uv is told of the node."""
+    """How uv is configured to use the node."""
 
     VARIABLES = "variables"
     FILE = "file"
@@ -346,7 +346,11 @@ def uv_programs(environ: Mapping[str, str]) -> list[UvProgram]:
 
 
 def _uv_version(program: str) -> tuple[int, ...] | None:
-    done = subprocess.run([program, "--version"], capture_output=True, text=True, check=False)
+    # A file in the current folder can make a shim of asdf run any program.
+    root = Path(program).anchor
+    done = subprocess.run(
+        [program, "--version"], cwd=root, capture_output=True, text=True, check=False
+    )
     return _version_in(done.stdout)
 
 

@@ -149,11 +149,14 @@ def _require_supported(python: Path) -> None:
             )
 
 
-def target_python(environ: Mapping[str, str], *, for_pip: bool = False) -> Path | None:
+def target_python(
+    environ: Mapping[str, str], *, for_pip: bool = False, starts_shims: bool = True
+) -> Path | None:
     """Return the Python of the active environment, else of `./.venv`, of PATH, or dpip's own.
 
     Without `for_pip`, only a virtual environment counts on PATH. Finding the Python of any other
-    `pip` there may mean starting a program.
+    `pip` there may mean starting a shim of pyenv or asdf, and a file in the current folder can make
+    that run any program. Without `starts_shims`, the shim itself is returned.
 
     Returns None instead of that of a tool environment. Raises NoEnvironment for a broken one.
     """
@@ -166,7 +169,7 @@ def target_python(environ: Mapping[str, str], *, for_pip: bool = False) -> Path 
         return local
     if program := _first_on_path(environ):
         if for_pip:
-            return _python_of(program, environ)
+            return _python_of(program, environ, starts_shims=starts_shims)
         if (environment_of(program) / "pyvenv.cfg").is_file():
             return _python_in(str(environment_of(program)))
     own = None if is_tool_environment(Path(sys.prefix)) else Path(sys.executable)
@@ -198,7 +201,7 @@ def _first_on_path(environ: Mapping[str, str]) -> Path | None:
     return None
 
 
-def _python_of(program: Path, environ: Mapping[str, str]) -> Path:
+def _python_of(program: Path, environ: Mapping[str, str], *, starts_shims: bool) -> Path:
     """Return the Python that a result of `_first_on_path` runs. Raises NoEnvironment."""
     if program.stem.startswith("python"):
         return program
@@ -209,6 +212,8 @@ def _python_of(program: Path, environ: Mapping[str, str]) -> Path:
         if named and (python := Path(os.fsdecode(named[1] or named[2]))).is_file():
             return python
         if not named and (shim := _python_command(program, script, environ)):
+            if not starts_shims:
+                return Path(shim)
             code = "import os, sys; os.write(1, os.fsencode(sys.executable))"
             output = subprocess.check_output([shim, "-Ic", code], env=environ, timeout=60)
             if (python := Path(os.fsdecode(output.rpartition(b"\n")[2]))).is_file():

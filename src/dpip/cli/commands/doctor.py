@@ -93,7 +93,7 @@ def run(args: argparse.Namespace) -> int:
 def _python() -> tuple[str | None, str]:
     """Return the Python for which `dpip install` would install here, or why there is none."""
     try:
-        python = target_python(os.environ, for_pip=True)
+        python = target_python(os.environ, for_pip=True, starts_shims=False)
     except NoEnvironment as error:
         return None, error.message
     return (str(python), "") if python else (None, "no virtual environment here")
