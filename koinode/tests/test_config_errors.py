@@ -11,7 +11,7 @@ import pytest
 from tests.test_config import HUB, WRITTEN_BY_1_0, WRITTEN_BY_2_1, OldConfig, SensorConfig
 
 from koinode import KoiNetNode
-from koinode.config import EnvConfig
+from koinode.config import EnvConfig, PartialNodeConfig
 from koinode.core import Coordinator
 from koinode.errors import InvalidConfig
 from koinode.responder import Responder
@@ -72,6 +72,11 @@ def test_invalid_setting_is_one_line_with_its_key(tmp_path: Path, text: str, exp
     (line,) = str(caught.value).splitlines()
     assert line.startswith(f"{tmp_path / 'config.yaml'}: {expected}")
     assert ";" not in line, "one mistake is reported once"
+
+
+def test_a_missing_file_is_named_if_there_are_no_defaults(tmp_path: Path) -> None:
+    with pytest.raises(InvalidConfig, match=r"config\.yaml does not exist, but is needed: koi_net"):
+        PartialNodeConfig.load_from_yaml(tmp_path / "config.yaml")
 
 
 def test_invalid_environment_variable_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

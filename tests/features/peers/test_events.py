@@ -169,6 +169,16 @@ def test_a_bot_that_gets_a_token_later_catches_up(office: AnyNode) -> None:
 
 
 @pytest.mark.full
+def test_the_bot_explains_a_wrong_token_and_a_wrong_type(office: AnyNode) -> None:
+    with bot(office, sys.executable, PROGRAM, FIRST_CONTACT_TOKEN="dpip-wrong") as printed:
+        until(lambda: "check FIRST_CONTACT_TOKEN" in printed())
+    config = office.home.parent / "bot/config.yaml"
+    config.write_text(config.read_text().replace("orn:pypi.verdict", "orn:pypi.block"))
+    with bot(office, sys.executable, PROGRAM) as printed:
+        until(lambda: "does not provide orn:pypi.block; it provides: orn:" in printed())
+
+
+@pytest.mark.full
 def test_with_koi_net_the_bot_prints_public_events(office: AnyNode, index: FixtureIndex) -> None:
     python = str(require("koi-net", "koi-net-2.1.2/bin/python"))
     upload(office, "acme-tool", "1.0")

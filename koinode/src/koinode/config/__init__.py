@@ -264,7 +264,8 @@ class BaseNodeConfig(BaseModel):
         try:
             config = cls.model_validate(data)
         except ValidationError as error:
-            raise InvalidConfig(f"{path}: {describe_invalid(error)}") from None
+            where = path if path.exists() else f"{path.absolute()} does not exist, but is needed"
+            raise InvalidConfig(f"{where}: {describe_invalid(error)}") from None
         for problem in unknown_keys(data, config):
             logger.warning("%s: %s", path, problem)
         config._file_path = path  # noqa: SLF001 (of the same class)

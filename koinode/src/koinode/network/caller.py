@@ -261,6 +261,8 @@ class Caller:
                 self._peer(endpoint).state = PeerState.REPLACED
                 self.on_replaced(endpoint.url)
                 text += f": the node there is not {endpoint.rid}"
+            if answer.status == 401 and "Authorization" in sent:
+                text += ": the token was refused; check FIRST_CONTACT_TOKEN"
             raise UnusableAnswer(text, status=answer.status, code=code)
         peer = self.peers.get(endpoint.rid) if endpoint.rid is not None else None
         if peer is not None and peer.state is PeerState.REPLACED:

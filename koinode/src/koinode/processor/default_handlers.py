@@ -170,7 +170,10 @@ def subscribe(processor: Processor, node: KoiNetNode, profile: NodeProfile) -> N
     """Propose a subscription, unless there is one for the same types."""
     me = processor.identity
     wanted = types_of_interest(processor, profile)
-    if node == me.rid or profile.node_type != NodeType.FULL or not wanted:
+    if node == me.rid or profile.node_type != NodeType.FULL:
+        return
+    _warn_of_missing_types(processor, node, profile)
+    if not wanted:
         return
     edge = processor.network.graph.vouched_edge(node, me.rid)
     if edge is not None and _same_subscription(set(edge.rid_types), set(wanted)):
@@ -178,6 +181,20 @@ def subscribe(processor: Processor, node: KoiNetNode, profile: NodeProfile) -> N
     kind = EdgeType.WEBHOOK if me.profile.node_type == NodeType.FULL else EdgeType.POLL
     _propose(processor, node, wanted, kind)
     processor.network.catch_up(node, wanted)
+
+
+def _warn_of_missing_types(processor: Processor, node: KoiNetNode, profile: NodeProfile) -> None:
+    """Warn of types that will never arrive, most likely because they are mistyped."""
+    wanted = set(processor.rid_types_of_interest or ())
+    # A partial node with no interest in nodes never hears of another provider.
+    is_only = processor.identity.profile.node_type == NodeType.PARTIAL and KoiNetNode not in wanted
+    if is_only and (missing := wanted - {KoiNetEdge, *profile.provides.event}):
+        logger.warning(
+            "%s does not provide %s; it provides: %s",
+            node,
+            ", ".join(sorted(map(str, missing))),
+            ", ".join(map(str, profile.provides.event)),
+        )
 
 
 def _same_subscription(given: set[RIDType], wanted: set[RIDType]) -> bool:
