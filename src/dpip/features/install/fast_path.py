@@ -132,14 +132,20 @@ def _build_direct(
     if options.get("require-hashes") or any(map(options.get, FOR_TAGS)):
         raise FallbackToPip("a path or a URL is wanted with hashes, or for another platform")
     always_builds = any(map(options.get, ("target", "ignore-installed", "force-reinstall")))
-    for wanted, _ in packages.direct:
-        place = _place(wanted)
-        is_remote_source = not place.startswith("file:") and not place.endswith(".whl")
-        if is_remote_source and not always_builds and _is_among(wanted, installed_in(python.path)):
+    remote = [wanted for wanted, _ in packages.direct if _is_remote_source(wanted)]
+    if remote and not always_builds:
+        installed = installed_in(python.path)
+        if any(_is_among(wanted, installed) for wanted in remote):
             raise FallbackToPip("a project from a URL is installed, so pip may need no build")
+    for wanted, _ in packages.direct:
         if wanted.editable and not _makes_editable_wheel(wanted.requirement.url, pip):
             raise FallbackToPip("an editable project is a repository, or has no pyproject.toml")
     return builds.build([given for _, given in packages.direct])
+
+
+def _is_remote_source(wanted: UserRequirement) -> bool:
+    place = _place(wanted)
+    return not place.startswith("file:") and not place.endswith(".whl")
 
 
 def _is_among(wanted: UserRequirement, installed: Mapping[str, PackageMetadata]) -> bool:
