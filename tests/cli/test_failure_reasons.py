@@ -112,6 +112,12 @@ def test_resolve_says_that_the_network_is_gone(
     assert "hint: The upstream index does not answer." in done.stderr
 
 
+def test_an_offline_node_says_once_what_it_lacks(environ: dict[str, str]) -> None:
+    assert dpip("node", "start", "--offline", **environ).returncode == 0
+    [line] = reasons(environ, "download", "demo")
+    assert "not available offline: a suitable file of demo" in line
+
+
 def test_no_reason_is_made_up(environ: dict[str, str]) -> None:
     assert reasons(environ, "download", "demo==3.0") == []
     assert reasons(environ, "resolve", "demo==3.0") == []

@@ -14,15 +14,17 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+_NOT_STORED = frozenset({"project-not-found", "not-stored"})
 _UNPRINTABLE = re.compile(r"[\x00-\x20\x7f-\x9f\u2028\u2029]+")
 
 
-def failure_reason(began: float) -> str:
+def failure_reason(began: float, *, says_offline: bool = True) -> str:
     """Return the most likely reason in one line; empty if the node knows none.
 
-    `began` is the start of the command, in seconds since the epoch.
+    `began` is the start of the command, in seconds since the epoch. Without `says_offline`, it is
+    left out that an offline node lacks something, because `missing_offline` has said so.
     """
-    return _UNPRINTABLE.sub(" ", next(_reasons(began), "")).strip()
+    return _UNPRINTABLE.sub(" ", next(_reasons(began, says_offline=says_offline), "")).strip()
 
 
 def missing_offline(began: float) -> str:
@@ -50,17 +52,20 @@ def withheld_reason(home: Path, text: str) -> str:
     return f"{notice['message']}; {notice['hint']}" if notice else ""
 
 
-def _reasons(began: float) -> Iterator[str]:
+def _reasons(began: float, *, says_offline: bool) -> Iterator[str]:
     """Yield why a command may have failed; the most likely reason first."""
     home = settings.load().home
     try:
         node = control.running(home)
         recent = Admin(home, node).get("refusal", since=began)
         refusal = recent["refusal"]
+        is_offline = control.health(node.url).get("offline")
+        if is_offline and not says_offline and (not refusal or refusal["error"] in _NOT_STORED):
+            return
         # That a project does not exist, the tool has said itself.
         if refusal and (refusal["error"] != "project-not-found" or refusal["hint"]):
             yield "; ".join(filter(None, (refusal["message"], refusal["hint"])))
-        if control.health(node.url).get("offline"):
+        if is_offline:
             yield "the node works offline: it has only what is stored"
         if not recent["requests"]:
             # The problems of the node do not explain a command that has not used it.

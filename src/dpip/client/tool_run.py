@@ -62,8 +62,8 @@ def run_through_node(
             code = start(command, {**os.environ, **marks})
     reason = ""
     if code != 0 and code not in _STOPPED and environ:
-        reason = failure_reason(began)
         report.missing = missing_offline(began)
+        reason = failure_reason(began, says_offline=not report.missing)
         if report.missing_commits:
             from dpip.client.git.redirects import missing_lines  # noqa: PLC0415 - rarely needed
 

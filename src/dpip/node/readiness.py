@@ -188,7 +188,10 @@ class Readiness:
         if not failing:
             return None
         home = f"{self._settings.home}{os.sep}"
-        reasons = (f"{name}: {failure.message}" for name, failure in sorted(failing.items()))
+        reasons = (
+            f"{name}: {failure.message}" if len(failing) > 1 else f"Reason: {failure.message}"
+            for name, failure in sorted(failing.items())
+        )
         hints = {failure.hint for failure in failing.values() if failure.hint}
         return Problem(
             "background",

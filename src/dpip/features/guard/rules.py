@@ -310,8 +310,12 @@ class ProjectRules:
                 message = f"{subject} is allowed until {moment(until)}: {entry.why}"
                 return Notice(NoticeKind.ALLOWED, *about, message, until=until)
         message = f"{subject} is in cooldown until {moment(end)}"
-        hint = f"to use it now: `dpip rules allow {subject} --for 3d --why TEXT`"
-        return Notice(NoticeKind.COOLDOWN, *about, message, hint, end)
+        return Notice(NoticeKind.COOLDOWN, *about, message, cooldown_hint(subject), end)
+
+
+def cooldown_hint(subject: Subject) -> str:
+    """Return how to use a release before its cooldown ends."""
+    return f"to use it now: `dpip rules allow {subject} --for 3d --why TEXT`"
 
 
 def version_of(project: str, filename: str) -> str:

@@ -27,6 +27,7 @@ from dpip.features.guard.rules import (
     Action,
     NoticeKind,
     Subject,
+    cooldown_hint,
     issuer_name,
     short_line,
     version_of,
@@ -275,9 +276,10 @@ class GuardService(Service, Explainer):
                     message = "; ".join(notice.message for notice in (*others[:2], newest))
                     hint = newest.hint
                     if unnamed := others[2:]:
-                        # The node cannot tell which one the tool has wanted.
                         message += f"; {len(unnamed)} more withheld"
-                        hint = hint.replace(f"=={newest.version}", "==VERSION")
+                    if unnamed and newest.kind is NoticeKind.COOLDOWN:
+                        # The node cannot tell which one the tool has wanted.
+                        hint = cooldown_hint(Subject(newest.project, "VERSION"))
                     return Refusal(newest.project, newest.kind, message, hint)
             if refusal := self._left_out_by_team(name):
                 return refusal

@@ -48,7 +48,7 @@ CLOSURE = "closure"
 
 
 class NoMirror(DpipError):
-    """The data directory has no mirror configuration."""
+    """The node has no mirror configuration."""
 
     slug = "no-mirror"
     exit_code = 2

@@ -132,7 +132,8 @@ def _peer_line(row: dict[str, Any]) -> str:
         f"events waiting: {row['waiting']}" if row["waiting"] else "",
         "trusted" if row["trusted"] else "",
     ]
-    facts = [row["url"] or "no address", ", ".join(filter(None, directions))] if row["rid"] else []
+    address = row["url"] or ("polls for events" if row["type"] == "PARTIAL" else "no address")
+    facts = [address, ", ".join(filter(None, directions))] if row["rid"] else []
     facts += [
         f"also at {', '.join(row['other_urls'])}" if row["other_urls"] else "",
         f"has sent {files}, {format_size(row['size'])}" if row["files"] or not row["rid"] else "",

@@ -24,7 +24,7 @@ PAGE = 1000
 
 
 class NoNetworkState(DpipError):
-    """The data directory never took part in a network."""
+    """The node has never taken part in a network."""
 
     slug = "no-network-state"
     exit_code = 6

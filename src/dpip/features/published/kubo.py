@@ -53,7 +53,7 @@ _CREDENTIALS = re.compile(r"(?<=://)([^/]*)@")
 
 
 class KuboUnavailable(DpipError):
-    """The IPFS daemon does not answer, or does not accept the content of the data directory."""
+    """The IPFS daemon does not answer, or does not accept the node's content."""
 
     slug = "kubo-unavailable"
     side = "theirs"

@@ -121,7 +121,7 @@ def _take_names(state: State, returned: Receipt, own: Receipt) -> None:
         if source == PRIVATE:
             kind = "private name" if name == pattern else "extended project"
             _note(state, f"the {kind} {name}", is_taken_back=True)
-            _note(state, f"the uploads of {name}, or its route to another index, if it had any")
+            _note(state, f"the uploads of {name} (or its route, if it came from another index)")
         if source == PRIVATE and name == pattern:
             state.set_route(pattern, source, _AUTHOR)
         else:

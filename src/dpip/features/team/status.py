@@ -32,7 +32,7 @@ OLD_RULES = 1800.0
 
 
 class NoTeamRules(DpipError):
-    """The data directory belongs to a team, but has never received its rules."""
+    """The node belongs to a team, but has never received its rules."""
 
     slug = "no-team-rules"
     exit_code = 6

@@ -44,7 +44,7 @@ class NoPublicUrls(DpipError):
 
 
 class NotFollowed(FileNotFound):
-    """A lock file names a file of a published index that this data directory does not follow."""
+    """A lock file names a file of a published index that this node does not follow."""
 
     slug = "index-not-followed"
     default_hint = "ask the author of the lock file for the index, and run `dpip index use INDEX`"

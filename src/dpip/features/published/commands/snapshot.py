@@ -487,7 +487,7 @@ def _check_private(
     if of_team:
         raise UsageError(
             f"{path} has packages that come only from the team server: {_names(of_team)}",
-            hint="import it into a data directory that is not a member of the team",
+            hint="import it on a node that is not a member of the team",
         )
     try:
         for each in private:
