@@ -120,7 +120,8 @@ def _use(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list
         sys.stderr.write(f"warning: {wanted.domain} is not signed: its content depends on DNS\n")
     saved = following.follow(config, wanted, args)
     following.serve(config, args.serve, f"dpip index use {wanted.label}")
-    print_summary("This node now follows:")
+    if not args.json:
+        print_summary("This node now follows:")
     return saved, saved
 
 
@@ -129,7 +130,8 @@ def _remove(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, l
     if not any(map(gone.is_same, following.followed(config))):
         sys.stderr.write(f"warning: {gone.label} is not followed: see `dpip index list`\n")
     saved = following.unfollow(config, gone)
-    print_summary("This node still follows:" if saved else "No index is followed")
+    if not args.json:
+        print_summary("This node still follows:" if saved else "No index is followed")
     return saved, saved
 
 
