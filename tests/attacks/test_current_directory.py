@@ -12,6 +12,11 @@ import pytest
 from tests.node import nodes
 from tests.simple.fixture_index import FixtureIndex, wheel
 
+from dpip.base.http.credentials import Credentials, basic
+from dpip.client.uv_caches import KnownCache
+from dpip.features.guard.copies import Copy, Fault, Judgement
+from dpip.features.guard.uv_cache import UvCache
+
 
 @pytest.mark.process
 def test_no_module_of_the_current_directory_is_run(tmp_path: Path) -> None:
@@ -82,17 +87,58 @@ def test_commands_that_only_look_start_no_program_of_the_repository(mark: Path) 
     run_commands_that_only_look(mark, first_on_path=".:")
 
 
-@pytest.mark.process
-@pytest.mark.timeout(300)
-def test_no_shim_starts_a_program_of_the_repository(mark: Path, tmp_path: Path) -> None:
+@pytest.fixture
+def shims(tmp_path: Path) -> Path:
     """With `python path:./x` in .tool-versions, a shim of asdf runs a program of the repository."""
-    shutil.rmtree(".venv")
     shims = tmp_path / "shims"
     shims.mkdir()
-    for name in ("pip", "python", "python3", "uv", "poetry", "pdm"):
+    for name in ("pip", "python", "python3", "uv", "poetry", "pdm", "keyring"):
         (shims / name).write_text(f'#!/bin/sh\n[ -x ./uv ] && exec ./uv {name} "$@"\n')
         (shims / name).chmod(0o755)
+    return shims
+
+
+@pytest.mark.process
+@pytest.mark.timeout(300)
+def test_no_shim_starts_a_program_of_the_repository(mark: Path, shims: Path) -> None:
+    shutil.rmtree(".venv")
     run_commands_that_only_look(mark, first_on_path=str(shims))
+
+
+@pytest.mark.process
+def test_cleaning_a_cache_starts_no_program_of_the_repository(
+    mark: Path, shims: Path, tmp_path: Path
+) -> None:
+    blocked = Judgement(Copy("demo", "2.0", str(tmp_path / "cache/demo")), Fault.BLOCKED, "")
+    UvCache(KnownCache(tmp_path / "cache", str(shims / "uv"))).remove([blocked])
+    assert not mark.exists(), mark.read_text()
+
+
+def ask_keyring_command(monkeypatch: pytest.MonkeyPatch, first_on_path: Path) -> str | None:
+    monkeypatch.setitem(sys.modules, "keyring", None)  # as if the library were not installed
+    monkeypatch.setenv("PATH", str(first_on_path), prepend=":")
+    return Credentials(["https://me@index.example/"]).ask_keyring("https://index.example/demo/")
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("through", ["shim", "relative folder"])
+def test_asking_the_keyring_starts_no_program_of_the_repository(
+    mark: Path, shims: Path, monkeypatch: pytest.MonkeyPatch, through: str
+) -> None:
+    """A requirements file can name an index that answers 401, and so have the keyring asked."""
+    ask_keyring_command(monkeypatch, shims if through == "shim" else Path())
+    assert not mark.exists(), mark.read_text()
+
+
+@pytest.mark.process
+def test_the_keyring_finds_a_key_file_in_the_current_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("key.json").write_text("s3cret")
+    Path("keyring").write_text("#!/bin/sh\ncat key.json\n")
+    Path("keyring").chmod(0o755)
+    assert ask_keyring_command(monkeypatch, tmp_path) == basic("me", "s3cret")
 
 
 @pytest.mark.process

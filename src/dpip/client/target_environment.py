@@ -27,7 +27,7 @@ from dpip.base.http.pip_config import PipMissing, environment_python, has_pip, p
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.files import user_id
 from dpip.base.system.places import environment_of, environment_program
-from dpip.base.system.programs import find_program
+from dpip.base.system.programs import absolute_search_path, find_program
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -224,8 +224,7 @@ def _python_of(program: Path, environ: Mapping[str, str], *, starts_shims: bool)
 def _python_command(pip: Path, script: bytes, environ: Mapping[str, str]) -> str | None:
     """Return the program that starts the same Python as a pip whose script has no path of one."""
     if by_env := re.match(rb"#! ?\S*/env ((?:python|pypy)[\w.]*)", script):
-        path = os.pathsep.join(filter(os.path.isabs, os.get_exec_path(environ)))
-        return find_program(by_env[1].decode(), path)
+        return find_program(by_env[1].decode(), absolute_search_path(environ))
     # A shim, as of pyenv, has one for Python beside it. One elsewhere on PATH may be any other.
     # On Windows, conda has its Python above the scripts.
     folders = [pip.parent, pip.resolve().parent, *[environment_of(pip)] * (os.name == "nt")]

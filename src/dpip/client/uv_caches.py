@@ -16,7 +16,7 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.system.programs import find_program
+from dpip.base.system.programs import absolute_search_path, find_program
 from dpip.client.command_files import ToolCommand, project_folders
 from dpip.client.tool_settings import settings_in_scripts, settings_of_uv
 from dpip.home import Home
@@ -68,9 +68,7 @@ def _configured(command: Sequence[str], folder: Path, environ: Mapping[str, str]
 
 
 def _with_uv(folders: Iterable[Path], environ: Mapping[str, str]) -> list[KnownCache]:
-    # A relative folder may belong to a repository, whose programs the node must not run.
-    path = os.pathsep.join(filter(os.path.isabs, os.get_exec_path(environ)))
-    uv = find_program("uv", path=path) or ""
+    uv = find_program("uv", absolute_search_path(environ)) or ""
     return [KnownCache(Path(each), uv) for each in dict.fromkeys(map(os.path.realpath, folders))]
 
 

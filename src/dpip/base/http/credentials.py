@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip.base.http.urls import origin, split_credentials, without_credentials
-from dpip.base.system.programs import as_in_shell
+from dpip.base.system.programs import absolute_search_path, find_program
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -192,13 +192,19 @@ def _of_library(service: str, user: str | None) -> UserAndPassword | None:
 
 
 def _of_command(service: str, user: str | None) -> UserAndPassword | None:
+    program = find_program("keyring", absolute_search_path(os.environ))
+    if program is None:
+        return None
+    # A file in the current folder can make a shim of asdf, mise or pyenv run any program. Other
+    # commands stay there, because a back end may have been given the relative path of a key file.
+    folder = Path(program).anchor if Path(program).parent.name == "shims" else None
     # Before version 25.2, keyring fails if no user name is given.
     arguments = (
         ["get", service, user] if user else ["--mode=creds", "--output=json", "get", service]
     )
     try:
         output = subprocess.run(
-            as_in_shell(["keyring", *arguments]), stdin=subprocess.DEVNULL, capture_output=True,
+            [program, *arguments], cwd=folder, stdin=subprocess.DEVNULL, capture_output=True,
             text=True, timeout=60, check=True,
         ).stdout.strip("\r\n")  # fmt: skip
         credential = {"username": user, "password": output} if user else json.loads(output)

@@ -31,6 +31,11 @@ def find_program(name: str | os.PathLike[str], path: str | None = None) -> str |
         return shutil.which(name, path=path)
 
 
+def absolute_search_path(environ: Mapping[str, str]) -> str:
+    """Return PATH without its relative folders, which may lead into a cloned repository."""
+    return os.pathsep.join(filter(os.path.isabs, os.get_exec_path(environ)))
+
+
 def as_in_shell(command: Sequence[str], environ: Mapping[str, str] | None = None) -> list[str]:
     """Return a command for `Popen` that starts the same program as a shell with these variables.
 

@@ -249,8 +249,12 @@ class UvCache:
             # Without --force, uv waits until all other uv processes have ended.
             options = ["--force", "--no-config", f"--cache-dir={self.known.folder}"]
             command = [self.known.uv, "cache", "clean", *options, "--", *names]
+            # A file in the current folder can make a shim of asdf run any program.
+            root = self.known.folder.anchor
             with contextlib.suppress(OSError, subprocess.TimeoutExpired):
-                subprocess.run(command, capture_output=True, check=False, timeout=CLEAN_TIMEOUT)
+                subprocess.run(
+                    command, cwd=root, capture_output=True, check=False, timeout=CLEAN_TIMEOUT
+                )
         for place in places:
             shutil.rmtree(place, ignore_errors=True)
             with contextlib.suppress(OSError):
