@@ -41,7 +41,7 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 # No time-out of dpip expires, also in fixtures of a module, and a failed request is repeated at
 # once. See `tests/timeouts.py`.
-os.environ["DPIP_TIMEOUTS"] = "all=3600,index_retry=0.01,transport_retry=0.01"
+os.environ["DPIP_TIMEOUTS"] = "all=3600,index_retry=0.01,transport_retry=0.01,silent_server=0"
 
 _may_start_processes = True
 

@@ -15,7 +15,9 @@ def expiring(**seconds: float) -> dict[str, Any]:
     any name.
     """
     named = [f"{name}={value:f}" for name, value in seconds.items()]
-    return {VARIABLE: ",".join(["all=3600,index_retry=0.01,transport_retry=0.01", *named])}
+    # A server inside the test's process runs no periodic task, so no change may wait for it.
+    defaults = "all=3600,index_retry=0.01,transport_retry=0.01,silent_server=0"
+    return {VARIABLE: ",".join([defaults, *named])}
 
 
 STREAMING = expiring(hash_check=0)

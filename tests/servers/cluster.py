@@ -29,7 +29,7 @@ class Cluster(contextlib.ExitStack[bool | None], AnyNode):
         self._ports = {name: free_port() for name in (*NAMES, "nginx")}
         self.url = f"http://127.0.0.1:{self._ports['nginx']}"
 
-    def start(self, index_url: str) -> None:
+    def start(self, index_url: str, **variables: str) -> None:
         """Start all parts, with a new team."""
         self.postgres = self.enter_context(postgres_server())
         self.s3 = self.enter_context(s3_server(self.folder / "s3"))
@@ -39,6 +39,7 @@ class Cluster(contextlib.ExitStack[bool | None], AnyNode):
             "DPIP_INDEX_URL": index_url,
             "DPIP_PUBLIC_URL": self.url,
             "DPIP_TRUSTED_PROXIES": "127.0.0.1",
+            **variables,
         }
         self.run(NAMES[0], "node", "migrate")
         for name in NAMES:

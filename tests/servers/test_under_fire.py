@@ -24,7 +24,10 @@ from tests.node.nodes import node_process
 from tests.servers.cluster import NAMES, Cluster
 from tests.servers.teams import LAMP, download, get, versions
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.timeouts import expiring
 from tests.waiting import until
+
+from dpip.base.timeouts import Timeouts
 
 
 class Users:
@@ -134,7 +137,7 @@ def _run(*command: str | Path) -> str:
 def work_under_fire(folder: Path, seconds: float) -> None:
     with FixtureIndex() as index, Cluster(folder) as cluster:
         index.add("lamp", LAMP)
-        cluster.start(index.url)
+        cluster.start(index.url, **expiring(silent_server=Timeouts().silent_server))
         users, end = Users(cluster, index), time.monotonic() + seconds
         while not users.successes or time.monotonic() < end:
             with users.working() as errors:

@@ -167,6 +167,8 @@ class Timeouts(NamedTuple):
     store_round: Delay = 300.0
     """Between rounds of maintenance above the size limit: a busy node is never quiet, and files
     that were too recent to delete have aged."""
+    silent_server: Delay = 3.0
+    """For which a change waits until a team server has fetched it. One that crashed never does."""
     confirmed_page: Delay = 2.0
     """For which an index's response is shared by clients that ask for a confirmed page."""
     served_page: Delay = 300.0

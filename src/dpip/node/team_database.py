@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.settings import OF_THE_TEAM, Settings
-from dpip.store.postgres.model import LEASE, DatabaseUnavailable
+from dpip.store.postgres.model import LEASE, DatabaseUnavailable, Position
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 FOLLOW_INTERVAL = 0.5
 """Seconds between looks at the database without a request, for the members that wait for news."""
+WATERMARK_INTERVAL = LEASE
+"""Seconds between fetches for the watermark. A writer waits this long in any case."""
 _ABOUT_THE_SERVER = frozenset({"healthz", "readyz", "metrics", "proof"})
 """The first segments of the paths that need no rules."""
 
@@ -49,9 +51,13 @@ class DatabaseFollower:
         self._reload = reload
         # All requests wait for this thread, so it must not queue behind slow work of others.
         self._thread = ThreadPoolExecutor(1, "database")
+        # Likewise, the writers on all servers wait for this one.
+        self._watermark_thread = ThreadPoolExecutor(1, "watermark")
         self._looking: asyncio.Task[None] | None = None
         self._looked_at = -inf
         self._applied: object = None
+        self._applied_position = Position()
+        self._applying = asyncio.Lock()
 
     def around(self, handler: Handler) -> Handler:
         """Return a handler that first applies all changes, even before a token is checked."""
@@ -80,8 +86,23 @@ class DatabaseFollower:
             self._looking.add_done_callback(lambda task: task.cancelled() or task.exception())
         return self._looking
 
+    async def confirm_changes(self) -> None:
+        """Fetch changes and raise this server's watermark. An outage raises nothing.
+
+        This is separate from `follow`, because applying rules can be slow, and must not hold up
+        the writers. What is in the cache is applied before the next request, even in an outage.
+        """
+
+        def confirm() -> None:
+            self._state.require_database()
+            self._database.write_watermark()
+
+        with contextlib.suppress(DatabaseUnavailable):  # The next round tries again.
+            await asyncio.get_running_loop().run_in_executor(self._watermark_thread, confirm)
+
     async def aclose(self) -> None:
-        """Wait for the last look."""
+        """Wait for the last watermark and the last look."""
+        await asyncio.to_thread(self._watermark_thread.shutdown)
         if self._looking is not None:
             await asyncio.gather(self._looking, return_exceptions=True)
         self._thread.shutdown()
@@ -96,6 +117,10 @@ class DatabaseFollower:
         # connections is tried as usual, so that it is used from the moment when it is back.
         while self._looked_at <= oldest and not self._database.is_unresponsive:
             await self.follow()
+        # `confirm_changes` may have fetched what the last look could not, and told the writer so.
+        if (position := self._database.position) != self._applied_position:
+            await asyncio.shield(self._apply(self._state.version))
+            self._applied_position = position
         if self._applied is None:
             message = "this server has not reached the team's database yet"
             raise DatabaseUnavailable(message, retry_after=1)
@@ -103,14 +128,19 @@ class DatabaseFollower:
     async def _look(self) -> None:
         began = time.monotonic()
         version = await asyncio.get_running_loop().run_in_executor(self._thread, self._catch_up)
-        if self._database.confirmed_at is not None and version != self._applied:
+        await self._apply(version)
+        self._looked_at = began
+
+    async def _apply(self, version: object) -> None:
+        async with self._applying:
+            if self._database.confirmed_at is None or version == self._applied:
+                return
             uploaded = await asyncio.to_thread(self._state.uploaded_hashes)
             self._core.index.private_files.add(uploaded)
             await self._reload()
             if self._applied is None:
                 self._warn_of_ignored_settings()
             self._applied = version
-        self._looked_at = began
 
     def _catch_up(self) -> object:
         with contextlib.suppress(DatabaseUnavailable):  # `Readiness` reports it

@@ -24,7 +24,7 @@ from dpip.settings import OF_THE_TEAM, Settings, saved
 from dpip.store import team_config
 from dpip.store.content_store import ipfs_errors, open_team_bucket, open_uploads_at
 from dpip.store.home_check import check_home
-from dpip.store.postgres import schema
+from dpip.store.postgres import schema, watermarks
 from dpip.store.postgres.connections import Connections
 from dpip.store.postgres.database import (
     BATCH,
@@ -250,6 +250,7 @@ def _fill(state: State, settings: Settings, database_id: str, key: bytes) -> Non
             rows = local.execute(f"SELECT * FROM {table}")
             while batch := rows.fetchmany(BATCH):
                 database.executemany(statement, batch)
+        watermarks.remove_all(database)
         position = read_position(database)
         write_cached_position(local, position, position.change_number)
 

@@ -1,6 +1,6 @@
 """What servers observe and tell each other, such as when a token was last used.
 
-Unlike the rest of the state, notes change all the time and decide nothing. So with PostgreSQL they
+Unlike the rest of the state, notes change all the time and are no rules. So with PostgreSQL they
 take no lock, make no server reload its rules, and cannot be read during an outage.
 """
 

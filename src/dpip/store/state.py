@@ -115,7 +115,7 @@ class State:
     ) -> None:
         paths = Home(home)
         uses_database = not without_database and settings.has_database(home)
-        self.database = self._team_database(paths) if uses_database else None
+        self.database = self._team_database(paths, for_node=for_node) if uses_database else None
         self._home, self._path, self._lock = paths, paths.state, threading.Lock()
         prepare(home)
         paths.claim_databases()
@@ -155,13 +155,13 @@ class State:
             self.close()
             raise
 
-    def _team_database(self, home: Home) -> TeamDatabase:
+    def _team_database(self, home: Home, *, for_node: bool) -> TeamDatabase:
         home.require_primary("the setting database_url")
         loaded = settings.load({"home": home.root})
         require_postgres(loaded)
         from dpip.store.postgres.database import TeamDatabase  # noqa: PLC0415 - optional
 
-        return TeamDatabase(loaded, home, self.connection)
+        return TeamDatabase(loaded, home, self.connection, for_node=for_node)
 
     def _catch_up_at_start(self, *, for_node: bool) -> None:
         # In this order, because another process may be filling the cache.

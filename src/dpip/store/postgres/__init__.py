@@ -9,10 +9,15 @@ Triggers number each changed row, and the server fetches the rows after the last
 
 A server trusts that cache for `LEASE` seconds, and a writer waits that long before it reports
 success. So a change applies on all servers by the time it is acknowledged, although servers never
-talk to each other, and a busy one sends only ten queries a second.
+talk to each other, and a busy one asks for changes only about fifteen times a second.
+
+That is not enough if the database fails right after a change: a server that has not asked in
+between would lack the change for the whole outage. So servers also fetch changes without a request
+and record how far they are, and the writer waits until all of them have its change.
 
     connections.py   psycopg, with time limits and without the password in errors
     schema.py        the tables and triggers, made from the migrations of SQLite
     database.py      transactions, and the update of the cache
+    watermarks.py    which changes each server has fetched
     model.py         what other modules need even without psycopg
 """

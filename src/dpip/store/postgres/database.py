@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import logging
 import marshal
+import secrets
+import socket
 import tempfile
 import threading
 import time
@@ -14,7 +16,7 @@ from psycopg.errors import UndefinedTable
 
 from dpip.base.system.databases import columns, keep_copy
 from dpip.home import disk_errors
-from dpip.store.postgres import schema
+from dpip.store.postgres import schema, watermarks
 from dpip.store.postgres.connections import Connections
 from dpip.store.postgres.model import (
     LEASE,
@@ -40,6 +42,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 BATCH = 500
 """Rows in one statement, so that even a large table stays within the time limit of each."""
+POLL_INTERVAL = 0.05
+"""Seconds between a writer's looks at the watermarks that it waits for."""
 _READ = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"
 # A server that hangs in a transaction must not keep the lock. And a commit must wait for the disk,
 # even where the default is not to; stricter settings stay as they are.
@@ -58,8 +62,8 @@ _SERIALS = frozenset({"own_rules", "known_serials"})
 class TeamDatabase:
     """The database, and its cache in `state.db`. Thread-safe.
 
-    `cache` yields the connection to that. Methods block, and raise DatabaseUnavailable and the
-    errors of `cache`.
+    `cache` yields the connection to that. `for_node` makes writers wait for this process from its
+    first update on. Methods block, and raise DatabaseUnavailable and the errors of `cache`.
     """
 
     def __init__(
@@ -67,13 +71,19 @@ class TeamDatabase:
         settings: Settings,
         home: Home,
         cache: Callable[[], AbstractContextManager[sqlite3.Connection]],
+        *,
+        for_node: bool,
     ) -> None:
+        self._for_node = for_node
         self._connections = Connections(settings.database_url, settings.timeouts.database)
         self._check_timeout = settings.timeouts.database_check
         self.bucket = bucket_location(settings.archive_url)
         self._home = home
         self._cache = cache
         self._updating = threading.Lock()
+        self._server_id = f"{socket.gethostname()}/{secrets.token_hex(4)}"
+        self._silent_server = settings.timeouts.silent_server
+        self._watermark: Position | None = None
         self.position = Position()
         """What the cache had after the last `update_cache`."""
         self.confirmed_at: float | None = None
@@ -82,18 +92,23 @@ class TeamDatabase:
         """Why the last `update_cache` has failed."""
         self.is_unresponsive = False
         """Whether the last `update_cache` has failed only after a long wait. Until the next one
-        succeeds, all other methods fail at once."""
+        succeeds, changes and notes fail at once."""
 
     def close(self) -> None:
-        """Close the connections."""
+        """Close the connections. Writers then no longer wait for this process."""
+        if self._watermark is not None and self.failure is None:
+            # If this fails, the next writer removes the watermark.
+            with suppress(DatabaseUnavailable), self._for_watermark() as transaction:
+                watermarks.remove(transaction, self._server_id, self._watermark.change_number)
         self._connections.close()
 
     @contextmanager
     def transaction(self) -> Iterator[Transaction]:
         """Yield a transaction, during which no server makes another. Call `update_cache` after it.
 
-        When the context ends, every server that reaches the database applies the change before it
-        answers its next request.
+        When the context ends, every server applies the change before it answers its next request,
+        except one that has not fetched it within `Timeouts.silent_server`. After an error, the
+        change may have been made all the same.
         """
         self.require_response()
         with self._connections.transaction(self._begin_writing()) as transaction:
@@ -102,7 +117,42 @@ class TeamDatabase:
             # So the caller reads the same from both, and nothing is written to a wrong database.
             self.update_cache()
             yield transaction
+            change_number = read_position(transaction).change_number
         time.sleep(LEASE)
+        self._wait_for_servers(change_number)
+
+    def _wait_for_servers(self, change_number: int) -> None:
+        # Only the pauses count: while the database is slow to answer, no server is to blame.
+        waited = 0.0
+        while True:
+            with self._connections.transaction(_READ) as transaction:
+                behind = watermarks.below(transaction, change_number)
+            if not behind:
+                return
+            if waited >= self._silent_server:
+                break
+            time.sleep(POLL_INTERVAL)
+            waited += POLL_INTERVAL
+        # A lost server must not stop the team. If it comes back, it writes a new watermark.
+        with self.for_notes() as transaction:
+            for server_id, number in behind.items():
+                watermarks.remove(transaction, server_id, number)
+                log.warning(
+                    "the server %s has not fetched this change; it may have crashed, or be cut off"
+                    " from the database",
+                    server_id,
+                )
+
+    def write_watermark(self) -> None:
+        """Tell writers which changes the cache has, unless they know it already."""
+        if (position := self.position) != self._watermark:
+            with self._for_watermark() as transaction:
+                watermarks.write(transaction, self._server_id, position.change_number)
+            self._watermark = position
+
+    def _for_watermark(self) -> AbstractContextManager[Transaction]:
+        # With the short limit, a server can try again before writers give up on it.
+        return self._connections.transaction(self._begin_writing(), self._check_timeout)
 
     def for_notes(self) -> AbstractContextManager[Transaction]:
         """Return a transaction without the lock, for the table `notes`."""
@@ -120,8 +170,13 @@ class TeamDatabase:
                 self.require_response()
             began = time.monotonic()
             try:
-                while not self._update():
-                    pass
+                self._update()
+                if self._for_node and self.confirmed_at is None:
+                    # Writers do not wait for a new server until it has a watermark, so it looks
+                    # once more after that. A database that is read-only must not stop it.
+                    with suppress(DatabaseUnavailable):
+                        self.write_watermark()
+                    self._update()
             except DatabaseUnavailable as error:
                 self.failure = error
                 self.is_unresponsive = time.monotonic() - began >= self._check_timeout
@@ -138,7 +193,11 @@ class TeamDatabase:
     def _begin_writing(self) -> str:
         return WRITE.format(milliseconds=self._connections.timeout * 1000)
 
-    def _update(self) -> bool:
+    def _update(self) -> None:
+        while not self._try_update():
+            pass
+
+    def _try_update(self) -> bool:
         """Bring the cache up to date; return False if that has to be tried again."""
         with self._cache() as cache:
             cached, rules_number = read_cached_position(cache)

@@ -1,0 +1,105 @@
+"""A change succeeds only when every running server has fetched it.
+
+The idle server of these tests fetches changes only for a request, or when the test runs its task.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import ExitStack
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from tests.node.nodes import LocalNode, dpip_process
+from tests.node.uploading import upload
+from tests.servers.postgres import Postgres
+from tests.servers.teams import ACME, BAD_LAMP, Team, download, versions
+from tests.timeouts import expiring
+
+from dpip.store.postgres import watermarks
+
+pytestmark = pytest.mark.process
+PATIENT = expiring(silent_server=3600)
+
+
+def busy_server(team: Team) -> LocalNode:
+    server = team.start("busy", **PATIENT)
+    server.schedule_tasks("watermark")
+    return server
+
+
+def idle_server(team: Team, **variables: Any) -> LocalNode:
+    server = team.start("idle", **variables)
+    assert versions(server, "lamp") == ["1.0", "2.0"]
+    return server
+
+
+def whenever_a_writer_waits(action: Callable[[], object]) -> Any:
+    below = watermarks.below
+
+    def look(*arguments: Any) -> dict[str, int]:
+        if behind := below(*arguments):
+            action()
+        return behind
+
+    return patch.object(watermarks, "below", look)
+
+
+def test_an_idle_server_knows_of_the_last_upload_before_an_outage(
+    team: Team, postgres: Postgres
+) -> None:
+    busy, idle = busy_server(team), idle_server(team)
+    with whenever_a_writer_waits(lambda: idle.run_tasks("watermark")):
+        team.publish(busy, **PATIENT)
+    with postgres.stopped():
+        assert versions(idle, "acme") == ["1.0"]
+
+
+def test_an_idle_server_obeys_the_last_block_before_the_database_hangs(
+    team: Team, postgres: Postgres
+) -> None:
+    idle = idle_server(team, **expiring(database_check=2))
+    with whenever_a_writer_waits(lambda: idle.run_tasks("watermark")):
+        team.run("admin", "block", "lamp==2.0", "--why", "steals keys", **PATIENT)
+    with postgres.frozen():
+        idle.run_tasks("watermark")  # From now on, no request waits for the database.
+        assert download(idle, BAD_LAMP)[0] == 403
+
+
+def test_an_upload_fails_if_the_database_is_lost_before_all_servers_know_of_it(
+    team: Team, postgres: Postgres
+) -> None:
+    secret = team.run("admin", "private", "token", "add", "ci", "--project=acme")
+    busy, idle = busy_server(team), idle_server(team)
+    with (
+        ExitStack() as outage,
+        whenever_a_writer_waits(lambda: outage.enter_context(postgres.stopped())),
+    ):
+        assert upload(busy, secret, ACME)[0] == 503
+    with whenever_a_writer_waits(lambda: idle.run_tasks("watermark")):
+        assert upload(busy, secret, ACME)[0] == 200
+    with postgres.stopped():
+        assert versions(idle, "acme") == ["1.0"]
+
+
+def test_a_silent_server_delays_one_change_and_counts_again_when_it_is_back(
+    team: Team, postgres: Postgres
+) -> None:
+    idle = idle_server(team)
+    argv = ("block", "first", "--why", "steals keys")
+    done = dpip_process(*argv, **team.variables("admin"), **expiring(silent_server=0.1))
+    assert (done.returncode, done.stderr.count("has not fetched this change")) == (0, 1)
+    with whenever_a_writer_waits(lambda: pytest.fail("the writer waits")):
+        team.run("admin", "block", "second", "--why", "steals keys", **PATIENT)
+    idle.run_tasks("watermark")
+    with whenever_a_writer_waits(lambda: idle.run_tasks("watermark")):
+        team.run("admin", "block", "lamp==2.0", "--why", "steals keys", **PATIENT)
+    with postgres.stopped():
+        assert download(idle, BAD_LAMP)[0] == 403
+
+
+def test_no_change_waits_for_a_server_that_was_stopped(team: Team) -> None:
+    idle_server(team).stop()
+    with whenever_a_writer_waits(lambda: pytest.fail("the writer waits")):
+        team.run("admin", "block", "lamp", "--why", "steals keys", **PATIENT)
