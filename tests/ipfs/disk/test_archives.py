@@ -134,3 +134,10 @@ def test_archives_are_found_by_published_cid(add: Adder, archives: Archives) -> 
     assert found is not None
     assert found.sha256 == archive.sha256
     assert archives.published_as(CID.of(b"other")) is None
+
+
+def test_many_archives_are_found_at_once(archives: Archives, add: Adder) -> None:
+    first, _, last = add(b"first"), add(b"not asked for"), add(b"last")
+    unknown = [f"{number:064x}" for number in range(1200)]
+    found = archives.find_all([first.sha256, "not a hash", *unknown, last.sha256])
+    assert {archive.sha256 for archive in found} == {first.sha256, last.sha256}

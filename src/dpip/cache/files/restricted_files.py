@@ -274,8 +274,8 @@ class PrivateFiles:
     def scan_blocks(self) -> None:
         """Find the blocks of private files that were added to the block store.
 
-        Costs one query if the store is unchanged. Otherwise one for each private file not found
-        yet, and reading the tree of each new one.
+        Costs one query if the store is unchanged. Otherwise it looks for all private files not
+        found yet, and reads the tree of each new one.
         """
         with self._scanning:
             self._scan()
@@ -284,11 +284,11 @@ class PrivateFiles:
         now = (self._archives.newest(), len(self._keys) + len(self.owner_files))
         if now == self._scanned:
             return
-        for sha256 in (*self._keys, *self.owner_files):
-            # A file has no blocks until maintenance adds it, so a later scan looks for it again.
-            archive = None if sha256 in self._located else self._archives.find(sha256)
-            if archive is None:
-                continue
+        # A file has no blocks until maintenance adds it, so a later scan looks for it again. On a
+        # busy server, thousands of uploads may be waiting for that.
+        waiting = {*self._keys, *self.owner_files} - self._located
+        for archive in self._archives.find_all(waiting):
+            sha256 = archive.sha256
             self._located.add(sha256)
             # An archive has up to three CIDs: the published one, the one that `ipfs add` would give
             # it, and that of its recipe.

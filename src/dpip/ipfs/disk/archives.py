@@ -25,6 +25,7 @@ import os
 import tempfile
 import threading
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
@@ -107,6 +108,17 @@ class Archives:
             sha256: The SHA-256 of the archive in lower-case hexadecimal.
         """
         return self._one("sha256", bytes.fromhex(sha256)) if is_sha256(sha256) else None
+
+    def find_all(self, hashes: Iterable[str]) -> Iterator[Archive]:
+        """Yield the records of those archives that have one, with one query for hundreds.
+
+        Args:
+            hashes: The SHA-256 of each archive in lower-case hexadecimal.
+        """
+        digests = map(bytes.fromhex, filter(is_sha256, hashes))
+        while batch := list(islice(digests, 500)):
+            query = f"SELECT {FIELDS} FROM archives WHERE sha256 IN ({','.join('?' * len(batch))})"
+            yield from map(_archive, self.store.index.read(query, *batch))
 
     def named(self, filename: str) -> Archive | None:
         """Return the newest archive of that file name, or None.
