@@ -283,7 +283,7 @@ def is_tracked(path: Path) -> bool:
     parents = path.absolute().parents
     root = next((each for each in parents if (each / ".git").exists()), None)
     # Commands that install keep relative entries in PATH.
-    git = find_program("git", path=os.pathsep.join(filter(os.path.isabs, os.get_exec_path())))
+    git = find_program("git", path=absolute_search_path(os.environ))
     if root is None or git is None or not path.exists():
         return False
     command = [git, f"--git-dir={root / '.git'}", f"--work-tree={root}"]
