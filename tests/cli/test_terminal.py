@@ -22,6 +22,7 @@ from dpip.cli import output
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import guarded
 from dpip.cli.terminal import ProgressLine
+from dpip.ipfs.ipns.keys import PrivateKey
 
 HOSTILE = "[red]a[/b] :smile: \x1b]0;title\x07\x1b[2J\x9b1m\r\u202e"
 HARMLESS = "[red]a[/b] :smile: ?]0;title??[2J?1m??"
@@ -220,6 +221,19 @@ def test_only_a_terminal_gets_the_closing_line_and_rich(tmp_path: Path) -> None:
     error = "error: unknown setting 'x'\nhint: see `dpip config list`\n"
     assert run("config", "get", "x", on_terminal=False) == (error, False)
     assert run("config", "get", "x", on_terminal=True) == (error, True)
+
+
+@pytest.mark.parametrize("action", ["use", "remove"])
+def test_a_list_of_indexes_as_json_has_no_heading(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, action: str
+) -> None:
+    arguments = [PrivateKey.from_seed(bytes(32)).name.encode("k"), "--home", str(tmp_path)]
+    screen = attach(monkeypatch)
+    assert main(["index", "use", *arguments]) == 0
+    assert "follows" in screen.getvalue()
+    screen = attach(monkeypatch)
+    assert main(["index", action, *arguments, "--json"]) == 0
+    assert "follow" not in screen.getvalue()
 
 
 @pytest.mark.process
