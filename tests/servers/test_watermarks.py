@@ -10,13 +10,15 @@ from contextlib import ExitStack
 from typing import Any
 from unittest.mock import patch
 
+import psycopg
 import pytest
 from tests.node.nodes import LocalNode, dpip_process
 from tests.node.uploading import upload
-from tests.servers.postgres import Postgres
+from tests.servers.postgres import Postgres, sql
 from tests.servers.teams import ACME, BAD_LAMP, Team, download, versions
 from tests.timeouts import expiring
 
+from dpip.node.team_database import QUICK_ATTEMPTS, SLOW_ATTEMPT_ROUNDS
 from dpip.store.postgres import watermarks
 
 pytestmark = pytest.mark.process
@@ -103,3 +105,56 @@ def test_no_change_waits_for_a_server_that_was_stopped(team: Team) -> None:
     idle_server(team).stop()
     with whenever_a_writer_waits(lambda: pytest.fail("the writer waits")):
         team.run("admin", "block", "lamp", "--why", "steals keys", **PATIENT)
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["rules route set acme-* private", f"private yank {ACME.filename}", "private extend lamp"],
+)
+def test_a_repeated_command_does_not_succeed_during_an_outage(
+    team: Team, postgres: Postgres, command: str
+) -> None:
+    """The home has the change, but cannot tell whether the other servers have it too."""
+    team.publish(busy_server(team), **PATIENT)
+    team.run("admin", *command.split(), **PATIENT)
+    assert "Nothing has changed" in team.attempt("admin", *command.split(), **PATIENT).stderr
+    with postgres.stopped():
+        assert team.attempt("admin", *command.split()).returncode != 0
+
+
+def test_a_server_counts_again_after_a_failover_has_lost_its_watermark(
+    team: Team, postgres: Postgres
+) -> None:
+    idle = idle_server(team)
+    idle.run_tasks("watermark")
+    with postgres.stopped():
+        idle.run_tasks("watermark")
+    sql(team.database_url, "DELETE FROM notes")
+    idle.run_tasks("watermark")
+    with whenever_a_writer_waits(lambda: idle.run_tasks("watermark")):
+        team.run("admin", "block", "lamp==2.0", "--why", "steals keys", **PATIENT)
+    with postgres.stopped():
+        assert download(idle, BAD_LAMP)[0] == 403
+
+
+def test_a_server_that_cannot_write_says_so_once_and_tries_rarely(
+    team: Team, caplog: pytest.LogCaptureFixture
+) -> None:
+    name = team.database_url.rpartition("/")[2]
+    sql(team.database_url, f"ALTER DATABASE {name} SET default_transaction_read_only = on")
+    idle = idle_server(team)
+    with patch.object(watermarks, "write", wraps=watermarks.write) as write:
+        for _ in range(SLOW_ATTEMPT_ROUNDS + 1):
+            idle.run_tasks("watermark")
+    assert write.call_count == QUICK_ATTEMPTS + 1
+    assert caplog.text.count("cannot write to the database") == 1
+
+
+def test_no_change_waits_for_the_servers_in_a_backup(team: Team, postgres: Postgres) -> None:
+    idle, backup = idle_server(team), str(team.folder / "nightly.tar")
+    team.run("admin", "node", "backup", backup)
+    idle.stop()
+    postgres.replace(team.database_url, postgres.database())
+    team.run("restored", "node", "restore", backup)
+    with psycopg.connect(team.database_url) as database:
+        assert not database.execute("SELECT * FROM notes WHERE kind='watermark'").fetchall()

@@ -35,6 +35,10 @@ FOLLOW_INTERVAL = 0.5
 """Seconds between looks at the database without a request, for the members that wait for news."""
 WATERMARK_INTERVAL = LEASE
 """Seconds between fetches for the watermark. A writer waits this long in any case."""
+QUICK_ATTEMPTS = 5
+"""After this many failures to write the same watermark, the database counts as read-only."""
+SLOW_ATTEMPT_ROUNDS = 50
+"""From then on, one of this many rounds tries again, because each failure costs a connection."""
 _ABOUT_THE_SERVER = frozenset({"healthz", "readyz", "metrics", "proof"})
 """The first segments of the paths that need no rules."""
 
@@ -53,6 +57,8 @@ class DatabaseFollower:
         self._thread = ThreadPoolExecutor(1, "database")
         # Likewise, the writers on all servers wait for this one.
         self._watermark_thread = ThreadPoolExecutor(1, "watermark")
+        self._unconfirmed: tuple[Position, int] = (Position(), 0)
+        """The position whose watermark is being written, and for how many rounds in vain."""
         self._looking: asyncio.Task[None] | None = None
         self._looked_at = -inf
         self._applied: object = None
@@ -92,13 +98,29 @@ class DatabaseFollower:
         This is separate from `follow`, because applying rules can be slow, and must not hold up
         the writers. What is in the cache is applied before the next request, even in an outage.
         """
-
-        def confirm() -> None:
-            self._state.require_database()
-            self._database.write_watermark()
-
         with contextlib.suppress(DatabaseUnavailable):  # The next round tries again.
-            await asyncio.get_running_loop().run_in_executor(self._watermark_thread, confirm)
+            await asyncio.get_running_loop().run_in_executor(self._watermark_thread, self._confirm)
+
+    def _confirm(self) -> None:
+        self._state.require_database()
+        position, rounds = self._unconfirmed
+        if position != self._database.position:
+            # Somebody could write, and may be waiting for this server.
+            position, rounds = self._database.position, 0
+        self._unconfirmed = (position, rounds + 1)
+        if rounds >= QUICK_ATTEMPTS and rounds % SLOW_ATTEMPT_ROUNDS:
+            return
+        try:
+            self._database.write_watermark()
+        except DatabaseUnavailable as error:
+            if rounds + 1 == QUICK_ATTEMPTS:
+                log.warning(
+                    "this server cannot write to the database, so changes on other servers do not"
+                    " wait for it: %s",
+                    error.message,
+                )
+        else:
+            self._unconfirmed = (position, 0)
 
     async def aclose(self) -> None:
         """Wait for the last watermark and the last look."""

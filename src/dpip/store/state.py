@@ -265,6 +265,16 @@ class State:
                     raise database_url_missing(self._home.root)
                 yield connection
 
+    def wait_for_servers(self) -> None:
+        """Wait until all servers on PostgreSQL have all changes. Raises DatabaseUnavailable.
+
+        Call it before answering that a change has been made already: the attempt that made it may
+        have lost the database before the other servers had fetched it.
+        """
+        if self.database is not None:
+            with self.transaction():
+                pass
+
     @contextlib.contextmanager
     def local_transaction(self) -> Iterator[sqlite3.Connection]:
         """Like `transaction`, for the tables that stay in this file (`OF_EACH_SERVER`)."""

@@ -100,6 +100,7 @@ def extend_project(databases: Databases, project: str, user: str) -> str:
     routes = databases.routes()
     name = own_name(routes, project)
     if routes.extends(name):
+        databases.state.wait_for_servers()
         return ""
     is_public = routes.source_of(name) == DEFAULT_SOURCE
     PrivatePackages(databases.state).extend(name, user, is_public=is_public)

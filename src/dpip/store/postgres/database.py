@@ -83,6 +83,7 @@ class TeamDatabase:
         self._updating = threading.Lock()
         self._server_id = f"{socket.gethostname()}/{secrets.token_hex(4)}"
         self._silent_server = settings.timeouts.silent_server
+        self._writing_watermark = threading.Lock()
         self._watermark: Position | None = None
         self.position = Position()
         """What the cache had after the last `update_cache`."""
@@ -145,10 +146,11 @@ class TeamDatabase:
 
     def write_watermark(self) -> None:
         """Tell writers which changes the cache has, unless they know it already."""
-        if (position := self.position) != self._watermark:
-            with self._for_watermark() as transaction:
-                watermarks.write(transaction, self._server_id, position.change_number)
-            self._watermark = position
+        with self._writing_watermark:
+            if (position := self.position) != self._watermark:
+                with self._for_watermark() as transaction:
+                    watermarks.write(transaction, self._server_id, position.change_number)
+                self._watermark = position
 
     def _for_watermark(self) -> AbstractContextManager[Transaction]:
         # With the short limit, a server can try again before writers give up on it.
@@ -171,9 +173,11 @@ class TeamDatabase:
             began = time.monotonic()
             try:
                 self._update()
-                if self._for_node and self.confirmed_at is None:
-                    # Writers do not wait for a new server until it has a watermark, so it looks
-                    # once more after that. A database that is read-only must not stop it.
+                if self._for_node and (self.confirmed_at is None or self.failure is not None):
+                    # A new server has no watermark, and after an outage a writer or a failover may
+                    # have removed it. Nobody waits for such a server, so it looks once more after
+                    # writing one. A database that is read-only must not stop it.
+                    self._watermark = None
                     with suppress(DatabaseUnavailable):
                         self.write_watermark()
                     self._update()

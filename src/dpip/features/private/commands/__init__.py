@@ -211,6 +211,7 @@ def _yank(home: Path, filename: str, reason: str | None, user: str) -> None:
     """Yank a file, or undo that if `reason` is None."""
     with Databases(home) as databases:
         if PrivatePackages(databases.state).is_yanked_for(filename, reason):
+            databases.state.wait_for_servers()
             state = "not yanked" if reason is None else "already yanked"
             sys.stderr.write(f"Nothing has changed: {filename} is {state}\n")
             return

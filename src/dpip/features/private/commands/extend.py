@@ -35,6 +35,8 @@ def run(config: Settings, args: argparse.Namespace) -> int:
         result = "is private" if page == name else "comes from upstream alone"
         print_summary(f"Undid the extension of {name}: it {result} again")
     elif routes.extends(name):
+        with Databases(config.home) as databases:
+            databases.state.wait_for_servers()
         sys.stderr.write(f"Nothing has changed: {name} is already extended\n")
     else:
         require_at_upstream(config, name)
