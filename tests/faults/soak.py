@@ -395,6 +395,9 @@ def run(options: argparse.Namespace, folder: Path, disk: LoopDisk | None) -> dic
         environ |= {
             "LD_PRELOAD": str(library), "FAKETIME_TIMESTAMP_FILE": str(clock),
             "FAKETIME_CACHE_DURATION": "1", "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+            # This workaround is on by default, and ends every wait for the GIL at once. The
+            # node's threads would spin, and it would answer half as many requests.
+            "FAKETIME_FORCE_MONOTONIC_FIX": "0",
         }  # fmt: skip
     seconds = options.minutes * 60
     with FaultyIndex(delay=3.0) as index:
