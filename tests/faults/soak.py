@@ -435,12 +435,20 @@ def run(options: argparse.Namespace, folder: Path, disk: LoopDisk | None) -> dic
         crashes = filter(None, (done.exception() for done in running))
         soak.failures += ["".join(traceback.format_exception(crash)) for crash in crashes]
         index.calm()
+        print(f"{soak.age:6.0f} s  checking {len(soak.accepted)} uploads", flush=True)
         soak.check_uploads()
         summary = soak.summary()
         if node.running.stop():
             summary["details"].append("the node did not stop properly")
             summary["uncured_failures"] += 1
-        checked = dpip_process("store", "verify", DPIP_HOME=str(home))
+        print(f"{soak.age:6.0f} s  verifying the store", flush=True)
+        # It reads all that the run has stored, so the time limit of the other tests does not fit.
+        verify = [sys.executable, "-m", "dpip", "store", "verify", "--home", str(home)]
+        began = time.monotonic()
+        checked = subprocess.run(
+            verify, capture_output=True, text=True, check=False, timeout=max(90, seconds)
+        )
+        summary["verify_s"] = round(time.monotonic() - began)
         summary["verify"] = "clean" if checked.returncode == 0 else checked.stdout + checked.stderr
         return summary
 
