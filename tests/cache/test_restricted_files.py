@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import DEFAULT, patch
 
 import pytest
+from tests.ipfs.disk.conftest import Adder
+from tests.simple.fixture_index import wheel
 
+from dpip.cache.files import restricted_files
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.ipfs.cid import CID, DAG_PB, RAW
+from dpip.ipfs.unixfs import get
+from dpip.ipfs.unixfs.traverse import walk
 from dpip.simple.model import File, Project
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.store.catalog.catalog import Catalog
@@ -102,3 +109,23 @@ def test_all_files_are_private_if_the_default_route_is(catalog: Catalog, tmp_pat
     assert private_files
     assert private_files.is_private(A)
     assert private_files.is_private(B), "nobody knows it"
+
+
+@pytest.mark.parametrize("good_reads", [0, 1])
+def test_a_scan_that_fails_halfway_is_repeated(tmp_path: Path, good_reads: int) -> None:
+    secret = wheel("acme-tool", "1.0")
+    with opened(tmp_path) as archives, Databases(tmp_path) as databases:
+        archive = Adder(archives)(secret.content, secret.filename)
+        assert archive.recipe is not None
+        _, *parts = (block.cid for block in walk(archives.store, archive.recipe))
+        private_files = PrivateFiles.of(databases, archives)
+        private_files.add([secret.sha256])
+        reads = [*[DEFAULT] * good_reads, OSError(errno.EMFILE, "Too many open files")]
+        with (
+            patch.object(restricted_files, "get", wraps=get, side_effect=reads),
+            pytest.raises(OSError, match="Too many open files"),
+        ):
+            private_files.scan_blocks()
+        private_files.scan_blocks()
+        assert parts
+        assert all(map(private_files.is_private_block, parts))

@@ -81,17 +81,20 @@ class HiddenParts:
         return part in self._parts and part not in self._linked
 
     def add_below(self, store: Blockstore, root: CID) -> None:
-        """Add all blocks that a root links to, directly or not."""
+        """Add all blocks that a root links to, directly or not. After an error, it adds none."""
         nodes = [root]
+        new: set[int] = set()
         while nodes:
             cid = nodes.pop()
             with suppress(NotFound):
                 for child in children(cid, get(store, cid)):
                     part = hash(child.multihash)
                     # A raw block has no links, and a known one has been followed before.
-                    if part not in self._parts and child.codec != RAW:
+                    if part not in self._parts and part not in new and child.codec != RAW:
                         nodes.append(child)
-                    self._parts.add(part)
+                    new.add(part)
+        # Only now, or the next attempt would skip the blocks whose links this one has not followed.
+        self._parts |= new
 
     def note_served(self, cid: CID, data: bytes) -> None:
         """Reveal the blocks that a served block links to."""
@@ -105,7 +108,8 @@ class HiddenParts:
 class PrivateFiles:
     """The private files of a home. `is_private` returns whether a project is private.
 
-    The methods that add must run in the event loop; the rest is thread-safe.
+    Several threads use it, but only scans take a lock. Everything else changes or copies a set in
+    one step, which is atomic in CPython.
     """
 
     def __init__(
@@ -135,8 +139,8 @@ class PrivateFiles:
         self.owner_parts = HiddenParts()
         """The blocks of the files that only the owner may read."""
         self._scanning = threading.Lock()
-        self._scanned: tuple[int, int] | None = None
-        """State of the store and of `_keys` at the last `scan_blocks`."""
+        self._scanned: tuple[int, int, int] | None = None
+        """State of the store, of `_keys` and of `owner_files` at the last `scan_blocks`."""
         self._table: frozenset[tuple[str, str]] = frozenset()
         """Routes whose files are in `_keys`, as ranges of names."""
         self._everything = False
@@ -281,7 +285,7 @@ class PrivateFiles:
             self._scan()
 
     def _scan(self) -> None:
-        now = (self._archives.newest(), len(self._keys) + len(self.owner_files))
+        now = (self._archives.newest(), len(self._keys), len(self.owner_files))
         if now == self._scanned:
             return
         # A file has no blocks until maintenance adds it, so a later scan looks for it again. On a
@@ -289,7 +293,6 @@ class PrivateFiles:
         waiting = {*self._keys, *self.owner_files} - self._located
         for archive in self._archives.find_all(waiting):
             sha256 = archive.sha256
-            self._located.add(sha256)
             # An archive has up to three CIDs: the published one, the one that `ipfs add` would give
             # it, and that of its recipe.
             for root in (archive.root, archive.profile, archive.recipe):
@@ -299,6 +302,8 @@ class PrivateFiles:
                 self.parts.add_below(self._archives.store, archive.recipe)
                 if sha256 in self.owner_files:
                     self.owner_parts.add_below(self._archives.store, archive.recipe)
+            # Last, so that the next scan tries again if the tree could not be read.
+            self._located.add(sha256)
         self._scanned = now
 
     def public_listing(self, key: str) -> FileRecord | None:
