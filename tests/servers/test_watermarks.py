@@ -5,7 +5,10 @@ The idle server of these tests fetches changes only for a request, or when the t
 
 from __future__ import annotations
 
+import threading
+import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Any
 from unittest.mock import patch
@@ -16,10 +19,14 @@ from tests.node.nodes import LocalNode, dpip_process
 from tests.node.uploading import upload
 from tests.servers.postgres import Postgres, sql
 from tests.servers.teams import ACME, BAD_LAMP, Team, download, versions
+from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.timeouts import expiring
+from tests.waiting import until
 
 from dpip.node.team_database import QUICK_ATTEMPTS, SLOW_ATTEMPT_ROUNDS
 from dpip.store.postgres import watermarks
+from dpip.store.postgres.database import POLL_INTERVAL
+from dpip.store.state import State
 
 pytestmark = pytest.mark.process
 PATIENT = expiring(silent_server=3600)
@@ -120,6 +127,80 @@ def test_a_repeated_command_does_not_succeed_during_an_outage(
     assert "Nothing has changed" in team.attempt("admin", *command.split(), **PATIENT).stderr
     with postgres.stopped():
         assert team.attempt("admin", *command.split()).returncode != 0
+
+
+@pytest.mark.parametrize("command", ["private token remove ci", "team remove ci"])
+@pytest.mark.parametrize("home", ["admin", "busy"], ids=["without a node", "through the node"])
+def test_a_repeated_revocation_does_not_look_done_during_an_outage(
+    team: Team, postgres: Postgres, command: str, home: str
+) -> None:
+    team.publish(busy_server(team), **PATIENT)
+    team.run(home, *command.split(), **PATIENT)
+    assert "has the name" in team.attempt(home, *command.split(), **PATIENT).stderr
+    with postgres.stopped():
+        done = team.attempt(home, *command.split())
+    assert "error: the team's database is unavailable" in done.stderr
+
+
+def test_a_repeated_import_does_not_succeed_during_an_outage(
+    team: Team, postgres: Postgres
+) -> None:
+    busy_server(team)
+    old_index = team.enter_context(FixtureIndex())
+    old_index.add("acme-tool", wheel("acme-tool", "1.0"))
+    argv = ("private", "import", old_index.url)
+    team.run("busy", *argv, **PATIENT)
+    assert "1 already here" in team.run("busy", *argv, **PATIENT)
+    with postgres.stopped():
+        done = team.attempt("busy", *argv)
+    assert "error: the team's database is unavailable" in done.stderr
+
+
+def test_a_change_fails_if_a_failover_loses_it_while_the_writer_waits(
+    team: Team, postgres: Postgres
+) -> None:
+    idle_server(team).run_tasks("watermark")
+    replicas = [postgres.database(copy_of=team.database_url)]
+    real_sleep = time.sleep
+
+    def fail_over_meanwhile(seconds: float) -> None:
+        if seconds == POLL_INTERVAL and replicas:
+            postgres.replace(team.database_url, replicas.pop())
+        real_sleep(seconds)
+
+    with patch("dpip.store.postgres.database.time", wraps=time, sleep=fail_over_meanwhile):
+        argv = ("block", "lamp==2.0", "--why", "steals keys")
+        done = team.attempt("admin", *argv, **expiring(silent_server=0.5))
+    assert "has lost this change" in done.stderr
+    assert done.returncode != 0
+
+
+def test_a_server_that_is_busy_applying_rules_notices_that_the_database_is_back(
+    team: Team, postgres: Postgres, caplog: pytest.LogCaptureFixture
+) -> None:
+    idle = idle_server(team, **expiring(database_check=2))
+    with whenever_a_writer_waits(lambda: idle.run_tasks("watermark")):
+        team.run("admin", "block", "first", "--why", "steals keys", **PATIENT)
+    is_applying, may_go_on = threading.Event(), threading.Event()
+    uploaded_hashes = State.uploaded_hashes
+
+    def slow_the_first_time(state: State) -> object:
+        if not is_applying.is_set():
+            is_applying.set()
+            may_go_on.wait()
+        return uploaded_hashes(state)
+
+    with ThreadPoolExecutor() as threads, ExitStack() as stack:
+        stack.enter_context(patch.object(State, "uploaded_hashes", slow_the_first_time))
+        stack.callback(may_go_on.set)
+        threads.submit(idle.run_tasks, "changes of other servers")
+        until(is_applying.is_set)
+        with postgres.frozen():
+            idle.run_tasks("watermark")
+        with whenever_a_writer_waits(lambda: idle.run_tasks("watermark")):
+            argv = ("block", "second", "--why", "steals keys")
+            team.run("admin", *argv, **expiring(silent_server=0.2))
+    assert "has not fetched this change" not in caplog.text
 
 
 def test_a_server_counts_again_after_a_failover_has_lost_its_watermark(

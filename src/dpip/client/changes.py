@@ -35,7 +35,7 @@ def change(home: Path, function: Callable[..., Any], /, **arguments: object) -> 
         Databases(home) as databases,
         databases.state.passing_on() if databases.home.is_secondary else nullcontext(),
     ):
-        result = databases.state.even_if_full(lambda: function(databases, **arguments))
+        result = databases.state.run_command(lambda: function(databases, **arguments))
     if (admin := Admin.find(home)) is not None:
         if is_shared:
             admin.post("catch_up", with_pages=False)

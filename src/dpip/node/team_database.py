@@ -57,8 +57,9 @@ class DatabaseFollower:
         self._thread = ThreadPoolExecutor(1, "database")
         # Likewise, the writers on all servers wait for this one.
         self._watermark_thread = ThreadPoolExecutor(1, "watermark")
-        self._unconfirmed: tuple[Position, int] = (Position(), 0)
-        """The position whose watermark is being written, and for how many rounds in vain."""
+        self._position_to_confirm = Position()
+        self._unconfirmed_rounds = 0
+        """For how many rounds of `confirm_changes` the watermark has not reached that position."""
         self._looking: asyncio.Task[None] | None = None
         self._looked_at = -inf
         self._applied: object = None
@@ -102,25 +103,30 @@ class DatabaseFollower:
             await asyncio.get_running_loop().run_in_executor(self._watermark_thread, self._confirm)
 
     def _confirm(self) -> None:
-        self._state.require_database()
-        position, rounds = self._unconfirmed
-        if position != self._database.position:
+        """Do one round of `confirm_changes`. Blocks, and raises DatabaseUnavailable."""
+        if self._applying.locked():
+            # No look can start now, so nobody else would notice that the database answers again.
+            self._state.catch_up()
+        else:
+            self._state.require_database()
+        if (position := self._database.position) != self._position_to_confirm:
             # Somebody could write, and may be waiting for this server.
-            position, rounds = self._database.position, 0
-        self._unconfirmed = (position, rounds + 1)
-        if rounds >= QUICK_ATTEMPTS and rounds % SLOW_ATTEMPT_ROUNDS:
+            self._position_to_confirm, self._unconfirmed_rounds = position, 0
+        earlier_rounds = self._unconfirmed_rounds
+        self._unconfirmed_rounds += 1
+        if earlier_rounds >= QUICK_ATTEMPTS and earlier_rounds % SLOW_ATTEMPT_ROUNDS:
             return
         try:
             self._database.write_watermark()
         except DatabaseUnavailable as error:
-            if rounds + 1 == QUICK_ATTEMPTS:
+            if self._unconfirmed_rounds == QUICK_ATTEMPTS:
                 log.warning(
                     "this server cannot write to the database, so changes on other servers do not"
                     " wait for it: %s",
                     error.message,
                 )
         else:
-            self._unconfirmed = (position, 0)
+            self._unconfirmed_rounds = 0
 
     async def aclose(self) -> None:
         """Wait for the last watermark and the last look."""

@@ -275,6 +275,20 @@ class State:
             with self.transaction():
                 pass
 
+    def run_command(self, change: Callable[[], T]) -> T:
+        """Make the change of a command, even on a full disk, and return its result.
+
+        Raises the errors of the change, and DatabaseUnavailable.
+        """
+        try:
+            return self.even_if_full(change)
+        except DatabaseUnavailable:
+            raise
+        except DpipError:
+            # Whoever repeats a failed revocation takes "no such token" to mean that it is revoked.
+            self.wait_for_servers()
+            raise
+
     @contextlib.contextmanager
     def local_transaction(self) -> Iterator[sqlite3.Connection]:
         """Like `transaction`, for the tables that stay in this file (`OF_EACH_SERVER`)."""

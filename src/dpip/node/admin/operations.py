@@ -36,7 +36,7 @@ class StateChanges:
         change, state = partial(function, self._databases), self._databases.state
 
         async def operation(**arguments: Any) -> Any:
-            result = await asyncio.to_thread(state.even_if_full, partial(change, **arguments))
+            result = await asyncio.to_thread(state.run_command, partial(change, **arguments))
             await self.reload_rules()
             if then is not None:
                 await then(result)

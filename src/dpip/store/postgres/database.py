@@ -118,16 +118,20 @@ class TeamDatabase:
             # So the caller reads the same from both, and nothing is written to a wrong database.
             self.update_cache()
             yield transaction
-            change_number = read_position(transaction).change_number
+            position = read_position(transaction)
         time.sleep(LEASE)
-        self._wait_for_servers(change_number)
+        self._wait_for_servers(position)
 
-    def _wait_for_servers(self, change_number: int) -> None:
+    def _wait_for_servers(self, position: Position) -> None:
         # Only the pauses count: while the database is slow to answer, no server is to blame.
         waited = 0.0
         while True:
             with self._connections.transaction(_READ) as transaction:
-                behind = watermarks.below(transaction, change_number)
+                # After a failover to a lagging replica, all servers would merely seem to be slow.
+                if not _has_change(transaction, position):
+                    message = "the team's database has lost this change, probably in a failover"
+                    raise DatabaseUnavailable(message, retry_after=1)
+                behind = watermarks.below(transaction, position.change_number)
             if not behind:
                 return
             if waited >= self._silent_server:
@@ -340,8 +344,7 @@ def _require_no_loss(
         return
     if cached.database_id == current.database_id:
         # PostgreSQL may have been restored, or have failed over to a lagging replica.
-        query = "SELECT 1 FROM dpip_changes WHERE change_number=? AND change_id=?"
-        is_behind = not database.execute(query, (cached.change_number, cached.change_id)).fetchone()
+        is_behind = not _has_change(database, cached)
     else:
         # `dpip node migrate` may have run in a home that has not been used for months.
         query = "SELECT 1 FROM dpip_copied_from WHERE database_id=? AND change_number<?"
@@ -352,6 +355,11 @@ def _require_no_loss(
             hint="to keep them, create an empty database and run `dpip node migrate` on this"
             " server. To give them up, start each server with an empty data directory",
         )
+
+
+def _has_change(database: SqlConnection, position: Position) -> bool:
+    query = "SELECT 1 FROM dpip_changes WHERE change_number=? AND change_id=?"
+    return bool(database.execute(query, (position.change_number, position.change_id)).fetchone())
 
 
 def _empty() -> WrongDatabase:

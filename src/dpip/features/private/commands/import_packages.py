@@ -34,6 +34,8 @@ def run(config: Settings, args: argparse.Namespace) -> int:
     """Import; the exit code is 1 if a project has a problem."""
     with Databases(config.home) as databases:
         results = asyncio.run(_import(config, databases, args))
+        if not args.dry_run and any(result.present for result in results):
+            databases.state.wait_for_servers()
     for result in results:
         for filename in result.left_out:
             text = f"{filename} is left out: it is not a wheel or sdist of {result.name}"
