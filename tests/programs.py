@@ -1,8 +1,8 @@
 """Programs and data of others that tests compare dpip with.
 
 `require("kubo")` returns the path of a peer program, or skips the test by name, or fails it
-where DPIP_REQUIRE_PEERS says that all peers must be there. Each peer is installed by the
-script of its name in `.ci/peers/`, into `DPIP_PEERS` (default: `.peers` in the repository).
+where DPIP_REQUIRE_PEERS says that all peers must be there. The scripts in `.ci/peers/` install
+them into `DPIP_PEERS` (default: `.peers` in the repository); `clients` has uv, twine and the like.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def require(name: str, *candidates: str) -> Path:
     found = shutil.which(name)
     if found is not None:
         return Path(found)
-    absent(name, f"run .ci/peers/{name}")
+    absent(name, f"run the script in .ci/peers/ that installs it, with the argument {directory()}")
     raise AssertionError("unreachable")
 
 
