@@ -9,6 +9,7 @@ import shutil
 import urllib.request
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from tests.contract.make_home import fetch
@@ -19,10 +20,10 @@ from tests.simple.fixture_index import wheel
 from tests.store.homes import ACME, add_to_cache, add_uploads, erase_page_with, file_of, flip_a_bit
 
 from dpip.ipfs import disk
-from dpip.ipfs.archive import StoredArchive
+from dpip.ipfs.archive import LocalArchives, StoredArchive
 from dpip.simple.upload import FileExists
 from dpip.store.bucket import connect
-from dpip.store.content_store import opened
+from dpip.store.content_store import open_local_uploads, opened
 from dpip.store.databases import Databases
 from dpip.store.home_check import check_home
 from dpip.store.rebuild import compute_missing_cids
@@ -66,6 +67,19 @@ def test_a_deleted_upload_becomes_a_cached_file(home: Path, command: str) -> Non
     assert file_of(home, ACME).is_relative_to(home / "archives")
     assert dpip(*GC).returncode == 0
     assert not list(home.rglob(ACME.filename))
+
+
+def test_unlisted_uploads_are_found_without_opening_the_listed_ones(home: Path) -> None:
+    older, tool = (home / "state.db").read_bytes(), wheel("tool", "1.0")
+    add_uploads(home, tool)
+    (home / "state.db").write_bytes(older)
+    with (
+        Databases(home) as databases,
+        patch.object(LocalArchives, "find", autospec=True, side_effect=LocalArchives.find) as find,
+    ):
+        unlisted = open_local_uploads(databases.home).unlisted(databases.state)
+    assert [file.filename for file in unlisted] == [tool.filename]
+    assert find.call_count == 1
 
 
 def test_a_refused_upload_leaves_no_file(home: Path) -> None:

@@ -30,7 +30,7 @@ from dpip.base.errors import DpipError
 from dpip.base.system.locks import writing
 from dpip.base.threads import in_parallel
 from dpip.home import disk_errors
-from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
+from dpip.ipfs.archive import LocalArchives, RemoteStoreError, SharedArchiveStore
 from dpip.store.postgres.model import DatabaseUnavailable
 
 if TYPE_CHECKING:
@@ -89,8 +89,14 @@ class UploadStore:
 
     def unlisted(self, state: State) -> list[StoredArchive]:
         """Return the stored files that `state` does not know, not even as deleted."""
-        # In this order, an upload that finishes meanwhile is not among them.
-        files = list(self)
+        if isinstance(self._uploads, LocalArchives):
+            # A node asks at each start, and opening thousands of folders would take seconds.
+            files = list(self._uploads.all_except(state.uploaded_hashes()))
+        else:
+            files = list(self)
+        if not files:
+            return []
+        # Read after the files, so that an upload that finishes meanwhile is not among them.
         known = state.uploaded_hashes()
         return [file for file in files if file.sha256 not in known]
 

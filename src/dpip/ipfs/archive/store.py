@@ -25,7 +25,7 @@ from dpip.base.system.names import is_plain_name
 from ..errors import InvalidArgument
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Container, Iterable, Iterator
 
     from ..cid import CID
 
@@ -274,8 +274,16 @@ class LocalArchives:
 
     def __iter__(self) -> Iterator[StoredArchive]:
         """Iterate over all archives in order of their hash."""
+        return self.all_except(())
+
+    def all_except(self, hashes: Container[str]) -> Iterator[StoredArchive]:
+        """Yield the other archives in order of their hash, without opening the folders of these.
+
+        Args:
+            hashes: The SHA-256 of each archive to skip, in lower-case hexadecimal.
+        """
         for folder in (f for prefix in _entries(self._whole) for f in _entries(prefix)):
-            if (archive := self.find(folder.name)) is not None:
+            if folder.name not in hashes and (archive := self.find(folder.name)) is not None:
                 yield archive
 
     def strays(self) -> Iterator[Path]:
