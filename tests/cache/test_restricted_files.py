@@ -16,6 +16,7 @@ from tests.simple.fixture_index import wheel
 from dpip.cache.files import restricted_files
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.ipfs.cid import CID, DAG_PB, RAW
+from dpip.ipfs.errors import ContentMismatch
 from dpip.ipfs.unixfs import get
 from dpip.ipfs.unixfs.traverse import walk
 from dpip.simple.model import File, Project
@@ -23,7 +24,7 @@ from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.file_records import FileRecord
 from dpip.store.catalog.records import PageRecord
-from dpip.store.content_store import opened
+from dpip.store.content_store import StoreDamaged, opened
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
 
@@ -129,3 +130,18 @@ def test_a_scan_that_fails_halfway_is_repeated(tmp_path: Path, good_reads: int) 
         private_files.scan_blocks()
         assert parts
         assert all(map(private_files.is_private_block, parts))
+
+
+def test_a_damaged_private_block_is_reported_without_its_cid(tmp_path: Path) -> None:
+    secret = wheel("acme-tool", "1.0")
+    with opened(tmp_path) as archives, Databases(tmp_path) as databases:
+        recipe = Adder(archives)(secret.content, secret.filename).recipe
+        private_files = PrivateFiles.of(databases, archives)
+        private_files.add([secret.sha256])
+        damage = ContentMismatch(f"block {recipe} is damaged on disk")
+        with (
+            patch.object(restricted_files, "get", side_effect=damage),
+            pytest.raises(StoreDamaged) as raised,
+        ):
+            private_files.scan_blocks()
+    assert str(recipe) not in raised.value.message

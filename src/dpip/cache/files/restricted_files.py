@@ -33,11 +33,12 @@ from typing import TYPE_CHECKING
 from dpip.ipfs import DAG_PB, RAW
 from dpip.ipfs.archive import is_sha256
 from dpip.ipfs.disk import RestrictedBlockstore
-from dpip.ipfs.errors import InvalidBlock, NotFound
+from dpip.ipfs.errors import ContentMismatch, InvalidBlock, NotFound
 from dpip.ipfs.unixfs import children, get
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.file_records import FOUND_ON_DISK, PUBLIC_URLS
+from dpip.store.content_store import StoreDamaged
 from dpip.store.owner_files import OwnerFiles, ReaderFiles
 
 if TYPE_CHECKING:
@@ -279,10 +280,15 @@ class PrivateFiles:
         """Find the blocks of private files that were added to the block store.
 
         Costs one query if the store is unchanged. Otherwise it looks for all private files not
-        found yet, and reads the tree of each new one.
+        found yet, and reads the tree of each new one. Raises StoreDamaged if a tree is damaged.
         """
         with self._scanning:
-            self._scan()
+            try:
+                self._scan()
+            except ContentMismatch as error:
+                # Skipping the block would make the chunks below it public. Anybody may see this
+                # message, so it does not give the CID.
+                raise StoreDamaged("a block in the store is damaged") from error
 
     def _scan(self) -> None:
         now = (self._archives.newest(), len(self._keys), len(self.owner_files))

@@ -32,7 +32,7 @@ from dpip.ipfs.errors import InvalidArgument, IpfsError, NotFound
 from dpip.ipfs.ipns import SELF, parse_name
 from dpip.ipfs.kubo import Holdings, Kubo, KuboBlockstore, KuboEngine, NameFollower
 from dpip.ipfs.remote import server_url
-from dpip.store.content_store import ipfs_errors, opened
+from dpip.store.content_store import StoreDamaged, ipfs_errors, opened
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -134,7 +134,7 @@ class KuboConnection:
             with self._syncing, contextlib.suppress(Timeout), lock:
                 if not self._is_closed and (not if_due or self._is_due()):
                     self._sync()
-        except IpfsError as error:
+        except (IpfsError, StoreDamaged) as error:
             raise KuboUnavailable(f"the IPFS daemon is not up to date: {error}") from None
 
     def close(self) -> None:
