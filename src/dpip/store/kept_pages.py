@@ -31,12 +31,12 @@ _RESTORED = "kept pages restored"
 Its value is the catalog's epoch. A new catalog may have rescued the mark from a damaged one, but
 then has another epoch.
 """
-_IN_INDEXES = "index_url IN (SELECT value FROM json_each(?2))"
+_IN_INDEXES = "index_url IN (SELECT value FROM json_each(?))"
 # A cheap query whose result changes with the pages or the files of a project.
 _VERSION = f"""
-SELECT index_url, revision FROM pages WHERE name=?1
-UNION ALL SELECT index_url, http_status FROM projects WHERE name=?1 AND {_IN_INDEXES}
-UNION ALL SELECT key, sha256 FROM files WHERE project=?1 AND {_IN_INDEXES}
+SELECT index_url, revision FROM pages WHERE name=?
+UNION ALL SELECT index_url, http_status FROM projects WHERE name=? AND {_IN_INDEXES}
+UNION ALL SELECT key, sha256 FROM files WHERE project=? AND {_IN_INDEXES}
 """
 
 
@@ -82,7 +82,8 @@ class KeptPages:
             indexes = all_indexes(catalog.read) if names else []
             versions, changed = {}, {}
             for name in names:
-                rows = catalog.read(_VERSION, name, json.dumps(indexes))
+                in_indexes = name, json.dumps(indexes)
+                rows = catalog.read(_VERSION, name, *in_indexes, *in_indexes)
                 versions[name] = hash((frozenset(projects[name]), *rows))
                 if name not in saved or versions[name] != self._versions.get(name):
                     encoded = read_excerpts(catalog.read, indexes, name, projects[name])

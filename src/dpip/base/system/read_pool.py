@@ -55,7 +55,7 @@ class ReadPool:
         if self._closed:
             raise sqlite3.ProgrammingError("the database is closed")
         connection = sqlite3.connect(
-            self._path, self._timeout, check_same_thread=False, isolation_level=None
+            self._path, timeout=self._timeout, check_same_thread=False, isolation_level=None
         )
         try:
             connection.execute("PRAGMA query_only=1")

@@ -116,7 +116,7 @@ class Catalog:
     def indexes(self, name: str | None = None) -> list[str]:
         """Return the URLs of the other indexes; with a name, of those that have or had it."""
         query = "SELECT DISTINCT index_url FROM projects WHERE index_url>''"
-        rows = self.read(query) if name is None else self.read(_INDEXES_OF, name)
+        rows = self.read(query) if name is None else self.read(_INDEXES_OF, name, name)
         return [url for (url,) in rows]
 
     def indexes_with_files(self, name: str | None = None) -> list[str]:
@@ -679,8 +679,8 @@ class Catalog:
 
 _EXPIRE = "UPDATE projects SET confirmed_at=0, etag=NULL, last_modified=NULL"
 _INDEXES_OF = """
-SELECT index_url FROM pages WHERE name=?1 AND index_url!=''
-UNION SELECT index_url FROM tombstones WHERE index_url>'' AND project=?1
+SELECT index_url FROM pages WHERE name=? AND index_url!=''
+UNION SELECT index_url FROM tombstones WHERE index_url>'' AND project=?
 """
 _LISTING = "SELECT name FROM listings JOIN pages ON id=page WHERE prefix=? AND +index_url=?"
 _WITH_ARCHIVES = f"""
