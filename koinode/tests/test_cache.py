@@ -9,6 +9,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from koinode import RID, Bundle, BundleCache, Cache, RIDType
+from koinode.errors import UnreadableState
 from koinode.store import Store
 from koinode.testing import MemoryCache
 
@@ -129,3 +130,10 @@ def test_peers_see_only_committed_changes(tmp_path: Path) -> None:
     assert list(cache.scan("rid", durable=True)) == [(str(one.rid),)]
     assert list(cache.rows_by_rid("rid", [one.rid])) == [(one.rid, (str(one.rid),))]
     cache.store.close()
+
+
+def test_an_old_sqlite_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sqlite3.sqlite_version_info", (3, 33, 0))
+    with pytest.raises(UnreadableState, match=r"needs SQLite 3\.34 or later"):
+        Cache(tmp_path / "cache")
+    assert not list(tmp_path.iterdir())

@@ -10,7 +10,14 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld, OnAnotherMachine
+from dpip.base.errors import (
+    DiskFull,
+    DpipError,
+    HomeNotWritable,
+    HomeTooOld,
+    OnAnotherMachine,
+    SqliteTooOld,
+)
 from dpip.base.system import machines
 from dpip.base.system.files import create, is_private, make_private
 from dpip.base.system.locks import is_held
@@ -25,6 +32,9 @@ CATALOG_FORMAT = 11
 OLDEST_CATALOG_FORMAT = 10
 PEER_DATABASE_FORMAT = 2
 PUBLISHED_INDEX_FORMAT = 2
+
+OLDEST_SQLITE = (3, 34)
+"""That of RHEL 9 and Debian 11. It lacks RETURNING, DROP COLUMN, STRICT tables and `->>`."""
 
 _FILES_OF_OLDER_LAYOUTS = {
     "catalog.sqlite3": "from before cache.db",
@@ -249,7 +259,11 @@ def belongs_to_process(path: Path) -> bool:
 
 
 def check_format(home: Path) -> None:
-    """Raise HomeTooOld if a home has a file that is too old to migrate. Nothing is written."""
+    """Check that this program can read and write the databases of a home. Nothing is written.
+
+    Raises SqliteTooOld, and HomeTooOld if the home has a file that is too old to migrate.
+    """
+    _check_sqlite()
     for pattern, layout in _FILES_OF_OLDER_LAYOUTS.items():
         if path := next(home.glob(pattern), None):
             raise HomeTooOld(f"{path} has the format {layout}, which this release does not read")
@@ -265,6 +279,24 @@ def check_format(home: Path) -> None:
             raise HomeTooOld(
                 f"{path} has format {version}, but this release reads none before {oldest}"
             )
+
+
+def _check_sqlite() -> None:
+    """Refuse an old SQLite at once, because it would fail only at the first statement it lacks."""
+    try:
+        import sqlite3  # noqa: PLC0415 - see `_format_of`
+    except ImportError:
+        # pyenv builds such a Python if SQLite's headers are not installed.
+        found = "was built without it"
+    else:
+        if sqlite3.sqlite_version_info >= OLDEST_SQLITE:
+            return
+        found = f"has {sqlite3.sqlite_version}"
+    needed = ".".join(map(str, OLDEST_SQLITE))
+    raise SqliteTooOld(
+        f"dpip needs SQLite {needed} or later, but its Python {found}; install dpip with another"
+        " Python, for example by `uv tool install --managed-python --reinstall .` in its clone"
+    )
 
 
 def _format_of(database: Path) -> int:
@@ -286,7 +318,7 @@ def prepare(home: Path, *, checks_format: bool = True) -> None:
     """Create a home that only its owner can access and git ignores, or make an existing one so.
 
     A directory that has other files too, or is shared like /tmp, does not change. Whatever writes
-    to a home calls this first. Raises HomeTooOld and HomeNotWritable.
+    to a home calls this first. Raises HomeTooOld, SqliteTooOld and HomeNotWritable.
     """
     try:
         if checks_format:

@@ -7,6 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from tests.node.nodes import dpip
 
 from dpip.base.errors import DpipError, HomeTooOld
 from dpip.features.peers.events.database import PeerDatabase
@@ -67,3 +68,16 @@ def test_the_replacement_of_a_damaged_database_is_logged(
     (path := tmp_path / "some.db").write_bytes(b"rubbish" * 1000)
     opener(path).close()
     assert caplog.messages == [f"{path} was damaged; it is now {tmp_path / 'some.damaged-1.db'}"]
+
+
+@pytest.mark.parametrize("command", ["doctor", "store gc", "block lamp --why steals"])
+def test_an_old_sqlite_is_refused_in_one_sentence(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 26, 0))
+    monkeypatch.setattr(sqlite3, "sqlite_version", "3.26.0")
+    done = dpip(*command.split(), "--home", str(tmp_path / "home"))
+    (line,) = done.stderr.splitlines()
+    assert "needs SQLite 3.34 or later, but its Python has 3.26.0; install dpip with" in line
+    assert done.returncode == 3
+    assert not (tmp_path / "home").exists()

@@ -56,7 +56,8 @@ class Outbox:
                 self._append(connection, str(target), event)
 
     def _append(self, connection: sqlite3.Connection, target: str, event: bytes) -> None:
-        seq = connection.execute(_NEXT, (target,)).fetchall()[0][0]
+        connection.execute(_NEXT, (target,))
+        (seq,) = connection.execute("SELECT last FROM lane WHERE target=?", (target,)).fetchone()
         connection.execute("INSERT INTO outbox VALUES (?, ?, ?)", (target, seq, event))
         if seq % 1000 == 0:
             oldest = (target, seq - MAX_PER_LANE)
@@ -175,5 +176,5 @@ SELECT target FROM lane WHERE EXISTS (SELECT 1 FROM outbox WHERE outbox.target=l
 """
 _NEXT = """
 INSERT INTO lane (target, last) VALUES (?, 1)
-ON CONFLICT (target) DO UPDATE SET last=last+1 RETURNING last
+ON CONFLICT (target) DO UPDATE SET last=last+1
 """

@@ -25,6 +25,9 @@ from .schema import TABLES, VERSION
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+OLDEST_SQLITE = (3, 34)
+"""That of RHEL 9 and Debian 11. It lacks RETURNING, DROP COLUMN, STRICT tables and `->>`."""
+
 
 class RunLock:
     """Keeps a second node from running on a database, where it would take the first one's events.
@@ -78,6 +81,13 @@ class Store:
     """The open database. Thread-safe; raises UnreadableState."""
 
     def __init__(self, path: Path | str, *, sync: bool = False) -> None:
+        if sqlite3.sqlite_version_info < OLDEST_SQLITE:
+            needed = ".".join(map(str, OLDEST_SQLITE))
+            raise UnreadableState(
+                f"koinode needs SQLite {needed} or later, but this Python has"
+                f" {sqlite3.sqlite_version}; use another Python, such as one from"
+                " `uv python install`"
+            )
         self.path = str(path)
         self.sync = sync
         self.lock = threading.RLock()

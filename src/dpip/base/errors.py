@@ -97,6 +97,13 @@ class HomeTooOld(DpipError):
     )
 
 
+class SqliteTooOld(DpipError):
+    """The Python that runs dpip has no SQLite, or one that is too old."""
+
+    slug = "sqlite-too-old"
+    exit_code = 3
+
+
 class DiskFull(DpipError):
     """The disk of the data directory, or that of an output file, is full."""
 

@@ -355,12 +355,13 @@ def record(db: sqlite3.Connection, line: Added, now: int) -> int:
     It may be there already: `restore_blocks` imports it again, and two processes may add it at the
     same time. Then it gets the new recipe, which has to be verified before the file is deleted.
     """
-    (number,) = db.execute(
+    sha256 = bytes.fromhex(line.sha256)
+    db.execute(
         "INSERT INTO archives (sha256, filename, size, root, profile, recipe, used)"
         " VALUES (?, ?, ?, ?, ?, ?, ?)"
-        " ON CONFLICT (sha256) DO UPDATE SET recipe = excluded.recipe, proof = NULL RETURNING id",
+        " ON CONFLICT (sha256) DO UPDATE SET recipe = excluded.recipe, proof = NULL",
         (
-            bytes.fromhex(line.sha256),
+            sha256,
             line.filename,
             line.size,
             CID.parse(line.root).raw,
@@ -368,7 +369,8 @@ def record(db: sqlite3.Connection, line: Added, now: int) -> int:
             None if line.recipe is None else CID.parse(line.recipe).raw,
             now,
         ),
-    ).fetchone()
+    )
+    (number,) = db.execute("SELECT id FROM archives WHERE sha256 = ?", (sha256,)).fetchone()
     return int(number)
 
 

@@ -189,8 +189,11 @@ def touch_block(db: sqlite3.Connection, block: Block, now: int) -> bool:
 
 def remove_block(db: sqlite3.Connection, multihash: bytes) -> None:
     """Remove a block from the index, if it is there."""
-    removed = db.execute("DELETE FROM blocks WHERE hash = ? RETURNING frame, size", (multihash,))
-    for frame, size in removed.fetchall():
-        change = "UPDATE frames SET live = live - 1, wanted = wanted - ? WHERE id = ?"
-        db.execute(change, (size, frame))
-        db.execute("DELETE FROM frames WHERE id = ? AND live = 0", (frame,))
+    row = db.execute("SELECT frame, size FROM blocks WHERE hash = ?", (multihash,)).fetchone()
+    if row is None:
+        return
+    frame, size = row
+    db.execute("DELETE FROM blocks WHERE hash = ?", (multihash,))
+    change = "UPDATE frames SET live = live - 1, wanted = wanted - ? WHERE id = ?"
+    db.execute(change, (size, frame))
+    db.execute("DELETE FROM frames WHERE id = ? AND live = 0", (frame,))

@@ -40,7 +40,6 @@ _PUT_RECORD = (
 _PUT_PAGE = """
 INSERT INTO pages (index_url, name, revision, value) VALUES (?,?,?,?)
 ON CONFLICT (name, index_url) DO UPDATE SET revision=excluded.revision, value=excluded.value
-RETURNING id
 """
 # One statement for a whole page: each one takes Python's global lock from the event loop.
 _LIST = """
@@ -57,13 +56,14 @@ UPDATE files SET size=(SELECT size FROM archives WHERE archives.sha256=files.sha
   metadata_sha256=CASE metadata_sha256 WHEN '{UNREADABLE}' THEN metadata_sha256 END
 {_CLAIMED} AND sender!=?
 """
-_PARAMETER = {field: f"?{number}" for number, field in enumerate(FileRecord._fields, 1)}
-# A new row has the sender of its project's page.
+# A new row has the sender of its project's page. Without a WHERE, SQLite would take the ON of
+# ON CONFLICT for that of a join.
 PUT_FILE = f"""
-INSERT INTO files ({FILE_COLUMNS}, sender) VALUES ({",".join(_PARAMETER.values())}, coalesce((
-  SELECT sender FROM projects
-  WHERE index_url={_PARAMETER["index_url"]} AND name={_PARAMETER["project"]}
-), ''))
+WITH file ({FILE_COLUMNS}) AS (VALUES ({",".join("?" * len(FileRecord._fields))}))
+INSERT INTO files ({FILE_COLUMNS}, sender)
+SELECT *, coalesce((
+  SELECT sender FROM projects WHERE projects.index_url=file.index_url AND name=file.project
+), '') FROM file WHERE true
 ON CONFLICT (index_url, project, filename, key) DO UPDATE SET url=excluded.url,
   sha256=coalesce(excluded.sha256, sha256), size=coalesce(excluded.size, size),
   metadata_sha256=coalesce(excluded.metadata_sha256, metadata_sha256), sidecar=excluded.sidecar,
@@ -93,7 +93,7 @@ def write_page(
     old = with_known_facts((stored and project_in(stored[0], name)) or Project(name), rows)
     new = DecodedPage(with_known_facts(offered(project), rows), new_revision())
     before, after = _by_key_and_name(old), _by_key_and_name(new.project)
-    ((number,),) = connection.execute(_PUT_PAGE, (*page, new.version, value)).fetchall()
+    number = _put_page(connection, page, new.version, value)
     gone = [file for pair, file in before.items() if pair not in after]
     prefixes = json.dumps([key_prefix(key) for key, _ in before.keys() - after.keys()])
     connection.execute(_UNLIST, (number, prefixes))
@@ -150,18 +150,28 @@ def restore_page(
     if project := project_in(value, record.name):
         rows = [FileRecord(*row) for row in connection.execute(FILES_OF_PROJECT, page)]
         files = _by_key_and_name(with_known_facts(project, rows))
-        ((number,),) = connection.execute(_PUT_PAGE, (*page, new_revision(), value)).fetchall()
+        number = _put_page(connection, page, new_revision(), value)
         sizes = [(key_prefix(key), file.size or 0) for (key, _), file in files.items()]
         connection.execute(_LIST, (number, json.dumps(sizes)))
     if project or record.absent:
         connection.execute(_PUT_RECORD, (index_url, *record))
 
 
+def _put_page(
+    connection: sqlite3.Connection, page: tuple[str, str], revision: int, value: bytes
+) -> int:
+    """Store the value of a page, and return the number of its row, which an update keeps."""
+    connection.execute(_PUT_PAGE, (*page, revision, value))
+    (number,) = connection.execute(f"SELECT id FROM pages {OF_PAGE}", page).fetchone()
+    return int(number)
+
+
 def delete_page(connection: sqlite3.Connection, index_url: str, name: str) -> None:
     """Delete a page with all that derives from it."""
     page = index_url, name
-    query = f"DELETE FROM pages {OF_PAGE} RETURNING id, value"
-    for number, value in connection.execute(query, page).fetchall():
+    if stored := connection.execute(f"SELECT id, value FROM pages {OF_PAGE}", page).fetchone():
+        number, value = stored
+        connection.execute(f"DELETE FROM pages {OF_PAGE}", page)
         listed = project_in(value, name) or Project(name)
         rows = [FileRecord(*row) for row in connection.execute(FILES_OF_PROJECT, page)]
         keys = file_keys(with_known_facts(listed, rows).files)
