@@ -14,14 +14,21 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help environment demo demo-servers docs test fix lint types types-dpip types-koinode imports
 .PHONY: bytecode unit unit-dpip unit-koinode
-.PHONY: test-processes test-full test-outside soak fuzz simulate clean lock newest test-newest
+.PHONY: demo-lowest test-short test-processes test-full test-outside soak fuzz simulate clean lock newest test-newest
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "%-20s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
+# Debian and Ubuntu leave out the part of `venv` that installs pip, and have a package for it.
+VENV_PACKAGE = $(shell "$(PYTHON)" -c 'import importlib.util, sys; \
+	importlib.util.find_spec("ensurepip") or print("python%d.%d-venv" % sys.version_info[:2])')
+NO_VENV = $(PYTHON) cannot create virtual environments; on Debian or Ubuntu, run: \
+	sudo apt install $(VENV_PACKAGE)
+
 $(VENV)/.complete: $(LOCKS)/dev.txt
 	$(if $(PYTHON),,$(error Python 3.11 or later is needed; name one with PYTHON=))
-	LOCKS=$(LOCKS) .ci/environment $(VENV) dev $(PYTHON)
+	$(if $(VENV_PACKAGE),$(error $(NO_VENV)))
+	LOCKS=$(LOCKS) .ci/environment $(VENV) dev "$(PYTHON)"
 	touch $@
 
 # For packages in two folders, setuptools' default is an import hook, which slows every start of
@@ -35,6 +42,16 @@ environment: $(STAMP) ## Create .venv, with dpip and the tools for development
 
 demo: $(STAMP) ## Show the whole system, in under a minute
 	@$(BIN)/python -m demo
+
+# The lower bounds in pyproject.toml are a promise, but the locks have only the newest releases.
+LOWEST := build/lowest
+demo-lowest: $(STAMP) ## The same with the lowest versions of the dependencies that dpip allows
+	mkdir -p $(LOWEST)
+	VIRTUAL_ENV=$(VENV) $(BIN)/dpip resolve --quiet --upgrade --resolution lowest-direct \
+		--only-binary :all: --generate-hashes --no-emit-package dpip --output $(LOWEST)/lowest.txt .
+	LOCKS=$(LOWEST) .ci/environment $(LOWEST)/venv lowest $(BIN)/python
+	$(LOWEST)/venv/bin/python -m pip install --quiet --no-deps .
+	@$(LOWEST)/venv/bin/python -m demo
 
 demo-servers: $(STAMP) ## Show a team on two servers, with PostgreSQL, S3 and nginx
 	@$(BIN)/python -m demo.servers
@@ -60,15 +77,15 @@ TOOLS := $(or $(DPIP_PEERS),.peers)
 .PHONY: docs-site dist release test-image
 
 docs-site: ## Build the documentation into build/site
-	.ci/environment $(TOOLS)/sphinx peers/sphinx $(PYTHON)
+	.ci/environment "$(TOOLS)/sphinx" peers/sphinx "$(PYTHON)"
 	rm -rf build/site build/doctrees
-	$(TOOLS)/sphinx/bin/sphinx-build --quiet --fail-on-warning -c docs -d build/doctrees . build/site
+	"$(TOOLS)/sphinx/bin/sphinx-build" --quiet --fail-on-warning -c docs -d build/doctrees . build/site
 	@echo "wrote build/site/index.html"
 
 # `dist` builds a release, `release` also checks it: see docs/development/releasing.md.
 dist: $(STAMP) ## Build wheels and source archives into dist/
-	.ci/environment $(TOOLS)/release peers/release $(PYTHON)
-	$(BIN)/python scripts/release.py --tools $(TOOLS)/release/bin --index "$$INDEX"
+	.ci/environment "$(TOOLS)/release" peers/release "$(PYTHON)"
+	$(BIN)/python scripts/release.py --tools "$(TOOLS)/release/bin" --index "$$INDEX"
 
 release: dist ## Build them, and test them in empty environments
 	$(BIN)/python -m pytest -n auto -q -m outside tests/release/test_wheels.py
@@ -91,7 +108,7 @@ imports: $(STAMP) ## Check the import contracts
 
 # Tests often wait, so there is one worker more than there are cores.
 WORKERS = $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)
-PYTEST = $(abspath $(BIN))/python -m pytest -q -n $(WORKERS) --dist worksteal
+PYTEST = "$(abspath $(BIN))/python" -m pytest -q -n $(WORKERS) --dist worksteal
 
 # In a new clone, each worker would compile all tests and what they import. Errors show in the run.
 bytecode: $(STAMP)
@@ -105,6 +122,14 @@ unit-dpip: $(STAMP)
 unit-koinode: $(STAMP)
 	cd koinode && $(PYTEST) -n 2
 
+# What differs between versions of Python and of SQLite: each kind of database, and a node that
+# starts, installs, and installs again offline. CI runs this on those that get no other tests.
+test-short: $(STAMP) ## Run a few tests that show whether dpip works with this Python
+	$(BIN)/python -m pytest -q -m "not (full or long)" \
+		tests/base/system/test_laptop.py::test_the_laptop_tutorial tests/base/system/test_read_pool.py \
+		tests/store/test_catalog.py tests/store/test_content_store.py tests/store/test_state.py
+	cd koinode && ../$(BIN)/python -m pytest -q tests/test_nodes.py
+
 test-processes: $(STAMP) ## Run the tests that start nodes and other programs
 	$(PYTEST) -m "process and not (full or alone or laptop or long or outside)"
 	cd koinode && $(PYTEST) -m "process and not full"
@@ -116,7 +141,7 @@ test-full: $(STAMP) ## Run the large tests, and those with browsers and other se
 
 # Windows under Wine, and the conditions of a Mac: see docs/development/platforms.md.
 .PHONY: types-platforms test-without-proc test-windows test-windows-short test-platforms
-WINE_PYTEST := DPIP_PEERS=$(TOOLS) $(BIN)/python scripts/wine.py -m pytest -q --dist worksteal
+WINE_PYTEST := DPIP_PEERS="$(TOOLS)" $(BIN)/python scripts/wine.py -m pytest -q --dist worksteal
 test-platforms: types-platforms test-without-proc test-windows-short ## Run the short checks for Windows and macOS
 
 types-platforms: $(STAMP)
@@ -129,12 +154,12 @@ test-without-proc: $(STAMP)
 
 # Without the tests with two nodes.
 test-windows-short: $(STAMP)
-	.ci/peers/windows $(TOOLS)
+	.ci/peers/windows "$(TOOLS)"
 	$(WINE_PYTEST) -n 2 -m "not alone" tests/base/system -k "not (peer or team)"
 	$(WINE_PYTEST) -n 0 -m alone tests/base/system
 
 test-windows: $(STAMP) ## Run the tests under Wine
-	.ci/peers/windows $(TOOLS)
+	.ci/peers/windows "$(TOOLS)"
 	$(WINE_PYTEST) -n 2 -m "process and not alone" tests/base/system
 	$(WINE_PYTEST) -n 0 -m alone tests/base/system
 	$(WINE_PYTEST) -n auto
@@ -143,9 +168,13 @@ test-windows: $(STAMP) ## Run the tests under Wine
 .PHONY: test-koinode-alone
 test-koinode-alone: ## Install koinode without dpip, and test it
 	work=$$(mktemp -d) && trap 'rm -rf "$$work"' EXIT && \
-	cp -R koinode "$$work" && $(PYTHON) -m venv "$$work/venv" && cd "$$work/koinode" && \
+	cp -R koinode "$$work" && "$(PYTHON)" -m venv "$$work/venv" && cd "$$work/koinode" && \
 	../venv/bin/python -m pip install --quiet --no-compile '.[config,test]' && rm -rf src build && \
 	../venv/bin/python -m pytest -q -m "not full"
+
+.PHONY: test-data
+test-data: ## Fetch the data of other projects that some tests read
+	scripts/test-data "$${DPIP_BENCH_DATA:-.bench-data}"
 
 test-outside: $(STAMP) ## Run the tests that need PyPI
 	$(BIN)/python -m pytest -q -m outside

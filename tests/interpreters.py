@@ -3,20 +3,33 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 from functools import cache
 from pathlib import Path
 
 import pytest
+from tests import programs
+
+VERSIONS = {
+    name: value.split()
+    for name, value in re.findall(
+        r'(?m)^(\w+)="(.*)"$', (programs.ROOT / ".ci/versions").read_text("utf-8")
+    )
+}
+"""The lists of `.ci/versions`, by name."""
+SUPPORTED = [".".join(version.split(".")[:2]) for version in VERSIONS["PYTHONS"]]
+"""The versions on which dpip runs, such as "3.12", from the oldest to the newest."""
 
 
 @cache
 def find(version: str) -> str | None:
-    """Return the path of a Python such as "3.9": from PATH, else one that pyenv installed."""
+    """Return the path of a Python such as "3.9": that of `.ci/peers/pythons`, PATH or pyenv."""
+    of_ci = sorted(programs.directory().glob(f"python-{version}*/bin/python{version}"))
     root = Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv")
     installed = sorted(root.glob(f"versions/{version}.*/bin/python{version}"))
-    for candidate in (shutil.which(f"python{version}"), *map(str, installed)):
+    for candidate in (*map(str, of_ci), shutil.which(f"python{version}"), *map(str, installed)):
         if candidate and _runs(candidate):
             return candidate
     return None

@@ -18,7 +18,7 @@ jobs:
         # `newest` takes the newest releases, also beyond the upper bounds in pyproject.toml.
         level: [full, newest]
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 180
     # The scripts in .ci/peers install Debian's packages, and tests make namespaces and mounts.
     container:
       image: python:3.11-bookworm
@@ -30,7 +30,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           environment-name: tools
-          create-args: --channel conda-forge python=3.12 nodejs
+          create-args: --channel conda-forge nodejs
           init-shell: none
       - name: Run all tests, each night in another order
         run: |

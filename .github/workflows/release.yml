@@ -17,6 +17,8 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: |
+            3.15
+            3.14
             3.13
             3.12
             3.11

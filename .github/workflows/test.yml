@@ -31,7 +31,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-latest, macos-latest, windows-latest]
-        python: ["3.11", "3.x"]
+        python: ["3.11", "3.15"]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 45
     steps:
@@ -72,7 +72,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           environment-name: tools
-          create-args: --channel conda-forge python=3.12 nodejs
+          create-args: --channel conda-forge nodejs
           init-shell: none
       - name: Run the tests with processes, the attack tests and the parity scenarios
         run: |

@@ -75,7 +75,9 @@ def run(*command: str | Path, code: int = 0, **environ: str) -> str:
 def install(kind: str, python: str) -> Path:
     """Install a wheel into an empty environment; returns the folder of its programs."""
     (file,) = DIST.glob(WHEELS[kind])
-    run("uv", "venv", "--python", python, "empty", PYENV_VERSION=python)
+    run(
+        "uv", "venv", "--python", interpreters.find(python) or python, "empty", PYENV_VERSION=python
+    )
     run("uv", "pip", "install", "--python", "empty", file)
     return Path.cwd() / "empty" / "bin"
 
@@ -116,7 +118,7 @@ def test_contents(kind: str) -> None:
 
 
 @pytest.mark.parametrize("kind", WHEELS)
-@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13"])
+@pytest.mark.parametrize("python", interpreters.SUPPORTED)
 def test_in_an_empty_environment(kind: str, python: str) -> None:
     folder = install(kind, python)
     run(folder / "python", "-c", "import dpip.ipfs._rolling", code=int(kind == "pure"))
