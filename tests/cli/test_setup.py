@@ -163,6 +163,22 @@ def test_uv_in_a_home_with_private_packages(
     assert index.count("/simple/acme") == 0
 
 
+def test_uvx_runs_a_private_tool(user: Path, index: PublicIndex) -> None:
+    """It does what `uv tool run` does, but has another name in its User-Agent."""
+    files = {
+        "acme/cli.py": b"def main(): print('private')",
+        "acme-1.0.dist-info/entry_points.txt": b"[console_scripts]\nacme = acme.cli:main\n",
+    }
+    with node(Path(os.environ["DPIP_HOME"]), port=0) as running:
+        tool = wheel("acme", "1.0", requires=["demo"], files=files)
+        assert upload(running, token(running), tool)[0] == 200
+    assert dpip("setup").returncode == 0
+    for uvx in (("uvx",), (*DPIP, "run", "--", "uvx")):
+        done = in_new_shell(*uvx, "--python", sys.executable, "acme")
+        assert done.stdout == "private\n", done.stderr
+    assert index.count("/simple/acme") == 0
+
+
 @pytest.mark.full
 def test_if_the_port_is_taken_nothing_starts_and_nothing_falls_back(
     user: Path, index: PublicIndex

@@ -47,9 +47,9 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
 
 PREFIX = "/upstream/"
-_WRITES_NO_LOCK = re.compile(r'pip/(?!.*"pipenv")|uv/.*"subcommand":\["(?:pip|tool)"')
+_WRITES_NO_LOCK = re.compile(r'pip/(?!.*"pipenv")|uv/.*"subcommand":\["(?:pip|tool|uvx)"')
 """User agents of tools that write no lock file."""
-_UV_INSTALLS = re.compile(r'uv/.*"subcommand":\[(?:"tool"|"pip","(?:install|sync)")')
+_UV_INSTALLS = re.compile(r'uv/.*"subcommand":\[(?:"tool"|"uvx"|"pip","(?:install|sync)")')
 """User agents of uv where it writes no URLs: for a proxy index, it would write public ones."""
 _UV_RESOLVES = re.compile(
     r'uv/.*"subcommand":\["(?:lock|sync|add|remove|run|export|build|pip","compile)"'

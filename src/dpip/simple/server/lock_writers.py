@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
 _USER_AGENTS = re.compile(
-    r'poetry/|pdm/|pip/.*"pipenv"|uv/.*"subcommand":\[(?!"tool"|"pip","(?:install|sync)")'
+    r'poetry/|pdm/|pip/.*"pipenv"|uv/.*"subcommand":\[(?!"tool"|"uvx"|"pip","(?:install|sync)")'
 )
 
 
