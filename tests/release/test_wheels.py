@@ -10,7 +10,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from tests import programs
+from tests import interpreters, programs
 from tests.contract.interface import OPENER
 from tests.docs.tutorial import GUIDES, STEP, TUTORIALS, follow
 from tests.programs import ROOT
