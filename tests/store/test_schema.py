@@ -40,7 +40,11 @@ def test_pages_whose_sender_is_unknown_stay_but_are_not_confirmed(tmp_path: Path
     with closing(sqlite3.connect(path)) as database:
         for table in ("projects", "files"):
             database.execute(f"DROP INDEX {table}_by_sender")
-            database.execute(f"ALTER TABLE {table} DROP COLUMN sender")
+        # SQLite 3.34 has no DROP COLUMN. It is the last column, so the rows stay readable.
+        database.execute("PRAGMA writable_schema=ON")
+        with database:
+            column = "sender TEXT NOT NULL DEFAULT '',"
+            database.execute("UPDATE sqlite_master SET sql=replace(sql, ?, '')", (column,))
         database.execute(f"PRAGMA user_version={OLDEST_CATALOG_FORMAT}")
     with closing(Catalog(path)) as catalog:
         assert catalog.project("a") == Project("a")
