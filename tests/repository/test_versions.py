@@ -96,7 +96,7 @@ def test_make_says_what_to_install_if_venv_is_missing(tmp_path: Path) -> None:
     # Debian's Python has the module `venv`, but not `ensurepip`, which that needs.
     (tmp_path / "sitecustomize.py").write_text("import sys; sys.modules['ensurepip'] = None")
     environ = {"PATH": os.environ["PATH"], "PYTHONPATH": str(tmp_path)}
-    command = [require("make"), "demo", f"PYTHON={sys.executable}", f"VENV={tmp_path}/venv"]
+    command = [str(require("make")), "demo", f"PYTHON={sys.executable}", f"VENV={tmp_path}/venv"]
     done = run(command, cwd=ROOT, env=environ, capture_output=True, text=True, check=False)
     (line,) = done.stderr.splitlines()
     assert "sudo apt install python{}.{}-venv".format(*sys.version_info) in line
