@@ -11,6 +11,7 @@ import pytest
 from dpip.__main__ import main
 from dpip.features.private.packages import PrivatePackages
 from dpip.simple.archive_metadata import Distribution
+from dpip.simple.model import version_in
 from dpip.simple.upload import Upload
 from dpip.store.databases import Databases
 
@@ -74,3 +75,36 @@ def test_the_log_names_who_uploaded_yanked_and_deleted(
         "unyank  tool-1.tar.gz  by carol",
         "delete  tool-1.tar.gz  by carol",
     ]
+
+
+def test_a_release_is_yanked_with_all_its_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path))
+    wheel, sdist = "acme_core-1.1.0-py3-none-any.whl", "acme_core-1.1.0.tar.gz"
+    others = [f"acme_core-{version}.tar.gz" for version in ("1.0.0", "1.1.0+patched")]
+    with Databases(tmp_path) as databases:
+        for name in (wheel, sdist, *others):
+            made = Distribution(name, "acme-core", version_in(name) or "", name == wheel, b"", None)
+            PrivatePackages(databases.state).add_file(
+                Upload(made, tmp_path, 1, name, "ci"), "2020-01-01T00:00:00Z"
+            )
+
+    def after(*argv: str) -> tuple[set[str], str]:
+        """Return the yanked files, and what the command has said."""
+        assert main(["private", *argv]) == 0
+        said = capsys.readouterr().err
+        assert main(["private", "list", "--json"]) == 0
+        rows = json.loads(capsys.readouterr().out)
+        return {row["filename"] for row in rows if row["yanked"] is not None}, said
+
+    yanked, said = after("yank", wheel)
+    assert yanked == {wheel}
+    assert f"warning: installers can still choose acme-core==1.1.0, from {sdist}" in said
+    assert "`dpip private yank acme-core==1.1.0`" in said
+    assert after("yank", sdist) == ({wheel, sdist}, "")
+    assert after("unyank", "acme-core==1.1.0") == (set(), "")
+    assert after("yank", "Acme_Core==1.1", "--reason", "broken") == ({wheel, sdist}, "")
+    assert "already yanked" in after("yank", "acme-core==1.1.0", "--reason", "broken")[1]
+    assert main(["private", "yank", "acme-core==3"]) != 0
+    assert "private release 'acme-core==3' not found" in capsys.readouterr().err

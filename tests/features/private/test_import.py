@@ -121,7 +121,7 @@ async def test_a_file_with_a_wrong_hash_stops_its_project_only(office: Office) -
 async def test_a_second_import_adds_files_and_undoes_nothing(office: Office) -> None:
     old, private = old_index(office), PrivatePackages(office.server.stored.state)
     await run_import(office.server, old.url)
-    private.yank(OLD.filename, None, "carol")
+    private.yank([OLD.filename], None, "carol")
     private.delete([SOURCE.filename], "carol")
     later = wheel("acme-tool", "3.0")
     old.projects["acme-tool"] = [OLD, NEW, SOURCE, later]

@@ -151,12 +151,12 @@ def test_files_accepted_by_an_earlier_version(private: PrivatePackages) -> None:
 def test_yank_and_undo(private: PrivatePackages) -> None:
     private.add_file(upload(), NOW)
     for reason in ("broken", None):
-        assert private.yank("tool-1-py3-none-any.whl", reason, "me") == "tool"
+        assert private.yank(["tool-1-py3-none-any.whl"], reason, "me") == "tool"
         page = private.project("tool")
         assert page is not None
         assert page.files[0].yanked == reason
     with pytest.raises(NoSuchFile):
-        private.yank("never-1.tar.gz", "x", "me")
+        private.yank(["never-1.tar.gz"], "x", "me")
     with pytest.raises(NoSuchFile):
         private.delete([upload().distribution.filename, "never-1.tar.gz"], "me")
     assert private.files(), "a deletion is all or nothing"

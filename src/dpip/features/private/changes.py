@@ -81,9 +81,9 @@ def add_upload(databases: Databases, path: str, project: str, filename: str, sha
     return uploads_of(project) if databases.routes().extends(project) else project
 
 
-def yank_upload(databases: Databases, filename: str, reason: str | None, user: str) -> str:
-    """Yank a file, or undo that if `reason` is None; return its project. Raises NoSuchFile."""
-    return PrivatePackages(databases.state).yank(filename, reason, user)
+def yank_uploads(databases: Databases, filenames: list[str], reason: str | None, user: str) -> str:
+    """Yank files of a project, or undo that for None; return its page. Raises NoSuchFile."""
+    return PrivatePackages(databases.state).yank(filenames, reason, user)
 
 
 def delete_uploads(databases: Databases, filenames: list[str], user: str) -> None:

@@ -436,15 +436,17 @@ class PrivatePackages:
         query = "SELECT 1 FROM uploads WHERE filename=? AND deleted=0 AND yanked IS ?"
         return bool(self._state.read(query, filename, reason))
 
-    def yank(self, filename: str, reason: str | None, user: str) -> str:
-        """Yank a file, or undo that if `reason` is None (PEP 592); return its project."""
+    def yank(self, filenames: list[str], reason: str | None, user: str) -> str:
+        """Yank files of a project, all or none (PEP 592); return its page. None undoes a yank."""
         statement = "UPDATE uploads SET yanked=? WHERE filename=? AND deleted=0"
         action = "unyank" if reason is None else "yank"
-        entry = LogEntry(filename, format_time(datetime.now(UTC)), action, user, reason or "")
+        now = format_time(datetime.now(UTC))
         with self._state.transaction() as database:
-            _change_file(database, statement, entry, reason)
+            for filename in filenames:
+                entry = LogEntry(filename, now, action, user, reason or "")
+                _change_file(database, statement, entry, reason)
             query = "SELECT project FROM uploads WHERE filename=?"
-            return str(database.execute(query, (filename,)).fetchone()[0])
+            return str(database.execute(query, (filenames[0],)).fetchone()[0])
 
     def delete(self, filenames: list[str], user: str) -> None:
         """Remove files from the index permanently, all or none. Raises NoSuchFile."""

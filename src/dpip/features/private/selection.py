@@ -1,4 +1,4 @@
-"""Which uploaded files `dpip private delete` is about."""
+"""Which uploaded files `dpip private delete` and `dpip private yank` are about."""
 
 from __future__ import annotations
 
@@ -43,6 +43,14 @@ def named_by(pattern: str, files: Iterable[UploadedFile]) -> list[UploadedFile]:
     return [
         file for file in files if file.filename == pattern or file.project == normalize(pattern)
     ]
+
+
+def of_release(release: str, files: Iterable[UploadedFile]) -> list[UploadedFile]:
+    """Return the files of `NAME==VERSION`, sorted. `1.1` is `1.1.0`, but not `1.1.0+acme1`."""
+    name, _, version = (part.strip() for part in release.partition("=="))
+    wanted = parse_version(version) or version
+    of_project = (file for file in files if file.project == normalize(name))
+    return sorted(f for f in of_project if (parse_version(f.version) or f.version) == wanted)
 
 
 def narrowed(

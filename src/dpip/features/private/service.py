@@ -78,7 +78,7 @@ class PrivateService(Service):
             **operation(changes.delete_uploads, then=lambda _: self.reload()),
             # These return the name of the page that they have changed.
             **operation(changes.add_upload, then=self.uploads.refresh),
-            **operation(changes.yank_upload, then=self.uploads.refresh),
+            **operation(changes.yank_uploads, then=self.uploads.refresh),
             **operation(changes.extend_project, then=self.uploads.refresh),
             **operation(changes.undo_extension, then=self.uploads.refresh),
             **operation(changes.give_back_project, then=self.uploads.refresh),

@@ -4,7 +4,7 @@
     dpip private token list | remove NAME|ID
     dpip private list | log [PROJECT]
     dpip private import URL
-    dpip private yank FILE --reason "…" | unyank FILE
+    dpip private yank NAME==VERSION|FILE --reason "…" | unyank NAME==VERSION|FILE
     dpip private delete FILE|PROJECT|PATTERN [--version RANGE] [--older-than 90d] [--dry-run]
     dpip private extend [--undo] PROJECT | give-back PROJECT
 
@@ -32,6 +32,7 @@ from dpip.client import changes, control
 from dpip.features.private import changes as private_changes
 from dpip.features.private.commands import delete
 from dpip.features.private.packages import NoSuchFile, NoSuchToken, PrivatePackages, file_row
+from dpip.features.private.selection import of_release
 from dpip.ipc.admin import Admin
 from dpip.simple.names import normalize
 from dpip.store.databases import Databases
@@ -54,14 +55,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     log.add_argument("project", nargs="?", help="Show only this project")
     add_json(listing, log)
     _import(actions.add_parser("import", help="Copy packages from another index"))
-    yank = actions.add_parser("yank", help="Yank a file: installers skip it unless pinned")
+    yank = actions.add_parser("yank", help="Yank a release: installers skip it unless pinned")
     yank.add_argument(
         "--reason", default="", help="Reason, shown when the file is installed all the same"
     )
     unyank = actions.add_parser("unyank", help="Undo a yank")
     _delete(actions.add_parser("delete", help="Delete files by name, pattern, version or age"))
     for action in (yank, unyank):
-        action.add_argument("filename", metavar="FILE")
+        text = "A release with all its files, or a single file"
+        action.add_argument("subject", metavar="NAME==VERSION|FILE", help=text)
     extend = actions.add_parser(
         "extend", help="Let uploads of a public project stand beside upstream's files"
     )
@@ -203,20 +205,41 @@ def _run_action(home: Path, args: argparse.Namespace) -> int:
         changes.change(home, give_back, project=args.project, user=user, delete=args.delete)
         print_summary(f"Gave {args.project} back: it comes from upstream alone")
     else:
-        _yank(home, args.filename, args.reason if action == "yank" else None, user)
+        _yank(home, args.subject, args.reason if action == "yank" else None, user)
     return 0
 
 
-def _yank(home: Path, filename: str, reason: str | None, user: str) -> None:
-    """Yank a file, or undo that if `reason` is None."""
+def _yank(home: Path, subject: str, reason: str | None, user: str) -> None:
+    """Yank a release or a file, or undo that if `reason` is None. Raises NoSuchFile."""
     with Databases(home) as databases:
-        if PrivatePackages(databases.state).is_yanked_for(filename, reason):
+        private = PrivatePackages(databases.state)
+        files = private.files()
+        if "==" in subject:
+            kind, chosen = "release", of_release(subject, files)
+        else:
+            kind, chosen = "file", [file for file in files if file.filename == subject]
+        if not chosen:
+            hint = "name a release as NAME==VERSION, or a file; see `dpip private list`"
+            raise NoSuchFile(f"private {kind} {subject!r} not found", hint=hint)
+        names = [f.filename for f in chosen if not private.is_yanked_for(f.filename, reason)]
+        release = f"{chosen[0].project}=={chosen[0].version}"
+        others = (file.filename for file in of_release(release, files) if file not in chosen)
+        not_yanked = [name for name in others if private.is_yanked_for(name, None)]
+        if not names:
             databases.state.wait_for_servers()
-            state = "not yanked" if reason is None else "already yanked"
-            sys.stderr.write(f"Nothing has changed: {filename} is {state}\n")
-            return
-    changes.change(home, private_changes.yank_upload, filename=filename, reason=reason, user=user)
-    print_summary(f"{'Unyanked' if reason is None else 'Yanked'} {filename}")
+    if names:
+        changes.change(
+            home, private_changes.yank_uploads, filenames=names, reason=reason, user=user
+        )
+        print_summary(f"{'Unyanked' if reason is None else 'Yanked'} {', '.join(names)}")
+    else:
+        state = "not yanked" if reason is None else "already yanked"
+        sys.stderr.write(f"Nothing has changed: {subject} is {state}\n")
+    if reason is not None and not_yanked:
+        sys.stderr.write(
+            f"warning: installers can still choose {release}, from {', '.join(not_yanked)}\n"
+            f"hint: to yank the whole release, run `dpip private yank {release}`\n"
+        )
 
 
 def add_token(home: Path, name: str, projects: list[str] | None, lasts: timedelta | None) -> Any:
