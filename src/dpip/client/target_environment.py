@@ -4,6 +4,8 @@ pip works on the environment in which it is installed. That is wrong for dpip wh
 installed it as a tool: nobody wants packages there. And the user's environment may have no pip, as
 after `uv venv`; dpip's own pip then works on it, with `--python`.
 
+A new pip does not run on an old Python. So for such a Python, `--python` means its own pip.
+
 It is also wrong if the `pip` that a shell would run belongs to another Python, as after
 `ENV PATH=/opt/venv/bin:$PATH` in a Dockerfile. So PATH comes before dpip's own Python.
 
@@ -73,7 +75,7 @@ def pip_command(
         return [str(environment_python({})), "-m", "pip", *arguments]
     options = {arg.partition("=")[0] for arg in arguments}
     if "--python" in options or environ.get("PIP_PYTHON"):
-        return [str(environment_python(environ)), "-m", "pip", *arguments]
+        return _for_named_python(name, arguments, environ)
     python = target_python(environ, for_pip=True)
     if python is None:
         if name in _NEED_ENVIRONMENT and options.isdisjoint(_NO_ENVIRONMENT_OPTIONS):
@@ -84,14 +86,50 @@ def pip_command(
             ".venv is tracked by git, so it may have come with the repository",
             hint="activate it if you trust it, or create another one",
         )
+    _require_python_3(python, _known_version(python))
     if name == "lock" and _cannot_lock(python):
         # Debian 12 puts pip 23.0 into a new environment. dpip's own pip then works on it.
         if _cannot_lock(environment_python({})):
             raise PipMissing("`pip lock` needs pip 25.1 or later", hint="run `dpip install -U pip`")
     elif has_pip(python):
         return [str(python), "-m", "pip", *arguments]
-    _require_supported(python)
-    return [str(environment_python({})), "-m", "pip", "--python", str(python), *arguments]
+    own, version = environment_python({}), _known_version(python)
+    if version and version < _oldest_supported(own):
+        raise _no_usable_pip(python, version)
+    return [str(own), "-m", "pip", "--python", str(python), *arguments]
+
+
+def _for_named_python(name: str, arguments: Sequence[str], environ: Mapping[str, str]) -> list[str]:
+    """Return the command line for `--python` or PIP_PYTHON. Raises NoEnvironment and PipMissing."""
+    starter = environment_python(environ)
+    as_given = [str(starter), "-m", "pip", *arguments]
+    named, others = _without_python_option(name, arguments)
+    named = named or environ.get("PIP_PYTHON", "")
+    # Like pip, take the folder of an environment too.
+    python = (environment_program(named) if Path(named).is_dir() else Path(named)).absolute()
+    if not named or not python.is_file():
+        return as_given  # pip says what is wrong
+    version = _known_version(python) or _asked_version(python)
+    _require_python_3(python, version)
+    if not version or version >= _oldest_supported(starter):
+        return as_given
+    if not has_pip(python) or (name == "lock" and _cannot_lock(python)):
+        raise _no_usable_pip(python, version)
+    return [str(python), "-m", "pip", *others]
+
+
+def _without_python_option(name: str, arguments: Sequence[str]) -> tuple[str, list[str]]:
+    """Return the last `--python` before pip's command `name`, or "", and the other arguments."""
+    named, others, rest = "", [], iter(arguments)
+    for argument in rest:
+        option, has_value, value = argument.partition("=")
+        if option == "--python":
+            named = value if has_value else next(rest, "")
+        else:
+            others.append(argument)
+        if argument == name:
+            break
+    return named, [*others, *rest]
 
 
 def _cannot_lock(python: Path) -> bool:
@@ -134,19 +172,60 @@ def named_python(arguments: Sequence[str]) -> str | None:
     return arguments[1] if has_folder and Path(arguments[1]).is_file() else None
 
 
-def _require_supported(python: Path) -> None:
-    """Raise PipMissing if dpip's own pip cannot work on a Python, because that is too old."""
-    from importlib import metadata  # noqa: PLC0415 - slow
+def _oldest_supported(python: Path) -> tuple[int, ...]:
+    """Return the oldest version that the pip of a Python runs on, such as (3, 10); else ()."""
+    own = find_spec("pip") if python == Path(sys.executable) else None
+    folder = Path(own.origin).parent if own and own.origin else pip_of(python)
+    # Not `importlib.metadata`, whose import would slow down each install with `--python`.
+    for path in folder.parent.glob("pip-*.dist-info/METADATA") if folder else ():
+        with suppress(OSError):
+            if match := re.search(rb"(?m)^Requires-Python: *>= *(\d+)\.(\d+)", path.read_bytes()):
+                return int(match[1]), int(match[2])
+    return ()
 
-    from packaging.specifiers import SpecifierSet  # noqa: PLC0415 - slow
 
-    with suppress(NoEnvironment, metadata.PackageNotFoundError):
-        version = _recorded_version(environment_of(python))
-        if version not in SpecifierSet(metadata.metadata("pip")["Requires-Python"] or ""):
-            raise PipMissing(
-                f"the environment has no pip, and that of dpip does not support Python {version}",
-                hint=f"run `{python} -m ensurepip`, or use `dpip run -- uv pip install`",
-            )
+def _known_version(python: Path) -> tuple[int, ...]:
+    """Return a version such as (3, 8) without running the Python; () if its files do not say."""
+    try:
+        return _first_two_numbers(_recorded_version(environment_of(python)))
+    except NoEnvironment:
+        return _first_two_numbers(python.resolve().name)
+
+
+def _asked_version(python: Path) -> tuple[int, ...]:
+    """Return the version that a Python reports, as `_known_version` does."""
+    command = [str(python), "-Ec", "import sys; print(sys.version)"]
+    with suppress(OSError, subprocess.SubprocessError):
+        done = subprocess.run(command, capture_output=True, timeout=60, check=False)
+        return _first_two_numbers(os.fsdecode(done.stdout))
+    return ()
+
+
+def _first_two_numbers(text: str) -> tuple[int, ...]:
+    match = re.match(r"(?:python|pypy)?(\d)\.(\d+)", text)
+    return (int(match[1]), int(match[2])) if match else ()
+
+
+def _require_python_3(python: Path, version: tuple[int, ...]) -> None:
+    if version[:1] == (2,):
+        raise NoEnvironment(
+            f"{python} is Python 2, for which dpip cannot run pip",
+            hint=f"run `dpip run -- {python} -m pip …` instead",
+        )
+
+
+def _no_usable_pip(python: Path, version: tuple[int, ...]) -> PipMissing:
+    """Return the error for a Python that is too old for dpip's pip, and has none for the job."""
+    too_old = "that of dpip does not support Python {}.{}".format(*version)
+    if has_pip(python):
+        return PipMissing(
+            f"the environment's pip has no command `lock`, and {too_old}",
+            hint="upgrade its pip to 25.1 or later, or use `dpip resolve`",
+        )
+    return PipMissing(
+        f"the environment has no pip, and {too_old}",
+        hint=f"run `{python} -m ensurepip`, or use `dpip run -- uv pip install`",
+    )
 
 
 def target_python(
