@@ -13,6 +13,10 @@ if TYPE_CHECKING:
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Validators
 
+ONLY_FILES_AT = "only_files_at"
+"""In the context of a PageFetcher's error: a stored page may stand in only if all its links begin
+with this text."""
+
 
 class PageFetcher(Protocol):
     """An index with conditional requests for pages.

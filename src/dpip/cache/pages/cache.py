@@ -40,7 +40,7 @@ from dpip.cache.pages.freshness import (
 )
 from dpip.cache.pages.quarantines import contradicts_quarantine, last_quarantine
 from dpip.cache.pages.storing import store_page
-from dpip.cache.protocols import is_filtering
+from dpip.cache.protocols import ONLY_FILES_AT, is_filtering
 from dpip.simple.client import decoded
 from dpip.simple.model import ProjectEntry
 from dpip.simple.page import Page, PageRequest, PageResponse
@@ -343,6 +343,10 @@ class PageCache:
 
     def _after_failure(self, lookup: _Lookup, error: DpipError, *, otherwise: DpipError) -> Page:
         """Return the stored page after a request has failed with `error`, or raise `otherwise`."""
+        if (start := error.context.get(ONLY_FILES_AT)) and (stored := self._fallback(lookup)):
+            content = stored[1].content
+            if content and not all(file.url.startswith(start) for file in content.project.files):
+                raise otherwise
         if isinstance(error, UpstreamUnavailable):
             return self._during_outage(lookup, otherwise=otherwise)
         # The index has answered, but with an old or unreadable page. Its files can be downloaded.

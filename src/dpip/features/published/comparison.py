@@ -66,6 +66,8 @@ class IndexComparison(Report):
                 self.findings.append(FileFinding("extra", name, "not listed upstream", hashes))
             elif theirs[name] is None:
                 self.problems.append(f"{name}: upstream gives no SHA-256")
+            elif sha256 is None:
+                self.problems.append(f"{name}: the index gives no SHA-256")
             elif theirs[name] != sha256:
                 self.findings.append(FileFinding("different", name, DISAGREE, hashes))
         self._compare_metadata(listed, upstream)

@@ -1,6 +1,6 @@
 """What a follower keeps of an index, so that others can install from it when the publisher is gone.
 
-A follower stores the way to each project that it uses: the directories from the root down, both
+A follower stores the way to each project that it uses: the directories from the root down, its
 pages, and the metadata files. The archives are in the store anyway, and have the same CID in every
 home. So the follower's gateway serves the publisher's own root, under the publisher's signature.
 
@@ -22,13 +22,13 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
+from dpip.features.published.project_page import find_project, read_page, resolve_url
 from dpip.features.published.snapshot import FILE_LIST
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE, put_file
 from dpip.ipfs import CID, DAG_PB, Block, MemoryBlockstore, ObservedBlockstore, inline, unixfs
 from dpip.ipfs.disk import PARTIAL, Batch
 from dpip.ipfs.errors import InvalidPath, IpfsError, NoLink, Unavailable, Unwritable
 from dpip.ipfs.unixfs import Kind, named_links
-from dpip.simple.codecs import decode_json_page
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -74,33 +74,35 @@ class Replicator:
         self.blocks: Blockstore = ObservedBlockstore(source, self._store)
         """Like `source`, but what is read is stored. Not for the content of archives."""
 
-    def keep_pages(self, root: CID, name: str) -> None:
-        """Store the way to a project, and its pages. Raises NoLink if there is no such project."""
+    def keep_way(self, root: CID, name: str) -> CID:
+        """Store the way to a project's directory, and return that. Raises NoLink without one."""
         # First the pin, or garbage collection could delete the blocks as they are stored.
         self._hold(root)
-        folder = unixfs.resolve(self.blocks, root, [name]).cid
-        self._keep_file(folder, JSON_PAGE)
-        # Only plain pip needs this one, so the node does without it.
-        with contextlib.suppress(IpfsError):
+        return find_project(self.blocks, root, name)
+
+    def keep_pages(self, root: CID, name: str) -> None:
+        """Store the way to a project, and its pages. Raises NoLink if there is no such project."""
+        folder = self.keep_way(root, name)
+        has_json = self._keep_file(folder, JSON_PAGE)
+        # Beside a JSON page, only plain pip needs this one, so the node does without it.
+        with contextlib.suppress(IpfsError) if has_json else contextlib.nullcontext():
             self._keep_file(folder, PAGE)
 
     def keep_files(self, root: CID, name: str) -> None:
         """Make a project's stored archives available by their CIDs, with their metadata files."""
         # A new root may lack the project or have an invalid page. Then there is nothing to keep.
         with contextlib.suppress(NoLink, InvalidPath, DpipError):
-            folder = unixfs.resolve(self.blocks, root, [name]).cid
-            page = decode_json_page(self._keep_file(folder, JSON_PAGE))
-            for file in page.files:
+            for file in read_page(self.blocks, root, name).files:
                 with contextlib.suppress(NoLink):
-                    self._keep_archive(folder, file)
+                    self._keep_archive(file)
 
     def missing_file(self, root: CID, name: str) -> CID | None:
         """Return one of a project's archives that the home has in no form, or None."""
-        folder, archives = unixfs.resolve(self.blocks, root, [name]).cid, self._archives
-        for file in reversed(decode_json_page(self._keep_file(folder, JSON_PAGE)).files):
+        archives = self._archives
+        for file in reversed(read_page(self.blocks, root, name).files):
             if not (file.sha256 and archives.files.find(file.sha256, file.filename)):
                 with contextlib.suppress(NoLink):
-                    cid = unixfs.resolve(self.blocks, folder, [file.filename]).cid
+                    cid = resolve_url(self.blocks, file.url)
                     # Without the whole file, its blocks may still be here, as after `--keep`.
                     if not archives.store.has(cid):
                         return cid
@@ -166,12 +168,14 @@ class Replicator:
     def _keep_file(self, folder: CID, filename: str) -> bytes:
         """Store and return a small file; nothing if there is none, or if it is too large."""
         with contextlib.suppress(NoLink):
-            cid = unixfs.resolve(self.blocks, folder, [filename]).cid
-            if unixfs.size(self.blocks, cid) <= MAX_PAGE:
-                return b"".join(unixfs.read(self.blocks, cid))
+            return self._keep_content(unixfs.resolve(self.blocks, folder, [filename]).cid)
         return b""
 
-    def _keep_archive(self, folder: CID, file: File) -> None:
+    def _keep_content(self, cid: CID) -> bytes:
+        is_small = unixfs.size(self.blocks, cid) <= MAX_PAGE
+        return b"".join(unixfs.read(self.blocks, cid)) if is_small else b""
+
+    def _keep_archive(self, file: File) -> None:
         """If the home has an archive, store what others need to get it from this node's gateway."""
         archives, sha256 = self._archives, file.sha256 or ""
         whole = archives.files.find(sha256, file.filename) if sha256 else None
@@ -182,17 +186,17 @@ class Replicator:
             if self._add_archives:
                 archives.add(sha256, split=False)
         # Reading through `self.blocks` stores the way to the file.
-        unixfs.resolve(self.blocks, folder, [file.filename])
+        resolve_url(self.blocks, file.url)
         if file.core_metadata is None:
             return
-        wanted = unixfs.resolve(self.blocks, folder, [f"{file.filename}.metadata"]).cid
+        wanted = resolve_url(self.blocks, f"{file.url}.metadata")
         if whole is not None and not archives.store.has(wanted):
             # The publisher may be gone by now, and the wheel has the same bytes.
             with contextlib.suppress(NotAWheel, OSError):
                 data = read_wheel_metadata(file.filename, whole)
                 if put_file(MemoryBlockstore(), data).cid == wanted:
                     put_file(archives.store, data)
-        self._keep_file(folder, f"{file.filename}.metadata")
+        self._keep_content(wanted)
 
 
 def release(archives: Archives, label: str, *, only_whole: bool = False) -> None:

@@ -16,11 +16,12 @@ from dpip.features.published.followed import FollowedIndex
 from dpip.features.published.indexes import Subscription, ipns_names
 from dpip.features.published.keep import Replicator
 from dpip.features.published.missing_blocks import WaitOnceBlockstore
+from dpip.features.published.project_page import SCHEME
 from dpip.features.published.refresh_heads import refresh
 from dpip.features.published.remotes import TeamGatewayHttp, open_remotes
 from dpip.features.published.snapshot_pages import SnapshotPages
 from dpip.features.published.snapshot_rules import for_exact_version, with_added
-from dpip.features.published.subscribed import CACHE, SCHEME
+from dpip.features.published.subscribed import CACHE
 from dpip.ipfs import CID, CachedBlockstore, FailoverBlockstore
 from dpip.ipfs.errors import InvalidCid
 from dpip.ipfs.remote import GatewayClient, Remote, in_thread

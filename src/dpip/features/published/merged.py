@@ -38,8 +38,9 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import filename_in
 from dpip.base.system.files import write_atomically
 from dpip.cache.files.fetchers import FilesByUrl
-from dpip.cache.protocols import is_filtering
-from dpip.features.published.subscribed import SCHEME, NoHead
+from dpip.cache.protocols import ONLY_FILES_AT, is_filtering
+from dpip.features.published.project_page import SCHEME
+from dpip.features.published.subscribed import NoHead
 from dpip.simple.client import Fetched
 from dpip.simple.model import Project, versions_of
 from dpip.simple.names import project_from_filename
@@ -209,6 +210,11 @@ class ClosedPages:
             fetched = await self._index.fetch(name, known)
         except ProjectNotFound:
             return await self._upstream.fetch(name, known)
+        except DpipError as error:
+            if error.context.get("is_listed"):
+                # The stored page may be upstream's, from before the index had this project.
+                error.context[ONLY_FILES_AT] = SCHEME
+            raise
         # An unchanged page may have come from the blocks that are kept here, and says nothing about
         # the publisher. A file that is not stored has to come from there.
         if fetched.project is None and (missing := await self._index.missing_file(name)):

@@ -30,7 +30,7 @@ from msgspec import structs
 from dpip.cache.protocols import is_filtering
 from dpip.features.published import snapshot_rules as rules
 from dpip.features.published.merged import OUTAGE, upstream_etag
-from dpip.features.published.subscribed import SCHEME
+from dpip.features.published.project_page import SCHEME
 from dpip.simple.client import Fetched
 from dpip.simple.model import Project, with_files
 from dpip.simple.page import Validators

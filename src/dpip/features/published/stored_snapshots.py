@@ -14,10 +14,9 @@ from dpip.features.prefetch.stored_packages import team_snapshots
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content
 from dpip.features.published.indexes import Subscription
-from dpip.features.published.tree import JSON_PAGE, MAX_PAGE
-from dpip.ipfs import CID, unixfs
+from dpip.features.published.project_page import find_project, read_page
+from dpip.ipfs import CID
 from dpip.ipfs.errors import IpfsError
-from dpip.simple.codecs import decode_json_page
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
 from dpip.store.databases import Databases
@@ -51,10 +50,12 @@ def open_snapshots(settings: Settings) -> Iterator[SnapshotFiles | None]:
             files: list[File] = []
             for snapshot in snapshots if source == DEFAULT_SOURCE else ():
                 # The snapshot may lack the project, or the home this part of the snapshot.
-                with suppress(IpfsError, UpstreamInvalid):
-                    page = unixfs.resolve(blocks, CID.parse(snapshot.root), [name, JSON_PAGE])
-                    body = b"".join(unixfs.read(blocks, page.cid, 0, MAX_PAGE))
-                    files += decode_json_page(body).files
+                with suppress(IpfsError):
+                    root = CID.parse(snapshot.root)
+                    find_project(blocks, root, name)
+                    # With --only, even a page that cannot be read hides the later snapshots.
+                    with suppress(IpfsError, UpstreamInvalid):
+                        files += read_page(blocks, root, name).files
                     if snapshot.only:
                         break
             return files

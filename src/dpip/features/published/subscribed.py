@@ -12,21 +12,19 @@ import contextlib
 import logging
 import time
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
 from itertools import islice
 from typing import TYPE_CHECKING, Any, TypeVar
-from urllib.parse import quote, unquote
-
-from msgspec import structs
 
 from dpip.base.errors import DpipError
-from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
+from dpip.features.published import project_page
+from dpip.features.published.project_page import SCHEME
+from dpip.features.published.tree import JSON_PAGE, PAGE
 from dpip.ipfs import unixfs
 from dpip.ipfs.errors import ContentMismatch, InvalidPath, IpfsError, NoLink, NotFound, Unavailable
 from dpip.ipfs.remote import in_thread
 from dpip.simple.client import Fetched, FileStream, Range
-from dpip.simple.codecs import HtmlListReader, decode_html_page, decode_json_page
-from dpip.simple.model import is_valid_name
+from dpip.simple.codecs import HtmlListReader
+from dpip.simple.model import ProjectEntry, is_valid_name
 from dpip.simple.page import Validators
 from dpip.simple.repository import (
     FileNotFound,
@@ -41,7 +39,7 @@ if TYPE_CHECKING:
     from dpip.base.timeouts import Timeouts
     from dpip.features.published.keep import Replicator
     from dpip.ipfs import CID, Blockstore
-    from dpip.simple.model import File, ProjectEntry
+    from dpip.simple.model import File
 
 
 log = logging.getLogger(__name__)
@@ -50,7 +48,6 @@ READ_AHEAD = 8
 """Blocks of a file that are fetched in parallel."""
 HEAD_POLL = 0.05
 MAX_PROJECTS = 5_000_000
-SCHEME = "ipfs://"
 CACHE = 16 * 2**20
 """Bytes of remote directory and page blocks that are cached in memory."""
 
@@ -140,24 +137,37 @@ class PublishedIndex:
         return await self._run(read)
 
     async def listed_files(self, name: str) -> list[File]:
-        """Return the files on both pages of a project: nodes read JSON, pip reads HTML."""
-        folder = f"{SCHEME}{self.root()}/{name}"
-        as_json = decode_json_page(await self.read(f"{folder}/{JSON_PAGE}", MAX_PAGE))
-        as_html = decode_html_page(await self.read(f"{folder}/{PAGE}", MAX_PAGE), name=name)
-        return [*as_json.files, *as_html.files]
+        """Return the files on all pages of a project: nodes prefer JSON, pip reads HTML."""
+
+        def read() -> list[File]:
+            store = self._store
+            folder = project_page.find_project(store, self.root(), name)
+            pages = project_page.pages_in(store, folder, name).items()
+            return [f for page in pages for f in project_page.decode(store, name, *page).files]
+
+        return await self._run(read)
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
-        """Return a project's page from the current head."""
+        """Return a project's page from the current head.
+
+        If the head has the project, an error has `is_listed` in its context.
+        """
         if await self._run(self._target) is None:
             try:
                 await self._wait_for_head()
             finally:
                 self.was_missed = self.was_missed or self._target() is None
         self.unreadable = None
+        folder = None
         try:
-            return await self._run(lambda: self._page(name, known), missing=ProjectNotFound)
-        except IndexUnavailable as error:
+            root = await self._run(self.root)
+            folder = await self._run(lambda: self._find(root, name), missing=ProjectNotFound)
+            return await self._run(
+                lambda: self._page(root, folder, name, known), missing=UpstreamInvalid
+            )
+        except (IndexUnavailable, UpstreamInvalid) as error:
             self.unreadable = name, error.message
+            error.context["is_listed"] = folder is not None
             raise
 
     async def missing_file(self, name: str) -> CID | None:
@@ -188,9 +198,16 @@ class PublishedIndex:
                 return
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
-        """Stream the names on the root page."""
+        """Stream the names on the root page, or those of the directories if there is none."""
         reader = HtmlListReader()
         url = f"{SCHEME}{self.root()}/{PAGE}"
+        try:
+            await self._locate(url)
+        except FileNotFound:
+            # Installers never ask for that page, so an index works without it.
+            for name in await self.directories():
+                yield ProjectEntry(name)
+            return
         async with self.open_file(url) as listing:
             async for chunk in listing.chunks:
                 for entry in reader.feed(chunk):
@@ -234,40 +251,28 @@ class PublishedIndex:
 
     async def _locate(self, url: str) -> tuple[CID, int]:
         """Return the CID and the size of a file."""
-        cid = await self._run(lambda: self._resolve(url))
+        cid = await self._run(lambda: project_page.resolve_url(self._store, url))
         return cid, await self._run(lambda: unixfs.size(self._store, cid))
 
     async def _range(self, cid: CID, start: int, stop: int, size: int) -> Range:
         data = await self._run(lambda: b"".join(unixfs.read(self._store, cid, start, stop)))
         return Range(data, start, size)
 
-    def _page(self, name: str, known: Validators | None) -> Fetched:
-        current = self.root()
-        project_root = f"{current}/{name}"
+    def _find(self, root: CID, name: str) -> CID:
         if self.replicator is not None:
-            self.replicator.keep_pages(current, name)
-        cid = self._resolve(f"{SCHEME}{project_root}/{JSON_PAGE}")
-        validators = Validators(etag=f'"{cid}"')
+            return self.replicator.keep_way(root, name)
+        return project_page.find_project(self._store, root, name)
+
+    def _page(self, root: CID, folder: CID, name: str, known: Validators | None) -> Fetched:
+        if self.replicator is not None:
+            self.replicator.keep_pages(root, name)
+        # An HTML page need not change with its files: it may have no hashes, and they may be
+        # anywhere below the root.
+        version = project_page.pages_in(self._store, folder, name).get(JSON_PAGE, root)
+        validators = Validators(etag=f'"{version}"')
         if known is not None and known.etag == validators.etag:
             return Fetched(None, validators)
-        if unixfs.size(self._store, cid) > MAX_PAGE:
-            raise UpstreamInvalid(f"the page of {name!r} is larger than {MAX_PAGE} bytes")
-        raw = b"".join(unixfs.read(self._store, cid))
-        # Absolute links use the CID of the project's directory, so that they stay valid if
-        # a newer head arrives between the requests for the page and the file.
-        folder = self._resolve(f"{SCHEME}{project_root}")
-        page = decode_json_page(raw)
-        absolute = tuple(
-            structs.replace(file, url=f"{SCHEME}{folder}/{quote(file.filename)}")
-            for file in page.files
-        )
-        # Heads have their own order. Compared with upstream's serial, this one could keep a stored
-        # page of either side from ever being replaced.
-        return Fetched(replace(page, files=absolute, last_serial=None), validators)
-
-    def _resolve(self, url: str) -> CID:
-        cid, segments = unixfs.split(unquote(url.removeprefix(SCHEME)))
-        return unixfs.resolve(self._store, cid, segments).cid
+        return Fetched(project_page.read_page(self._store, root, name), validators)
 
     async def _chunks(self, cid: CID, start: int) -> AsyncGenerator[bytes, None]:
         """Yield a file's bytes, fetching some blocks ahead."""

@@ -1,0 +1,122 @@
+"""Reads the page of a project in a published index, whoever has made that.
+
+dpip writes each page as JSON and as HTML (`tree.py`). An index that was made with other tools, such
+as `ipfs add -r`, may have only the HTML page, which is all that pip needs.
+
+"Not found" has consequences: with `--only`, it lets upstream's project of that name in. So it is
+said only by `find_project`, and only if the root has no such entry. Whatever is wrong below that
+entry is an error.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING
+from urllib.parse import quote, unquote, urlsplit
+
+from msgspec import structs
+
+from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
+from dpip.ipfs import unixfs
+from dpip.ipfs.errors import NoLink
+from dpip.ipfs.unixfs import Kind
+from dpip.simple.codecs import decode_html_page, decode_json_page
+from dpip.simple.model import SDIST_SUFFIXES, versions_of
+from dpip.simple.names import normalize
+from dpip.simple.repository import UpstreamInvalid
+
+if TYPE_CHECKING:
+    from dpip.ipfs import CID, Blockstore
+    from dpip.simple.model import File, Project
+
+SCHEME = "ipfs://"
+_GATEWAY = "https://index.invalid/"
+"""Stands for a gateway that serves the root of the index, so that links resolve as for pip."""
+
+
+def find_project(store: Blockstore, root: CID, name: str) -> CID:
+    """Return the directory of a project. Raises NoLink if the index has none, and IpfsError."""
+    try:
+        return unixfs.resolve(store, root, [name]).cid
+    except NoLink:
+        # A folder such as `Acme_Tool` breaks PEP 503, but its project is not upstream's. A root
+        # with shards (HAMT) is too large to be searched for one.
+        entry = unixfs.load(store, root)
+        for link in entry.links if entry.kind is Kind.DIRECTORY else ():
+            if normalize(link.name) == name and is_directory(store, link.cid):
+                return link.cid
+        raise
+
+
+def is_directory(store: Blockstore, cid: CID) -> bool:
+    """Return whether an entry is a directory. Raises IpfsError."""
+    return unixfs.load(store, cid).kind in {Kind.DIRECTORY, Kind.HAMT}
+
+
+def pages_in(store: Blockstore, folder: CID, name: str) -> dict[str, CID]:
+    """Return the pages in a project's directory by file name, JSON first.
+
+    Raises UpstreamInvalid if there is none, and IpfsError.
+    """
+    pages = {}
+    for filename in (JSON_PAGE, PAGE):
+        with suppress(NoLink):
+            pages[filename] = unixfs.resolve(store, folder, [filename]).cid
+    if not pages:
+        raise _unreadable(name, f"it has neither {PAGE} nor {JSON_PAGE}")
+    return pages
+
+
+def decode(store: Blockstore, name: str, filename: str, cid: CID) -> Project:
+    """Return one of `pages_in`, with its links as they are written. Raises as that does."""
+    if unixfs.size(store, cid) > MAX_PAGE:
+        raise _unreadable(name, f"its page is larger than {MAX_PAGE} bytes")
+    raw = b"".join(unixfs.read(store, cid))
+    if filename == JSON_PAGE:
+        return decode_json_page(raw)
+    page = decode_html_page(raw, name=name, base_url=f"{_GATEWAY}{name}/")
+    # A page that was written by hand may also link to a README, or to a home page.
+    files = tuple(f for f in page.files if f.filename.endswith((".whl", *SDIST_SUFFIXES)))
+    return replace(page, files=files, versions=versions_of(files))
+
+
+def read_page(store: Blockstore, root: CID, name: str) -> Project:
+    """Return the page of a project, with links that begin with `SCHEME`.
+
+    Raises UpstreamInvalid, and the errors of `find_project`.
+    """
+    folder = find_project(store, root, name)
+    filename, cid = next(iter(pages_in(store, folder, name).items()))
+    page = decode(store, name, filename, cid)
+
+    def located(file: File) -> File:
+        # Absolute links use the CID of the project's directory, so that they stay valid if
+        # a newer head arrives between the requests for the page and the file.
+        if filename == JSON_PAGE:
+            return structs.replace(file, url=f"{SCHEME}{folder}/{quote(file.filename)}")
+        path = urlsplit(file.url).path if file.url.startswith(_GATEWAY) else None
+        if path is None or path.startswith(("/ipfs/", "/ipns/")):
+            # The root's hash does not cover such a file. And without it, installers would silently
+            # choose another release.
+            raise _unreadable(name, f"the link to {file.filename} leads out of the index")
+        beside = path.removeprefix(f"/{name}/")
+        url = f"{root}{path}" if beside == path else f"{folder}/{beside}"
+        return structs.replace(file, url=SCHEME + url)
+
+    # Heads have their own order. Compared with upstream's serial, this one could keep a stored
+    # page of either side from ever being replaced.
+    return replace(page, files=tuple(map(located, page.files)), last_serial=None)
+
+
+def resolve_url(store: Blockstore, url: str) -> CID:
+    """Return the CID at a URL that begins with `SCHEME`. Raises IpfsError."""
+    cid, segments = unixfs.split(unquote(url.removeprefix(SCHEME)))
+    return unixfs.resolve(store, cid, segments).cid
+
+
+def _unreadable(name: str, reason: str) -> UpstreamInvalid:
+    return UpstreamInvalid(
+        f"cannot read {name} in the published index: {reason}",
+        hint="ask its publisher to correct that, or see `dpip index remove`",
+    )
