@@ -145,6 +145,8 @@ class Home:
     log = _Entry("node.log")
     node_record = _Entry("node.json")
     node_lock = _Entry("node.lock")
+    start_failure = _Entry("node.failed")
+    """Why the last start in the background has failed. A node that gets ready removes it."""
     node_users = _Entry("node.users")
     """A file for each command that is using the node."""
     mirror_lock = _Entry("mirror.lock")
@@ -244,7 +246,7 @@ ENTRIES = frozenset(
 
 def belongs_to_process(path: Path) -> bool:
     """Return whether a path, relative to a home, is a lock, or the record or a log of its node."""
-    of_node = map(str, (Home.node_record, Home.node_users, Home.log))
+    of_node = map(str, (Home.node_record, Home.node_users, Home.start_failure, Home.log))
     return path.suffix == ".lock" or str(path).startswith(tuple(of_node))
 
 

@@ -70,7 +70,8 @@ def test_a_command_gets_a_file_before_it_is_stored(mirror: Mirror, ending: str) 
         assert await receive(files_for(mirror, record, Waiter.COMMAND)) == DATA
         assert mirror.archives.find(SHA256) is None
         if ending == "command ends":
-            assert await mirror.downloader.end_command([NAME]) == {}
+            await mirror.downloader.store_now()
+            assert mirror.downloader.catalog.failures.since(0) == []
         elif ending == "node stops":
             await mirror.downloader.close()
         else:
@@ -112,7 +113,9 @@ def test_a_command_gets_all_of_a_file_that_cannot_be_stored(
     async def story() -> None:
         opened = await files_for(mirror, locked(mirror), Waiter.COMMAND).open(SHA256, NAME)
         assert isinstance(opened, ArrivingFile)
-        assert "no space left" in (await mirror.downloader.end_command([NAME]))[NAME]
+        await mirror.downloader.store_now()
+        (failure,) = mirror.downloader.catalog.failures.lasting()
+        assert "no space left" in failure.reason
         assert b"".join([chunk async for chunk in opened.chunks]) == DATA
 
     asyncio.run(story())

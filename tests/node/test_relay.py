@@ -101,7 +101,7 @@ class World:
             yield Command(proxy, context)
         # As at the end of `dpip run`. The test may have killed the node.
         with contextlib.suppress(NotRunning):
-            control.admin(self.node.home).post("end_command", filenames=[])
+            control.admin(self.node.home).post("end_command", since=0)
 
 
 @pytest.fixture

@@ -493,7 +493,12 @@ def start(
             child.kill()
             child.wait()
             errors.seek(0)
-            error = _failure(errors.read().decode("utf-8", "replace"))
+            error = _failure(errors.read().decode("utf-8", "replace"), child.returncode)
+            # The others are about the options of this start, or about a node that does run. And
+            # a home that is too old must stay as it is.
+            if not isinstance(error, AlreadyRunning | PortTaken | UsageError | HomeTooOld):
+                with contextlib.suppress(OSError):
+                    Home(settings.home).start_failure.write_text(error.message, "utf-8")
             if isinstance(error, PortTaken) and needs_port(settings.home):
                 error.hint = SETUP_HINT
             raise error
@@ -501,6 +506,14 @@ def start(
         child.returncode = 0
     started = RunningNode(pid=child.pid, started=start_time(child.pid) or "", url=ready.split()[1])
     return read_record(settings.home) or started
+
+
+def last_start_failure(home: Path) -> str:
+    """Return why `start` has failed, unless a node has started since; else ""."""
+    try:
+        return Home(home).start_failure.read_text("utf-8", "replace")
+    except OSError:
+        return ""
 
 
 def as_arguments(flags: Mapping[str, object]) -> list[str]:
@@ -689,9 +702,10 @@ def _line(child: subprocess.Popen[bytes], timeout: float) -> str | None:
     return lines[0].decode("utf-8", "replace").strip() if lines else None
 
 
-def _failure(output: str) -> DpipError:
-    """Return the error that the child reported as JSON in its last line."""
-    lines = output.strip().splitlines()
+def _failure(output: str, exit_code: int) -> DpipError:
+    """Return the error that the child reported as JSON in its last line, or why it crashed."""
+    # Python may go on to complain about the objects that the failure has left half built.
+    lines = output.partition("\nException ignored")[0].strip().splitlines()
     try:
         reported = json.loads(lines[-1])
         # Callers act on the kind of error: after PortTaken, for example, they try another port.
@@ -699,4 +713,5 @@ def _failure(output: str) -> DpipError:
         return kind(reported["message"], hint=reported["hint"])
     except (IndexError, KeyError, TypeError, ValueError):
         # After a crash, the last line is that of the traceback, which names the exception.
-        return StartFailed(lines[-1] if lines else "the node ended before it was ready")
+        reason = lines[-1] if lines else f"it ended with code {exit_code}, and no message"
+        return StartFailed(f"the node crashed while starting: {reason}")

@@ -71,6 +71,8 @@ def _reasons(began: float, *, says_offline: bool) -> Iterator[str]:
             # The problems of the node do not explain a command that has not used it.
             return
         for problem in control.readiness(home, node.url).get("problems", ()):
+            if problem["part"] == "store":
+                continue  # that fails no tool, and `ProxyReport` has a line for it
             text = f"{problem['message']} {problem.get('detail', '')}".rstrip()
             yield f"{text}{'' if text.endswith('.') else ';'} {problem['hint']}"
     except NotRunning as error:

@@ -38,7 +38,7 @@ class ProxyReport:
         self.archives: set[str] = set()
         """Names of the wheels and source archives that the node has sent."""
         self.not_stored: set[str] = set()
-        """Errors with which the node has failed to store some of these, after sending them."""
+        """What the node has failed to store meanwhile and why, as in "storing a page failed: …"."""
         self.withheld: set[str] = set()
         """Releases that rules have removed from pages, such as "flask 3.1 (cooldown)"."""
         self.followed: set[str] = set()
@@ -84,8 +84,7 @@ class ProxyReport:
             lines.append(f"not cached: responses from {_named(hosts)}")
             if self.has_rules and self.unseen:
                 lines[-1] += f"; your rules do not apply to {_named(self.unseen)}"
-        if self.not_stored:
-            lines.append(f"not cached: storing a file failed: {_named({min(self.not_stored)})}")
+        lines += (f"not cached: {_named({failure})}" for failure in sorted(self.not_stored))
         lines += self._about_repositories()
         if self.followed and self.has_snapshots:
             lines.append(

@@ -122,7 +122,7 @@ def environment_through_node(
                 )
             )
         # This runs after the proxy has sent its report.
-        stack.callback(_wait_until_stored, loaded, report)
+        stack.callback(_wait_until_stored, loaded, report, time.time())
         proxy = Proxy(
             access,
             origins,
@@ -150,13 +150,11 @@ def environment_through_node(
         yield environ
 
 
-def _wait_until_stored(loaded: Settings, report: ProxyReport) -> None:
+def _wait_until_stored(loaded: Settings, report: ProxyReport, began: float) -> None:
     """Wait for the node to store what it has sent: a container may end with this command."""
-    if report.archives:
-        # A node that has ended, or is of an older version, has nothing left to store.
-        with contextlib.suppress(DpipError):
-            errors = control.admin(loaded.home).post("end_command", filenames=list(report.archives))
-            report.not_stored.update(errors.values())
+    # A node that has ended, or is of an older version, has nothing left to store.
+    with contextlib.suppress(DpipError):
+        report.not_stored.update(control.admin(loaded.home).post("end_command", since=began))
 
 
 def _link_to_node(loaded: Settings, additions: ToolAdditions) -> NodeLink:

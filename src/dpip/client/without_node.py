@@ -88,6 +88,8 @@ def go_without_node_or_raise(
     if may_go_without_node(loaded, additions, error):
         state = "not cached" if isinstance(error, BypassesNode) else "no node"
         sys.stderr.write(f"dpip: {state} ({error.message}): {fallback}\n")
+        if isinstance(error, control.StartFailed):
+            sys.stderr.write(f"dpip: hint: {error.hint}\n")
     elif home_has_rules(loaded, additions):
         # Otherwise a node that cannot start would leave the user no way to install anything.
         hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and its rules"

@@ -150,7 +150,7 @@ class NodeApplication:
             "reload": self._reload,
             "catch_up": self.shared_home.catch_up,
             "store_repository": repositories.store,
-            "end_command": core.downloader.end_command,
+            "end_command": core.end_command,
             **core.changes.operation(set_route),
             **core.changes.operation(remove_route),
             **core.changes.operation(set_team_setting),

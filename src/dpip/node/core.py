@@ -107,3 +107,13 @@ class NodeCore:
         self.losses = LossWatch(stored, self.stop)
         self.readiness = Readiness(settings, stored, index, self.supervisor)
         self.maintenance = StoreMaintenance(settings, catalog)
+
+    async def end_command(self, since: float) -> list[str]:
+        """Store the files that a command has got; return what was not stored since its start.
+
+        `since` is in seconds since the epoch.
+        """
+        await self.downloader.store_now()
+        # All pages would take longer than the install.
+        await self.pages.writes.finish_one()
+        return sorted(map(str, self.stored.catalog.failures.since(since)))

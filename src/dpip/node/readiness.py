@@ -1,7 +1,8 @@
 """Whether a node is ready, and why not.
 
 Without its database or its bucket, a running node is "degraded" but ready. All servers of a team
-lose those at the same moment, and a load balancer would then be left with none.
+lose those at the same moment, and a load balancer would then be left with none. So is one that
+has failed to store pages or files, because it still passes them on.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
     from dpip.store.stores import Stores
 
 log = logging.getLogger(__name__)
-PARTS = ("background", "bucket", "database", "disk", "routes", "upstream")
+PARTS = ("background", "bucket", "database", "disk", "routes", "store", "upstream")
 CHECK_INTERVAL = 5.0
 """Seconds between checks for the log."""
 BUCKET_INTERVAL = 3.0
@@ -91,6 +92,7 @@ class Readiness:
         self._team_database = stored.state.database
         self.forgotten_database = ForgottenDatabase(settings)
         self._archives = stored.contents.files
+        self._store_failures = stored.catalog.failures
         self._bucket: Problem | None = None
         self._index = index
         self._supervisor = supervisor
@@ -119,6 +121,7 @@ class Readiness:
             self._bucket,
             self._upstream(),
             self._disk,
+            *self._store(),
             self._routes(),
             self._background(),
         )
@@ -175,6 +178,18 @@ class Readiness:
             or "Check the network and the setting index_url. Stored packages are served meanwhile.",
             failure.message,
         )
+
+    def _store(self) -> list[Problem]:
+        return [
+            Problem(
+                "store",
+                f"The node cannot store {failure.kind}s, so they will be missing offline.",
+                failure.hint or "See `dpip node logs`.",
+                f"Reason: {failure.reason}",
+                is_degraded=True,
+            )
+            for failure in self._store_failures.lasting()
+        ]
 
     def _routes(self) -> Problem | None:
         try:

@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from dpip.base.errors import AlreadyRunning
+from dpip.base.errors import AlreadyRunning, DpipError
 from dpip.base.system.allocator import use_one_heap
 from dpip.base.system.processes import on_stop_request
 from dpip.home import Home
@@ -47,7 +47,12 @@ def run(settings: Settings, launch: Launch, build: Callable[[Settings, Launch], 
     before = os.umask(0o077)
     try:
         with locked_home(settings), logging_to(log_file, settings.log_level):
-            _run_until_stopped(settings, launch, build)
+            try:
+                _run_until_stopped(settings, launch, build)
+            except Exception as error:
+                # In the background, nobody sees standard error. Hints lead to `dpip node logs`.
+                log.error("the node ends: %s", error, exc_info=not isinstance(error, DpipError))  # noqa: TRY400
+                raise
     finally:
         os.umask(before)
     return 0
@@ -147,6 +152,8 @@ async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> No
             until_stopped.enter_context(
                 process.node_record(settings.home, url, settings.stop_timeout)
             )
+            with contextlib.suppress(OSError):
+                Home(settings.home).start_failure.unlink()
             log.info("ready at %s", url)
             if node.core.certificate is None:
                 on_ready(url)

@@ -38,6 +38,13 @@ class DatabaseDamaged(DpipError):
     default_hint = "restart the node: it backs up the file and recovers the readable data"
 
 
+class DatabaseFailed(HomeNotWritable):
+    """SQLite has refused a statement, although the database is not damaged."""
+
+    slug = "database-failed"
+    default_hint = "this may be a fault of dpip or of this system's SQLite: please report it"
+
+
 class DatabaseBusy(DpipError):
     """Another process has locked the database for too long."""
 
@@ -83,7 +90,12 @@ def handle_sqlite_error(error: sqlite3.Error, path: Path) -> DpipError:
     """Map an error like `from_sqlite`, and have a damaged database replaced at the next start."""
     if databases.is_damage(error):
         databases.mark_damaged(path)
-    return from_sqlite(error, path)
+        return from_sqlite(error, path)
+    mapped = from_sqlite(error, path)
+    if isinstance(mapped, DatabaseDamaged):
+        # No restart or repair would help. As on a read-only disk, the node passes things on.
+        return DatabaseFailed(f"SQLite {sqlite3.sqlite_version} failed on {path}: {error}")
+    return mapped
 
 
 def from_sqlite(error: sqlite3.Error, path: Path) -> DpipError:

@@ -11,7 +11,7 @@ the tool does not need is put off (`Waiter`):
     verified ── downloads pause ──> stored ── downloads have ended ──> CID and BLAKE2b
 
 Only the tools of a command get a file before it is stored, because only a command can wait for
-that at its end (`end_command`). By then it is mostly done, because the tool has been installing. A
+that at its end (`store_now`). By then it is mostly done, because the tool has been installing. A
 command that starts meanwhile waits for it too.
 """
 
@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING, Any
 from cachetools import LRUCache
 
 from dpip.base.backoff import backoff
-from dpip.base.errors import DpipError
+from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
 from dpip.base.units import format_size
 from dpip.cache.files.file_transfer import FileTransfer
 from dpip.cache.files.partial_download import Editions, PartialDownload, delete_part
@@ -45,8 +45,10 @@ from dpip.store.catalog.digest_paths import blake2b_of
 from dpip.store.catalog.file_records import BY_URL, OWN_INDEX
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.catalog.url_contents import UrlContent, note_content, url_digest
+from dpip.store.catalog.writer import NotStorable
 from dpip.store.rebuild import complete_hashes
 from dpip.store.soundness import is_sound, wrong_hash
+from dpip.store.sqlite import DatabaseBusy, DatabaseDamaged
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Sequence
@@ -62,6 +64,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.file_records import FileRecord
 
 log = logging.getLogger(__name__)
+_ERRORS_OF_STORE = (DatabaseBusy, DatabaseDamaged, DiskFull, HomeNotWritable, NotStorable)
 SPARE = 2**20
 """Bytes that a new file must leave free: the catalog has to grow with it."""
 MAX_ATTEMPTS = 3
@@ -143,8 +146,6 @@ class Downloader:
         self._running: dict[str, PartialDownload] = {}
         """By `_download_id`."""
         self._for_commands: set[PartialDownload] = set()
-        self._not_stored: LRUCache[str, str] = LRUCache(MAX_INVALID_FILES)
-        """Why storing has failed after a command had the file, by file name."""
         self._tasks: set[asyncio.Task[None]] = set()
         self._following_up: set[asyncio.Task[None]] = set()
         self._until_received = Postponement(timeouts.quiet_downloads)
@@ -163,6 +164,8 @@ class Downloader:
             return shutil.disk_usage(self._archives.scratch).free > (size or 0) + SPARE
         except FileNotFoundError:
             return False  # not even for the folder
+        except OSError:
+            return True  # the download fails with the real reason, such as wrong permissions
 
     def has_begun(self, record: FileRecord) -> bool:
         """Return whether clients may have the beginning of a file from a download."""
@@ -249,11 +252,6 @@ class Downloader:
                     with contextlib.suppress(DpipError):
                         await download.wait_finished()
 
-    async def end_command(self, filenames: list[str]) -> dict[str, str]:
-        """Store the files that a command has got; return the error for each one that failed."""
-        await self.store_now()
-        return {name: self._not_stored.pop(name) for name in filenames if name in self._not_stored}
-
     async def close(self) -> None:
         """Cancel all downloads and end their threads; the partial files stay, to be resumed."""
         await self.store_now()
@@ -268,10 +266,11 @@ class Downloader:
 
     async def _run(self, request: FileRequest, download: PartialDownload) -> None:
         record = request.record
-        self._not_stored.pop(record.filename, None)
         try:
             with self._until_none_runs.busy(), self._until_quiet.busy():
-                download.finish(await self._download(request, download))
+                stored = await self._download(request, download)
+                self.catalog.failures.note("file", None)
+                download.finish(stored)
             if self._follow_ups and record.index_url == OWN_INDEX:
                 self._start_follow_up(self._follow_up(record))
         except DpipError as error:
@@ -279,9 +278,9 @@ class Downloader:
             extra = {"cause": f"fetching {record.filename}: {error.slug}"}
             extra["fault"] = error.context.get("fault", "")
             log.warning("fetching %s failed: %s", record.filename, error.message, extra=extra)
-            if download.is_released:
-                # The tool has succeeded, so only its command can tell the user.
-                self._not_stored[record.filename] = error.message
+            if download.is_released or isinstance(error, _ERRORS_OF_STORE):
+                # The tool has the file, or gets it from its host. Only dpip can tell the user.
+                self.catalog.failures.note("file", error)
             download.finish(error)
         except asyncio.CancelledError:
             # The node is stopping. Clients get an error after which installers try again.
@@ -452,7 +451,15 @@ class Downloader:
             await self._private_files.before_storing(record, sha256)
         with disk_errors(part):
             whole = await self._put(transfer, sha256)
-        await self._record(transfer, whole, result.cid)
+        try:
+            await self._record(transfer, whole, result.cid)
+        except DpipError:
+            # Later requests would get the file from the disk, and nothing would ever record it. A
+            # bucket has files of other nodes too.
+            if not self._has_bucket and self.catalog.archive(sha256) is None:
+                with contextlib.suppress(OSError):
+                    self._archives.delete(sha256)
+            raise
         if result.cid is None:
             self._start_follow_up(self._hash_later(sha256))
         return whole

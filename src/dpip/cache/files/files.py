@@ -247,6 +247,7 @@ class Files:
         if (made := await self._rebuild(record)) is not None:
             return self._edition(key, made)
         if not self._offline and not self._downloader.has_room(record.size):
+            self._catalog.failures.note("file", DiskFull("no room on the disk"))
             return await self._stream_unstored(record, "no room on the disk")
         download = self._fetch(record)
         if self._downloader.is_about_to_store(key):

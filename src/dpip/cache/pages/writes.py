@@ -143,6 +143,10 @@ class PageWrites:
                 due.set()
             await asyncio.wait(tuple(tasks))
 
+    async def finish_one(self) -> None:
+        """Wait for the pages of one project, if any are waiting. That shows if storing works."""
+        await self.finish(next(iter(self._tasks), ""))
+
     async def finish_all(self) -> None:
         """Wait until all pages are in the catalog."""
         self._start_all()

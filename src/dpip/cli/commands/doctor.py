@@ -111,30 +111,32 @@ def _losses(home: Path, *, asks_node: bool) -> DoctorReport:
 
 
 def _outages(home: Path, node_url: str | None) -> DoctorReport:
-    """Fail if the node cannot use its database or its bucket."""
+    """Fail if the node cannot use its database or its bucket, or cannot store packages."""
     try:
         problems = control.readiness(home, node_url).get("problems", ()) if node_url else ()
     except DpipError as error:
         return DoctorReport({}, [f"warning: the node was not checked: {error.message}"])
-    outages = [problem for problem in problems if problem["part"] in {"database", "bucket"}]
+    parts = {"database", "bucket", "disk", "store"}
+    outages = [problem for problem in problems if problem["part"] in parts]
     return DoctorReport({"outages": outages}, _lines(outages), failed=bool(outages))
 
 
 def _lines(problems: list[dict[str, str]]) -> list[str]:
     lines = []
     for problem in problems:
-        lines += [f"problem: {problem['message']}", f"    hint: {problem['hint']}"]
+        text = f"{problem['message']} {problem.get('detail', '')}".rstrip()
+        lines += [f"problem: {text}", f"    hint: {problem['hint']}"]
     return lines
 
 
 def _node(home: Path) -> tuple[str | None, str]:
     """Return the URL of the node if it answers, and what is wrong with it."""
     if (node := read_record(home)) is None:
-        is_writable = os.access(home, os.W_OK) or not home.exists()
-        return (
-            None,
-            "" if is_writable else "cannot start, because the data directory is not writable",
-        )
+        if home.exists() and not os.access(home, os.W_OK):
+            return None, "cannot start, because the data directory is not writable"
+        if failure := control.last_start_failure(home):
+            return None, f"its last start failed ({failure}); `dpip node start` tries again"
+        return None, ""
     try:
         control.health_of(home, node)
     except NotRunning as error:

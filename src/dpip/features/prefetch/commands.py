@@ -150,6 +150,8 @@ def _with_reasons(
     for answer, plan in zip(answers, fetched.plans, strict=False):
         # The reason why a file could not be fetched says more than its absence.
         answer.missing = answer.missing and (plan.problems or answer.missing)
+        # An older page may be stored, with which the project only seems to be ready.
+        answer.missing = answer.missing or fetched.not_stored
     for number, trial in enumerate(trials):
         answers[number] = readiness.after_trial(answers[number], trial)
     return answers

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.urls import index_root, split_credentials
+from dpip.client import control
 from dpip.client.own_proxy import HomeNode, own_proxy
 from dpip.features.prefetch.node_client import PrefetchClient
 from dpip.features.prefetch.planner import Planner, by_filename
@@ -33,6 +34,8 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
     from dpip.store.catalog.file_records import FileRecord
 
+_NOT_STORED = "the node could not store it"
+
 
 @dataclass(slots=True)
 class PrefetchResult:
@@ -44,6 +47,8 @@ class PrefetchResult:
     """All files that the projects need, except those that could not be downloaded."""
     plans: list[Plan] = field(default_factory=list)
     """One for each task. Its problems include the files that could not be downloaded."""
+    not_stored: list[str] = field(default_factory=list)
+    """What the node has failed to store meanwhile, and why. The plans have these problems too."""
 
 
 def prefetch(
@@ -96,11 +101,14 @@ def prefetch(
             errors = client.download(missing)
             # The node also sends files that it cannot keep, as on a full disk. So the store is
             # asked again; an error of the download is the better reason, if there is one.
-            failed |= dict.fromkeys(stored.missing(missing), "the node could not store it") | errors
+            failed |= dict.fromkeys(stored.missing(missing), _NOT_STORED) | errors
             result.files += [file for file in missing if file not in failed]
-        result.needed = [
-            record for file in files.values() if (record := stored.for_file(file).record(file))
-        ]
+        proxy.wait_for_pages()
+        records = {file: stored.for_file(file).record(file) for file in files.values()}
+        result.needed = list(filter(None, records.values()))
+        if with_wheels:
+            # A file can be stored without its page. A snapshot would then silently lack it.
+            failed |= {file: _NOT_STORED for file, record in records.items() if record is None}
         # An archive at a URL may have been downloaded by the planner, for its dependencies.
         arrived = stored.urls.stored_since(files.values(), began)
         result.files = list({file.url: file for file in (*arrived, *result.files)}.values())
@@ -108,7 +116,10 @@ def prefetch(
         if with_wheels:
             client.store_metadata({file for task in tasks for file in planner.other_wheels(task)})
     result.plans = plans
+    result.not_stored = control.admin(settings.home).post("end_command", since=began)
     for plan in plans:
+        # First, because a long list of problems is cut off, and this is their reason.
+        plan.problems[:0] = result.not_stored
         lacking = by_filename(plan.files & failed.keys())
         plan.problems += (f"{file.filename}: {failed[file]}" for file in lacking)
     return result

@@ -159,6 +159,9 @@ def _of_sqlite(error: sqlite3.DatabaseError, where: Path) -> Damaged | Unavailab
         return Unavailable(f"{where} is in use by another process")
     if "readonly" in text or "space" in text or "unable to open" in text or "disk I/O" in text:
         return Unwritable(f"{where}: {text}")
+    if "syntax error" in text or "no such function" in text:
+        # The statement is at fault, or this SQLite. A repair of the store would not help.
+        return Unwritable(f"{where}: SQLite {sqlite3.sqlite_version} failed: {text}")
     return Damaged(f"{where}: {text}")
 
 

@@ -32,7 +32,7 @@ class StoreMaintenanceFailed(DpipError):
     """A round of store maintenance ended with an error."""
 
     slug = "store-maintenance-failed"
-    default_hint = "run `dpip store verify`"
+    default_hint = "see `dpip node logs`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,10 +118,10 @@ class StoreMaintenance:
             *arguments(self._settings, limit),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.DEVNULL,
+            stderr=asyncio.subprocess.PIPE,
         )
         try:
-            output, _ = await process.communicate()
+            output, errors = await process.communicate()
         except asyncio.CancelledError:
             await _end(process)
             raise
@@ -130,8 +130,10 @@ class StoreMaintenance:
             with contextlib.suppress(ValueError, LookupError, TypeError):
                 error = json.loads(text)
                 raise StoreMaintenanceFailed(error["message"], hint=error["hint"] or None)
+            # After a crash, the last line is that of the traceback, which names the exception.
+            crash = errors.decode("utf-8", "replace").strip().rpartition("\n")[2]
             raise StoreMaintenanceFailed(
-                text or f"the process ended with code {process.returncode}"
+                text or crash or f"the process ended with code {process.returncode}"
             )
         log.info("store maintenance: %s", text)
         return json.loads(text)

@@ -21,6 +21,7 @@ import sqlite3
 import zlib
 from typing import TYPE_CHECKING, Any
 
+from dpip.base.errors import DpipError
 from dpip.base.system.read_pool import ReadPool
 from dpip.simple.codecs import render
 from dpip.simple.model import Project
@@ -58,6 +59,7 @@ from dpip.store.catalog.page_values import (
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import Reason, RemovalReasons, Tombstone, is_for
 from dpip.store.catalog.writer import Writer
+from dpip.store.failures import StoreFailures
 from dpip.store.sqlite import handle_sqlite_error
 
 if TYPE_CHECKING:
@@ -68,6 +70,7 @@ if TYPE_CHECKING:
     from dpip.simple.codecs import RenderedPage
     from dpip.simple.page import PageContent, PageResponse
     from dpip.store.catalog.writer import Write
+    from dpip.store.failures import Stored
     from dpip.store.quarantine import QuarantineStore
 
 
@@ -89,6 +92,8 @@ class Catalog:
         self._readers = ReadPool(path)
         self._writer = Writer(self._writing, path)
         self._decoded = DecodedPages()
+        self.failures = StoreFailures()
+        """Of the pages and files of all indexes."""
         self.index_url = OWN_INDEX
         self._is_present: Callable[[str, str], bool] = lambda *_: True
 
@@ -225,7 +230,7 @@ class Catalog:
                 unsaved = DecodedPage(listed, page_rows.new_revision(), sender=record.sender)
             self._decoded.set_unsaved(page, unsaved)
 
-        done = self._writer.submit(write)
+        done = self._noting("page", self._writer.submit(write))
         done.add_done_callback(on_done)
         return done
 
@@ -608,7 +613,8 @@ class Catalog:
 
     def put_metadata(self, key: str, body: bytes) -> Future[None]:
         """Store the METADATA bytes of a wheel."""
-        return self._execute(_PUT_METADATA, (self.index_url, key, zlib.compress(body)))
+        row = (self.index_url, key, zlib.compress(body))
+        return self._noting("metadata file", self._execute(_PUT_METADATA, row))
 
     def provenance(self, key: str, filename: str) -> bytes | None:
         """Return the stored provenance object of a file (PEP 740)."""
@@ -661,6 +667,14 @@ class Catalog:
     def write(self, work: Write) -> Future[None]:
         """Queue a write; see `Writer.submit`."""
         return self._writer.submit(work)
+
+    def _noting(self, kind: Stored, write: Future[None]) -> Future[None]:
+        def note(done: Future[None]) -> None:
+            error = done.exception()
+            self.failures.note(kind, error if isinstance(error, DpipError) else None)
+
+        write.add_done_callback(note)
+        return write
 
     def _execute(self, statement: str, values: tuple[Any, ...]) -> Future[None]:
         return self.write(lambda connection: connection.execute(statement, values))

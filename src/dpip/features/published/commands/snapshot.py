@@ -294,7 +294,9 @@ def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[F
     if problems := _listed(tasks, [plan.problems for plan in fetched.plans]):
         raise IncompleteSnapshot(
             f"the snapshot would be incomplete:{problems}",
-            hint="--exclude NAME makes the snapshot without that package",
+            hint="see `dpip doctor`"
+            if fetched.not_stored
+            else "--exclude NAME makes the snapshot without that package",
         )
     if doubts := _listed(tasks, [plan.doubts for plan in fetched.plans]):
         sys.stderr.write(f"warning: an install may need more than the snapshot has:{doubts}\n")
