@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests.interpreters import VERSIONS
 from tests.node.nodes import dpip_process, node
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
@@ -43,7 +44,7 @@ def newest_pip(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, str
 
 
 @pytest.mark.full_except("3.9")
-@pytest.mark.parametrize("version", ["3.8", "3.9"])
+@pytest.mark.parametrize("version", VERSIONS["TARGET_PYTHONS"])
 def test_its_own_pip_does_the_job(version: str, tmp_path: Path, newest_pip: dict[str, str]) -> None:
     python, lamp = environment(tmp_path / "old one", version), wheel("lamp", "1.0")
     with FixtureIndex() as index:

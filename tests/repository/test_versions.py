@@ -72,6 +72,11 @@ def test_the_table_of_platforms_has_a_row_for_each_kind_of_run() -> None:
     assert rows == [*pythons, f"SQLite {SQLITE}"]
 
 
+def test_the_tutorial_names_the_pythons_that_dpip_only_installs_for() -> None:
+    named = " and ".join(VERSIONS["TARGET_PYTHONS"])
+    assert f"tested with Python {named}." in text_of("docs/tutorials/install.md")
+
+
 def test_the_workflows_name_these_versions() -> None:
     def named(workflow: str) -> set[str]:
         return set(re.findall(r"\b3\.(?:\d+|x)\b", text_of(f".github/workflows/{workflow}.yml")))

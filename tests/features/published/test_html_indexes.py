@@ -149,3 +149,14 @@ def test_they_are_compared_with_upstream() -> None:
         )
     assert same.returncode == 0, same.stdout + same.stderr
     assert "the index gives no SHA-256" in unknown.stdout + unknown.stderr
+
+
+@in_office()
+async def test_projects_below_simple_do_not_let_upstream_in(office: Office) -> None:
+    office.index.add("lamp", STRANGERS)
+    office.index.add("desk", wheel("desk", "1.0"))
+    root = add(office.folder / "laptop", {"simple": READABLE["hash"]})
+    laptop = await follower(office, "laptop", only(root))
+    status, body = await laptop.get("/simple/lamp/")
+    assert (status, b"it is below simple/" in body) == (502, True)
+    assert await laptop.versions("desk") == ["1.0"]

@@ -36,7 +36,10 @@ _GATEWAY = "https://index.invalid/"
 
 
 def find_project(store: Blockstore, root: CID, name: str) -> CID:
-    """Return the directory of a project. Raises NoLink if the index has none, and IpfsError."""
+    """Return the directory of a project.
+
+    Raises NoLink if the index has none, UpstreamInvalid if it is in the wrong place, and IpfsError.
+    """
     try:
         return unixfs.resolve(store, root, [name]).cid
     except NoLink:
@@ -46,7 +49,20 @@ def find_project(store: Blockstore, root: CID, name: str) -> CID:
         for link in entry.links if entry.kind is Kind.DIRECTORY else ():
             if normalize(link.name) == name and is_directory(store, link.cid):
                 return link.cid
+            if link.name == "simple" and _has_directory(store, link.cid, name):
+                # The root is that of a whole web site, as a mirror writes it.
+                reason = f"it is below simple/, so the index is that folder, {link.cid}"
+                raise _unreadable(name, reason) from None
         raise
+
+
+def _has_directory(store: Blockstore, folder: CID, name: str) -> bool:
+    try:
+        return is_directory(store, folder) and is_directory(
+            store, unixfs.resolve(store, folder, [name]).cid
+        )
+    except NoLink:
+        return False
 
 
 def is_directory(store: Blockstore, cid: CID) -> bool:

@@ -50,7 +50,7 @@ def open_snapshots(settings: Settings) -> Iterator[SnapshotFiles | None]:
             files: list[File] = []
             for snapshot in snapshots if source == DEFAULT_SOURCE else ():
                 # The snapshot may lack the project, or the home this part of the snapshot.
-                with suppress(IpfsError):
+                with suppress(IpfsError, UpstreamInvalid):
                     root = CID.parse(snapshot.root)
                     find_project(blocks, root, name)
                     # With --only, even a page that cannot be read hides the later snapshots.
