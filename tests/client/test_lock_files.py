@@ -13,8 +13,9 @@ from dpip.client.command_files import ToolCommand
 from dpip.client.lock_files import MAX_CACHED_LOCKS, LockText, summary_of
 from dpip.client.locked_hashes import hashes_in_files, pins_of_command
 from dpip.client.named_files import NamedFile, named_files
-from dpip.client.project_indexes import NamedIndex, extra_indexes
+from dpip.client.project_indexes import extra_indexes
 from dpip.resolver.project.files import MAX_SIZE
+from dpip.tools import NamedIndex
 
 INDEX = "https://index.example/simple/"
 URL = "https://files.example/lamp-1.0+cpu-py3-none-any.whl"

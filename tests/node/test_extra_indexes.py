@@ -21,11 +21,12 @@ from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import index_root
 from dpip.client.command_files import ToolCommand
-from dpip.client.project_indexes import NamedIndex, extra_indexes
+from dpip.client.project_indexes import extra_indexes
 from dpip.home import Home
 from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.simple.client import IndexClient
 from dpip.simple.repository import AccessDenied, ProjectNotFound
+from dpip.tools import NamedIndex
 
 DPIP = (sys.executable, "-m", "dpip")
 SPECIAL = wheel("demo", "1.1+cpu", requires=["needed"])

@@ -23,7 +23,6 @@ from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.client import control
 from dpip.client.named_files import NamedFiles
-from dpip.client.project_indexes import NamedIndex
 from dpip.client.proxy import NodeAccess, Proxy
 from dpip.client.proxy_process import in_threads
 from dpip.client.tool_settings import ToolSettings
@@ -31,6 +30,8 @@ from dpip.ipc.certificates import ProxyCertificates, trusted
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import plan_headers
 from dpip.node.relay.responses import _own_etag
+from dpip.tools import NamedIndex
+from dpip.tools.pip import PIP
 
 pytestmark = pytest.mark.process
 LAMP, FORGED = Wheel("lamp", "1.0", "company"), Wheel("lamp", "1.0", "stranger")
@@ -90,7 +91,7 @@ class World:
             named.add(url, sha256)
         bundle = str(self.network.certificates.bundle)
         common = ConnectionSettings(https_proxy=self.network.address, certificates=(bundle,))
-        settings = ToolSettings(common, {"pip": common.trusting(pip_trusts)})
+        settings = ToolSettings(common, {PIP: common.trusting(pip_trusts)})
         certificate = ProxyCertificates({COMPANY, STORE}, self.folder, self.folder)
         started = time.time() if is_install else None
         access = NodeAccess(self.node.url, Owner(self.node.home).token(), started)

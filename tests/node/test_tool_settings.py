@@ -9,16 +9,16 @@ from pathlib import Path
 import pytest
 
 from dpip.client.command_files import ToolCommand
-from dpip.client.processes import package_tool
 from dpip.client.proxy_report import ProxyReport
 from dpip.client.tool_settings import (
     ToolSettings,
-    fewer_downloads,
     has_own_certificates,
     own_proxy,
     tool_settings,
-    without_cert_option,
 )
+from dpip.tools import package_tool
+from dpip.tools.pip import without_cert_option
+from dpip.tools.uv import fewer_downloads
 
 
 def found(folder: Path, *command: str, **environ: str) -> ToolSettings:
@@ -41,6 +41,16 @@ def test_trusted_hosts_and_client_certificates_belong_to_one_tool(tmp_path: Path
     assert (other.trusted_hosts, other.client_certificate) == ((), "")
     assert pip.client_certificate == str(tmp_path / "me.pem")
     assert uv.client_certificate == str(tmp_path / "uv.pem")
+
+
+def test_a_member_of_a_workspace_trusts_the_hosts_of_its_root(tmp_path: Path) -> None:
+    settings = "[project]\nname = '{0}'\n[tool.uv]\nallow-insecure-host = ['{0}.invalid']\n"
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app/pyproject.toml").write_text(settings.format("app"))
+    (tmp_path / "pyproject.toml").write_text(settings.format("root") + "workspace.members = ['*']")
+    for option, hosts in (("--quiet", ("root.invalid",)), ("--no-config", ())):
+        of_member = found(tmp_path / "app", "uv", "sync", option, UV_CONFIG_FILE="")
+        assert of_member.of("uv/0.13").trusted_hosts == hosts
 
 
 def test_the_longest_time_out_counts(tmp_path: Path) -> None:
@@ -93,7 +103,7 @@ def test_the_cert_option_becomes_a_variable(option: tuple[str, ...]) -> None:
     ],
 )
 def test_package_tools_are_known_by_their_command_lines(command: str, tool: str) -> None:
-    assert package_tool(command.split()) == tool
+    assert package_tool(command.split()).name == tool
 
 
 @pytest.mark.parametrize(
@@ -141,7 +151,7 @@ def test_a_proxy_is_found_wherever_uv_may_read_one(
     for name, text in {
         "tool.py": f"# /// script\n# [tool.uv]\n# {proxy}# ///\n",
         "root/pyproject.toml": f"[tool.uv]\n{proxy}[tool.uv.workspace]\nmembers = ['member']\n",
-        "root/member/pyproject.toml": "[tool.uv]\npackage = false\n",
+        "root/member/pyproject.toml": "[project]\nname = 'member'\n[tool.uv]\npackage = false\n",
         "other/uv.toml": proxy,
         "new.toml": "system-proxy = false\n",
         "harmless.toml": "no-proxy = ['*']\nproxy-index = [{url = 'http://a.invalid'}]\n",

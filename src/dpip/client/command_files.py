@@ -12,13 +12,15 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.client.lock_files import LockSummary, LockText, summary_of
-from dpip.client.processes import package_tool
 from dpip.resolver.project_files import (
     ProjectFiles,
     TomlDocument,
-    format_of,
     script_metadata,
 )
+from dpip.tools import TOOLS, CommandLine, command_line, format_of, package_tool
+from dpip.tools.files import nearest
+from dpip.tools.pdm import PDM, named_locks
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -30,12 +32,10 @@ _LONG_OPTION = r"--(?:(?:with-)?requirem[\w-]*|(?:build-)?constr\w*|overrides?|s
 _SHORT_OPTION = r"-[UIqv]*[rcb]"
 _OPTION = re.compile(f"{_LONG_OPTION}|{_SHORT_OPTION}")
 _OPTION_WITH_VALUE = re.compile(f"(?:{_LONG_OPTION}=|{_SHORT_OPTION}=?)(.+)")
-_PROJECT = re.compile(r"\0--(?:project|directory)[=\0]([^\0]{1,255})")
 _VARIABLES = (
     *("PIP_REQUIREMENT", "PIP_CONSTRAINT", "PIP_BUILD_CONSTRAINT"),
     *("UV_CONSTRAINT", "UV_BUILD_CONSTRAINT", "UV_OVERRIDE"),
 )
-LOCK_OF_TOOL = {"poetry": "poetry.lock", "pdm": "pdm.lock", "pipenv": "Pipfile.lock"}
 
 
 class CommandFiles:
@@ -54,8 +54,8 @@ class CommandFiles:
         self.scripts: list[Path] = []
 
 
-class ToolCommand:
-    """A command line, with the folder and the variables with which it is about to run.
+class ToolCommand(CommandLine):
+    """A command line with the files that it names.
 
     `lock_cache` is the folder for the summaries of its lock files; with None they are not stored.
     """
@@ -67,22 +67,13 @@ class ToolCommand:
         environ: Mapping[str, str],
         lock_cache: Path | None = None,
     ) -> None:
-        self.argv = argv
-        self.folder = folder
-        self.environ = environ
+        super().__init__(argv, folder, environ, package_tool(argv))
         self._lock_cache = lock_cache
-        self.program = Path(argv[0]).stem if argv else ""
-        self.tool = package_tool(argv)
-        self.project = _project_folder(argv, folder)
 
     @cached_property
     def files(self) -> CommandFiles:
         """Its files, as they were when this was first used."""
         return read_files(self.argv, self.folder, self.environ)
-
-    def values(self, *options: str) -> list[str]:
-        """Return the values of options, see `option_values`."""
-        return [*option_values(self.argv, *options)]
 
     def scripts(self) -> dict[Path, TomlDocument]:
         """Return the inline metadata of its scripts, as far as that is valid."""
@@ -98,12 +89,11 @@ class ToolCommand:
 
     def uv_lock(self) -> LockText:
         """Return the uv.lock of its project or workspace; the text is empty if there is none."""
-        return LockText("uv.lock", self.project_text("uv.lock"))
+        return LockText(UV.lock_name, self.project_text(UV.lock_name))
 
     def project_text(self, name: str) -> str:
         """Return the text of the nearest file of a name in or above its project, or ""."""
-        paths = (parent / name for parent in (self.project, *self.project.parents))
-        return next(map(read_text, filter(os.path.isfile, paths)), "")
+        return read_text(path) if (path := nearest(name, self.project)) else ""
 
 
 def valid_hashes(requirement: UserRequirement) -> list[str]:
@@ -118,50 +108,21 @@ def read_text(path: Path) -> str:
     return ""
 
 
-def option_values(command: Sequence[str], *options: str) -> Iterator[str]:
-    """Yield the values of options in a command. An argument may be a command too, for `sh -c`."""
-    for argv in (command, " ".join(command).split()):
-        for arg, following in pairwise((*argv, "")):
-            name, equals, value = arg.partition("=")
-            if name in options and (value := value if equals else following):
-                yield value
-
-
-def _project_folder(command: Sequence[str], folder: Path) -> Path:
-    """Return the folder where a command looks for its project."""
-    named = _PROJECT.search("\0".join(command))
-    return Path(os.path.normpath(folder / named[1])) if named else folder
-
-
-def project_folders(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> list[Path]:
-    """Return `folder`, and all to which options or variables may send a command's uv."""
-    folders = [folder]
-    for option, *variables in (
-        ("--directory", "UV_WORKING_DIR", "UV_WORKING_DIRECTORY"),
-        ("--project", "UV_PROJECT"),
-    ):
-        names = (*option_values(command, option, *variables), *map(environ.get, variables))
-        folders += [
-            Path(os.path.normpath(base / name)) for base in folders for name in names if name
-        ]
-    return list(dict.fromkeys(folders))
-
-
 def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> CommandFiles:
     """Read the files of a command. The tool reports those that are invalid, so this does not."""
-    contents = CommandFiles()
-    folders = dict.fromkeys((folder, _project_folder(command, folder)))
-    paths = dict.fromkeys(each / name for name in _names(command, environ) for each in folders)
+    contents, line = CommandFiles(), command_line(command, folder, environ)
+    folders = dict.fromkeys((folder, line.project))
+    paths = dict.fromkeys(each / name for name in _names(line) for each in folders)
     # Whatever is read from a pipe or from standard input would be missing for the tool.
     regular = [path for path in paths if os.path.isfile(path) and not _is_device(path)]  # noqa: PTH113
-    pdm_locks = {Path(name).name for name in option_values(command, "-L", "--lockfile")}
+    pdm_locks = {Path(name).name for name in named_locks(line)}
     for path in regular[:MAX_FILES]:
         files = ProjectFiles()
         with suppress(UsageError):
             if format_of(path.name):
                 contents.locks.append(LockText(path.name, files.text(path)))
             elif path.suffix == ".lock" and path.name in pdm_locks:
-                contents.locks.append(LockText("pdm.lock", files.text(path)))
+                contents.locks.append(LockText(PDM.lock_name, files.text(path)))
             elif path.suffix == ".py":
                 contents.scripts.append(path)
             elif path.suffix != ".toml":
@@ -173,9 +134,9 @@ def _is_device(path: Path) -> bool:
     return path.parts[:2] in {("/", "dev"), ("/", "proc")}
 
 
-def _names(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[str]:
+def _names(command: CommandLine) -> Iterator[str]:
     """Yield the arguments that may be files. An argument may be a command too, for `sh -c`."""
-    for argv in (command, " ".join(command).split()):
+    for argv in (command.argv, " ".join(command.argv).split()):
         for before, arg in pairwise(("", *argv)):
             if attached := _OPTION_WITH_VALUE.fullmatch(arg):
                 yield attached[1]
@@ -183,10 +144,11 @@ def _names(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[str]:
                 (".txt", ".in", ".toml", ".lock", ".py")
             ):
                 yield arg
-    yield from (
-        LOCK_OF_TOOL[tool] for arg in command[:3] if (tool := Path(arg).stem) in LOCK_OF_TOOL
-    )
-    yield from (name for variable in _VARIABLES for name in environ.get(variable, "").split())
+    for tool in TOOLS:
+        if tool.always_reads_lock and command.begins_with(*tool.programs):
+            yield tool.lock_name
+    for variable in _VARIABLES:
+        yield from command.environ.get(variable, "").split()
 
 
 def _add_requirements(

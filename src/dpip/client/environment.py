@@ -17,7 +17,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -38,13 +37,14 @@ from dpip.client.proxy_process import serving
 from dpip.home import disk_errors
 from dpip.ipc.certificates import DAY, ProxyCertificates, trusted
 from dpip.ipc.relay_protocol import own_index_urls
+from dpip.tools.pip import may_use_own_pip
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
     from types import FrameType
 
-    from dpip.client.project_indexes import NamedIndex
     from dpip.client.proxy import Proxy
+    from dpip.tools import NamedIndex
 
 OUTSIDE = "DPIP_OUTSIDE"
 """Variable with the values of those that were changed, for dpip itself (`cli/main.py`)."""
@@ -222,7 +222,7 @@ def as_activated(program: str, environ: Mapping[str, str]) -> Mapping[str, str]:
     folder = environment_of(path)
     is_configured = any((folder / name).is_file() for name in ("pip.conf", "pip.ini"))
     # For other tools, the variable would also change where they install.
-    is_pip = re.fullmatch(r"(?:python|pip)[\d.]*|pip-\w+", Path(program).name.removesuffix(".exe"))
+    is_pip = may_use_own_pip(program)
     if is_pip and is_configured and (folder / "pyvenv.cfg").is_file():
         return {**environ, "VIRTUAL_ENV": str(folder)}
     if is_pip and is_configured and path.name.startswith("python"):

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from dpip.client.command_files import ToolCommand, read_files, valid_hashes
 from dpip.client.named_files import lock_texts
 from dpip.simple.names import normalize
+from dpip.tools import tool_of_lock
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -49,8 +50,9 @@ def pins_of_command(command: ToolCommand) -> Pins:
     """Yield the pins in the requirements and the lock files of a command."""
     # Not `command.files`: the command is running, and a script may have written them meanwhile.
     files = read_files(command.argv, command.folder, command.environ)
-    # The indexes in a Pipfile.lock are not known here, so `are_public` says nothing of its hashes.
-    locks = [lock for lock in lock_texts(command, files) if lock.filename != "Pipfile.lock"]
+    # `are_public` says nothing of the hashes in a lock file whose indexes are not known.
+    locks = lock_texts(command, files)
+    locks = [lock for lock in locks if tool_of_lock(lock.filename).are_lock_indexes_known]
     for summary in command.summaries(locks):
         yield from summary.index_hashes.items()
     for given in files.requirements:

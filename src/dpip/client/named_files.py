@@ -25,6 +25,7 @@ from urllib.parse import unquote
 from dpip.base.http.urls import index_root, origin, without_credentials
 from dpip.client.command_files import CommandFiles, ToolCommand, read_text, valid_hashes
 from dpip.client.lock_files import LockText
+from dpip.tools.files import PROJECT_FILE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -44,7 +45,6 @@ _RENEWS_LOCK = frozenset(
     {"lock", "update", "-U", "-P", "--upgrade", "--upgrade-package"}
     | {"--refresh", "--refresh-package"}
 )
-_PROJECT_FILES = {"poetry": "pyproject.toml", "pdm": "pyproject.toml", "pipenv": "Pipfile"}
 
 
 class NamedFile(NamedTuple):
@@ -165,27 +165,16 @@ def lock_texts(command: ToolCommand, files: CommandFiles) -> list[LockText]:
     """Return the lock files of a command: those it names, and those of its scripts and project."""
     of_scripts = [Path(f"{script}.lock") for script in files.scripts]
     locks = [*files.locks, *(LockText(path.name, read_text(path)) for path in of_scripts)]
-    if _may_read_project(command):
+    # The lock file of a stranger's repository must not choose the files for `uv pip install`.
+    if command.uses_project and (command.tool.reads_uv_settings or not command.tool.is_known):
         locks.append(command.uv_lock())
     return locks
 
 
-def _may_read_project(command: ToolCommand) -> bool:
-    """Return whether a command may install from the uv.lock of its folder.
-
-    The lock file of a stranger's repository must not choose the files for `uv pip install`.
-    """
-    if command.program == "uv":
-        return {"pip", "tool"}.isdisjoint(command.argv)
-    # A program such as make may run `uv sync`.
-    return not command.tool
-
-
 def project_texts(command: ToolCommand) -> Iterator[str]:
     """Yield the texts of the projects that a command may install."""
-    name = "pyproject.toml" if _may_read_project(command) else ""
-    if name := name or _PROJECT_FILES.get(command.tool, ""):
-        yield command.project_text(name)
+    if command.uses_project:
+        yield command.project_text(command.tool.project_file or PROJECT_FILE)
     # As in `pip install -e .[test]` and `uv pip install -r pyproject.toml`.
     for arg in command.argv[1:]:
         if arg.endswith("pyproject.toml"):

@@ -22,7 +22,6 @@ from dpip.client import control
 from dpip.client.environment import in_new_folder, with_file_hosts
 from dpip.client.locked_hashes import LockedHashes
 from dpip.client.node_link import NodeLink
-from dpip.client.project_indexes import NamedIndex
 from dpip.client.proxy import NodeAccess, Proxy
 from dpip.client.proxy_process import in_threads
 from dpip.client.proxy_report import ProxyReport
@@ -33,6 +32,7 @@ from dpip.ipc.certificates import ProxyCertificates
 from dpip.ipc.relay_protocol import plan_headers
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
 from dpip.store.routing_table import routes_at
+from dpip.tools import NamedIndex
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -32,11 +32,14 @@ from dpip.base.http.pip_config import (
 )
 from dpip.base.system.places import PIP_FILE, environment_of, environment_program
 from dpip.base.system.programs import find_program
-from dpip.client.command_files import ToolCommand, option_values
-from dpip.client.processes import package_tool
+from dpip.tools import option_values, package_tool
+from dpip.tools.pip import PIP
+from dpip.tools.uv import mentions_uv, mentions_uv_run
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
+
+    from dpip.client.command_files import ToolCommand
 
 _SAFE_NAMES = """
     abi all-releases break-system-packages build-constraint build-option cache-dir cert
@@ -91,7 +94,7 @@ class PipOption(NamedTuple):
 def unsafe_options(command: ToolCommand) -> list[PipOption]:
     """Return the options that a pip of this command would get, except those known to be safe."""
     pips = list(_pip_commands(command.argv))
-    if command.program == "uv" and "run" not in command.argv and not pips:
+    if command.tool.reads_uv_settings and not command.may_start(PIP) and not pips:
         # uv reads nothing of this.
         return []
     options = [
@@ -125,7 +128,7 @@ def first_unknown(options: Sequence[PipOption], command: ToolCommand) -> PipOpti
 
 def _pip_commands(command: Sequence[str]) -> Iterator[Sequence[str]]:
     """Yield the commands that start pip: also in `sh -c`, `uv run pip` and `--pip-args`."""
-    if package_tool(command) == "pip":
+    if package_tool(command).takes_pip_options:
         yield command
         return
     # An argument with spaces may be a script, as in `sh -c 'cd app && pip install six'`.
@@ -145,13 +148,13 @@ def _pip_commands(command: Sequence[str]) -> Iterator[Sequence[str]]:
 
 def _pip_among(arguments: Sequence[str]) -> Sequence[str]:
     """Return the command of pip at the end of another, as in `timeout 60 pip install six`."""
-    starts = (at for at in range(len(arguments)) if package_tool(arguments[at:]) == "pip")
+    starts = (at for at in range(len(arguments)) if package_tool(arguments[at:]).takes_pip_options)
     # In `uv run --with pip pip install six`, the first `pip` is a package.
     start = next(
         (at for at in starts if arguments[at - 1] not in {"--with", "--from"}), len(arguments)
     )
     before, pip = arguments[:start], arguments[start:]
-    if any(Path(arg).stem == "uv" for arg in before) and "run" not in before:
+    if mentions_uv(before) and not mentions_uv_run(before):
         return ()  # `uv pip install` is a command of uv, with options of its own
     if _COMMANDS.isdisjoint(pip):
         return ()  # `npm install pip --save` runs no pip, and `pip show` asks no index
@@ -187,7 +190,8 @@ def _is_local(arguments: Sequence[str]) -> bool:
 def _in_arguments(arguments: Sequence[str]) -> Iterator[PipOption]:
     # The options before the argument that names pip are Python's.
     start = next(
-        (at for at in range(len(arguments)) if package_tool(arguments[: at + 1]) == "pip"), 0
+        (at for at in range(len(arguments)) if package_tool(arguments[: at + 1]).takes_pip_options),
+        0,
     )
     for before, arg in pairwise(arguments[start:]):
         if not arg.startswith("-") or _SAFE_LETTERS.fullmatch(arg):

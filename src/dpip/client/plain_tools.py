@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.http.connection_settings import from_environment
 from dpip.base.http.urls import origin, without_credentials
-from dpip.client.project_indexes import rows, table
+from dpip.tools.files import rows, table
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -5,47 +5,32 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
-from functools import lru_cache
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import settings_on
 from dpip.base.http.urls import index_root
-from dpip.base.system.places import pdm_configuration, uv_configuration
-from dpip.client.command_files import ToolCommand, read_text
-from dpip.client.processes import may_start
 from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
-from dpip.resolver.project_files import TABLES, TomlDocument, credentials_of, declared_indexes
+from dpip.resolver.project_files import TomlDocument, credentials_of, declared_indexes
+from dpip.tools import TOOLS, NamedIndex
+from dpip.tools.files import PROJECT_FILE, read_toml, table
+from dpip.tools.pip import PIP
+from dpip.tools.uv import UV
+from dpip.tools.uv_settings import UvSettings, possible_settings, settings_of_uv
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
+    from pathlib import Path
+
+    from dpip.client.command_files import ToolCommand
 
 MAX_INDEXES = 32
 PROXIED_INDEX = "dpip-public"
 """How the names of the indexes begin that `dpip setup` writes into uv's settings."""
-_VARIABLES = (
-    *("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "PDM_PYPI_URL", "PIPENV_PYPI_MIRROR"),
-    *("UV_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL", "UV_DEFAULT_INDEX"),
-)
+_WITH_INDEXES = tuple(dict.fromkeys(name for tool in TOOLS for name, _ in tool.index_tables))
 _PIP_OPTIONS = ("index-url", "extra-index-url")
 _URL = re.compile(r"https?://[^\s\"']+", re.IGNORECASE)
 _OPTION = re.compile(r"(?<!\S)(--(?:extra-i|default-index|index)[\w-]*|-[UIqv]*i)[=\s]*(\S+)")
-
-
-class NamedIndex(NamedTuple):
-    """An index that is configured for a tool."""
-
-    url: str
-    tool: str = ""
-    """Empty if it is not known."""
-    for_all_names: bool = False
-    """False if the user has chosen it for certain packages, or for one command."""
-    file_origin: str = ""
-    """Where a lock file says that its files are, such as "https://files.example"."""
-    name: str = ""
-    read_by: str = ""
-    """The tool in whose variables or configuration it was found."""
 
 
 def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
@@ -71,33 +56,43 @@ def find_links(command: ToolCommand) -> list[str]:
     strings = [environ.get(name, "") for name in ("PIP_FIND_LINKS", "UV_FIND_LINKS")]
     strings += command.values("-f", "--find-links") + command.files.find_links
     sections: list[Mapping[str, Any]] = [*settings_on(["find-links"], environ).values.values()]
-    for document in uv_documents(command.folder, environ).values():
-        sections += [document, table(document, "pip")]
-        flat = (row for row in rows(document, "index") if row.get("format") == "flat")
-        strings += [str(row.get("url")) for row in flat]
+    of_uv = possible_settings(command.argv, command.folder, environ)
+    sections += [each for file in of_uv.files.values() for each in (file, table(file, "pip"))]
+    strings += [str(row.get("url")) for row in of_uv.indexes if row.get("format") == "flat"]
     strings += [str(section.get("find-links")) for section in sections]
     return [url for url in _URL.findall(" ".join(strings)) if index_root(url)]
 
 
-def pdm_sources(folder: Path, environ: Mapping[str, str]) -> Iterator[dict[str, Any]]:
-    """Yield the tables of indexes in pdm's own configuration."""
-    for path in (pdm_configuration(environ), folder / "pdm.toml"):
-        default = table(read_toml(path), "pypi")
-        yield from (each for each in (default, *default.values()) if isinstance(each, dict))
-
-
 def user_indexes(folder: Path, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
     """Yield the indexes in variables and in the configuration of pip and uv, with credentials."""
-    strings = [(name.partition("_")[0].lower(), environ.get(name, "")) for name in _VARIABLES]
-    sections: list[tuple[str, Mapping[str, Any]]] = [
-        ("pip", section) for section in settings_on(_PIP_OPTIONS, environ).values.values()
+    yield from uv_indexes(settings_of_uv((), folder, environ), environ)
+    yield from _of_other_tools(environ)
+
+
+def uv_indexes(settings: UvSettings, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
+    """Yield the indexes in the variables and the settings of uv, with those only for `uv pip`."""
+    for row in settings.indexes:
+        url, name = str(row.get("url")), str(row.get("name", ""))
+        yield NamedIndex(url, for_all_names=not row.get("explicit"), name=name, read_by=UV.name)
+    strings = [(UV.name, environ.get(name, "")) for name in UV.index_variables]
+    for document in settings.files.values():
+        for reader, section in ((UV.name, document), ("uv pip", table(document, "pip"))):
+            strings += [(reader, str(section.get(key))) for key in _PIP_OPTIONS]
+    yield from _in_strings(strings)
+
+
+def _of_other_tools(environ: Mapping[str, str]) -> Iterator[NamedIndex]:
+    tools = (tool for tool in TOOLS if not tool.reads_uv_settings)
+    strings = [
+        (tool.name, environ.get(name, "")) for tool in tools for name in tool.index_variables
     ]
-    for document in uv_documents(folder, environ).values():
-        for row in rows(document, "index"):
-            url, name = str(row.get("url")), str(row.get("name", ""))
-            yield NamedIndex(url, for_all_names=not row.get("explicit"), name=name, read_by="uv")
-        sections += [("uv", document), ("uv pip", table(document, "pip"))]
-    strings += [(tool, str(section.get(key))) for tool, section in sections for key in _PIP_OPTIONS]
+    for section in settings_on(_PIP_OPTIONS, environ).values.values():
+        strings += [(PIP.name, str(section.get(key))) for key in _PIP_OPTIONS]
+    return _in_strings(strings)
+
+
+def _in_strings(strings: Iterable[tuple[str, str]]) -> Iterator[NamedIndex]:
+    """Yield the URLs in settings, each of which comes with the tool that reads it."""
     for tool, text in strings:
         for url in _URL.findall(text):
             if not url.endswith(INDEX_FOR_LOCKS):
@@ -120,15 +115,12 @@ def credentials_in_variables(
 
 
 def _configured(command: ToolCommand) -> Iterator[NamedIndex]:
-    yield from user_indexes(command.folder, command.environ)
+    of_uv = possible_settings(command.argv, command.folder, command.environ)
+    yield from uv_indexes(of_uv, command.environ)
+    yield from _of_other_tools(command.environ)
     yield from project_indexes(command.project)
-    if may_start("pdm", command.argv):
-        for source in pdm_sources(command.project, command.environ):
-            yield NamedIndex(
-                url=str(source.get("url")),
-                tool="pdm",
-                for_all_names=not source.get("include_packages"),
-            )
+    for tool in TOOLS:
+        yield from tool.indexes(command)
     for option, value in _OPTION.findall(" ".join(command.argv)):
         for url in _URL.findall(value):
             yield NamedIndex(url, for_all_names=option == "--index" or "extra" in option)
@@ -141,16 +133,16 @@ def _configured(command: ToolCommand) -> Iterator[NamedIndex]:
 
 def _in_script(document: TomlDocument) -> Iterator[NamedIndex]:
     with suppress(UsageError):
-        yield from _declared(document, "pyproject.toml")
+        yield from _declared(document, PROJECT_FILE)
         settings = " ".join(str(document.find("tool", "uv", key)) for key in _PIP_OPTIONS)
-        yield from (NamedIndex(url, "uv", for_all_names=True) for url in _URL.findall(settings))
+        yield from (NamedIndex(url, UV.name, for_all_names=True) for url in _URL.findall(settings))
 
 
 def _declared(document: TomlDocument, kind: str) -> Iterator[NamedIndex]:
     for index in declared_indexes(document, kind):
         is_for_some = index.is_explicit or index.row.get("include_packages")
         if index.url:
-            yield NamedIndex(index.url, index.tool, for_all_names=not is_for_some, name=index.name)
+            yield NamedIndex(index.url, index.tool.name, not is_for_some, name=index.name)
 
 
 def project_indexes(folder: Path) -> Iterator[NamedIndex]:
@@ -158,61 +150,14 @@ def project_indexes(folder: Path) -> Iterator[NamedIndex]:
     is_member = False
     for parent in (folder, *folder.parents):
         indexes: list[NamedIndex] = []
-        is_root = "workspace" in uv_table(parent)
-        for name in TABLES:
-            if document := _parsed(read_text(parent / name)):
+        is_root = "workspace" in table(read_toml(parent / PROJECT_FILE), "tool", "uv")
+        for name in _WITH_INDEXES:
+            if data := read_toml(parent / name):
                 # The tools report invalid files themselves.
                 with suppress(UsageError):
-                    indexes += _declared(document, name)
+                    indexes += _declared(TomlDocument.of(data), name)
         if is_root or not is_member:
             yield from indexes
         if is_root:
             return
-        is_member = is_member or bool(indexes) or os.path.isfile(parent / "pyproject.toml")  # noqa: PTH113
-
-
-def uv_documents(folder: Path, environ: Mapping[str, str]) -> dict[Path, dict[str, Any]]:
-    """Return the configuration files of uv for a folder, those first that have priority."""
-    if named := environ.get("UV_CONFIG_FILE"):
-        return {Path(named): read_toml(Path(named))}
-    documents: dict[Path, dict[str, Any]] = {}
-    for parent in (folder, *folder.parents):
-        documents |= {parent / "uv.toml": read_toml(parent / "uv.toml")}
-        documents |= {parent / "pyproject.toml": uv_table(parent)}
-        if any(documents.values()):
-            break
-    for scope in ("user", "global"):
-        path = uv_configuration(scope, environ)
-        documents[path] = read_toml(path)
-    return documents
-
-
-def uv_table(folder: Path) -> dict[str, Any]:
-    """Return `tool.uv` of the pyproject.toml in a folder, as `read_toml` does."""
-    return table(read_toml(folder / "pyproject.toml"), "tool", "uv")
-
-
-def read_toml(path: Path) -> dict[str, Any]:
-    """Return the contents of a TOML file, not to be changed; empty if it cannot be read."""
-    return document.data if (document := _parsed(read_text(path))) else {}
-
-
-@lru_cache(16)
-def _parsed(text: str) -> TomlDocument | None:
-    # A command looks into a pyproject.toml a dozen times before it starts its tool.
-    with suppress(UsageError):
-        return TomlDocument(text, "") if text else None
-    return None
-
-
-def table(value: Any, *keys: str) -> dict[str, Any]:
-    """Return a table inside a TOML document; empty if it is missing or something else."""
-    for key in keys:
-        value = value.get(key) if isinstance(value, dict) else None
-    return value if isinstance(value, dict) else {}
-
-
-def rows(document: Mapping[str, Any], *keys: str) -> list[dict[str, Any]]:
-    """Return an array of tables inside a TOML document; empty if it is missing."""
-    value = table(document, *keys[:-1]).get(keys[-1])
-    return [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
+        is_member = is_member or bool(indexes) or os.path.isfile(parent / PROJECT_FILE)  # noqa: PTH113

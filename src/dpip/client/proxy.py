@@ -48,8 +48,8 @@ from dpip.simple.names import normalize, project_from_filename
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
 
-    from dpip.client.project_indexes import NamedIndex
     from dpip.client.tool_settings import ToolSettings
+    from dpip.tools import NamedIndex
 
 Origin = tuple[str, str, int]
 USER = "dpip"

@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import http.client
 import json
-import re
 import selectors
 import socket
 import ssl
@@ -21,7 +20,6 @@ from urllib.parse import unquote, urlsplit
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import ONLY_CACHED, REDIRECTS, origin
 from dpip.base.system.sockets import client_commands, send_together
-from dpip.client.processes import package_tool
 from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
 from dpip.client.proxy_report import OWN_NODE, ProxyReport
 from dpip.ipc.relay_protocol import (
@@ -35,6 +33,7 @@ from dpip.ipc.relay_protocol import (
     WITHHELD_RELEASES,
     RelayContext,
 )
+from dpip.tools import package_tool, user_agent
 
 if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
@@ -47,21 +46,20 @@ PIECE = 2**18
 """Bytes that are copied at once."""
 _FAILURES = (OSError, DpipError)
 _ARCHIVES = (".whl", ".zip", ".tar.gz", ".tgz", ".tar.bz2")
-_TOOL_AGENT = re.compile(rb"(?:pip|uv|poetry|pdm|unearth)/")
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
 def is_tool(proxy: Proxy, client: socket.socket, request: ProxiedRequest) -> bool:
     """Return whether a request comes from a Python package tool."""
     agent = request.header(b"user-agent")
-    if proxy.node.is_own_command or _TOOL_AGENT.match(agent):
+    if proxy.node.is_own_command or user_agent(agent.decode("latin-1")).tool.is_known:
         return True
     if request.is_from_git:
         # Not by its process: poetry has a git client of its own.
         return False
     # Python's HTTP clients send no User-Agent with a CONNECT.
     if commands := list(client_commands(client.getpeername(), client.getsockname(), proxy.url)):
-        return any(map(package_tool, commands))
+        return any(package_tool(command).is_known for command in commands)
     # The process cannot be found, as on a system without a list of processes. A client that has
     # named itself, such as curl, is still known to be no package tool.
     return proxy.expects_tools and not agent

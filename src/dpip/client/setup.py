@@ -40,7 +40,7 @@ from dpip.base.http.pip_config import (
 )
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, location_of, without_credentials
-from dpip.base.system.places import environment_program, poetry_folder, uv_configuration
+from dpip.base.system.places import environment_program, uv_configuration
 from dpip.base.system.programs import find_program
 from dpip.client import shell_files
 from dpip.client.command_files import read_text
@@ -60,13 +60,17 @@ from dpip.client.plain_tools import (
     proxy_problem,
     proxy_variable,
 )
-from dpip.client.project_indexes import PROXIED_INDEX, read_toml, uv_documents
+from dpip.client.project_indexes import PROXIED_INDEX
 from dpip.client.service import node_variables
 from dpip.client.shell_check import ShellCheck
 from dpip.client.target_environment import is_ours
 from dpip.home import Home
 from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.settings import PUBLIC_HOSTS
+from dpip.tools import TOOLS
+from dpip.tools.files import read_toml
+from dpip.tools.poetry import poetry_folder
+from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -403,22 +407,19 @@ def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iter
     # 127.0.0.1 is another machine.
     yield plain_pip(pip, node_url).unless(proxy_problem(environ, node_url, pip))
     problem = proxy_problem(environ, node_url)
-    for tool in ("uv", "poetry", "pdm", "pipenv", "hatch"):
-        program = find_program(tool, path=environ.get("PATH"))
-        if program is None:
-            continue
-        if tool == "uv":
-            yield from (uv.unless(problem) for uv in _plain_uvs(folder, environ, node_url))
-        elif tool == "poetry":
-            document, has_plugin = read_toml(poetry_file(environ)), has_mirror_plugin(Path(program))
-            yield plain_poetry(document, node_url, has_plugin=has_plugin).unless(problem)
-        else:
-            yield PlainTool(tool, uses_node=False, reason=f"use `dpip run -- {tool}`")
+    if find_program("uv", path=environ.get("PATH")):
+        yield from (uv.unless(problem) for uv in _plain_uvs(folder, environ, node_url))
+    if program := find_program("poetry", path=environ.get("PATH")):
+        document, has_plugin = read_toml(poetry_file(environ)), has_mirror_plugin(Path(program))
+        yield plain_poetry(document, node_url, has_plugin=has_plugin).unless(problem)
+    for tool in TOOLS:
+        if tool.needs_dpip_run and find_program(tool.name, path=environ.get("PATH")):
+            yield PlainTool(tool.name, uses_node=False, reason=f"use `dpip run -- {tool.name}`")
 
 
 def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
     """Yield whether the shell's uv uses the node; if it does, also each other uv that does not."""
-    documents = [*uv_documents(folder, environ).values()]
+    documents = [*settings_of_uv((), folder, environ).files.values()]
     on_path = uv_programs(environ)
     programs = [*on_path, *project_uvs(folder)]
     # An old uv that was installed after `dpip setup --uv file` stops at the settings. That is

@@ -30,19 +30,22 @@ from dpip.client.locked_hashes import LockedHashes, pins_of_command
 from dpip.client.named_files import NamedFiles, named_files
 from dpip.client.node_link import NodeLink
 from dpip.client.pip_commands import INSTALLS, REMOTE
-from dpip.client.project_indexes import NamedIndex, extra_indexes, find_links
+from dpip.client.project_indexes import extra_indexes, find_links
 from dpip.client.proxy import NodeAccess, Proxy
 from dpip.client.tool_additions import ToolAdditions, ToolRun
-from dpip.client.tool_settings import fewer_downloads, has_own_certificates, tool_settings
+from dpip.client.tool_settings import has_own_certificates, tool_settings
 from dpip.client.without_node import check_bypasses, go_without_node_or_raise, may_go_without_node
 from dpip.home import Home
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, own_index_urls, plan_headers
+from dpip.tools.pip import is_run_as_module
+from dpip.tools.uv import fewer_downloads
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
 
     from dpip.client.proxy_report import ProxyReport
     from dpip.settings import Settings
+    from dpip.tools import NamedIndex
 
 
 @contextlib.contextmanager
@@ -80,7 +83,7 @@ def environment_through_node(
     # Now that the node runs, its answer about rules counts, and the home need not be read.
     has_routes, has_rules = plan["has_routes"], plan["has_rules"]
     report.has_snapshots = plan["has_snapshots"]
-    if report.has_snapshots and command.tool == "uv":
+    if report.has_snapshots and command.tool.uses_proxy_indexes and command.uses_project:
         # Plain `uv sync` may have written it, and the node has no way to make uv print a warning.
         report.has_made_up_urls = FOLLOWED_FILES in command.uv_lock().text
     has_own_tls = has_own_certificates(command)
@@ -99,7 +102,7 @@ def environment_through_node(
     takes_all_hosts = has_routes or (needs_all_hosts and loaded.cache_extra_indexes)
     # For one run of `pip install`, a page that was confirmed after its start is current, however
     # often its builds ask. Any other command may run for hours, or upload a release and install it.
-    is_single_install = tuple(argv[1:3]) == ("-m", "pip") and not INSTALLS.isdisjoint(argv)
+    is_single_install = is_run_as_module(argv) and not INSTALLS.isdisjoint(argv)
     origins = [*plan["origins"], *_hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)]
     access = NodeAccess(
         url=url,
@@ -132,7 +135,7 @@ def environment_through_node(
             has_rules=has_rules,
             exempt=direct if takes_all_hosts else None,
             # A wrong "no" costs the cache, and the rules. A wrong "yes" may fail another program.
-            expects_tools=bool(command.tool) or has_rules,
+            expects_tools=command.tool.is_known or has_rules,
             named_files=files,
             locked=_locked_hashes(command, loaded, [*links, *(each.url for each in extra)]),
         )
@@ -216,7 +219,7 @@ def _add_variables(environ: dict[str, str], command: ToolCommand, url: str, upst
     # After `dpip setup`, the node must be kept out of lock files. Variables that are set already,
     # by the user or for the proxy, take precedence.
     own, name = command.environ, next((arg for arg in command.argv if arg in REMOTE), "")
-    if command.program in {"pipenv", "pip-compile"}:
+    if command.tool.copies_pip_settings:
         environ |= without_setup(url, upstream, own) | environ
     elif name == "lock" and without_setup(url, upstream, own):
         # `pip lock` writes down the links of its index. Asked at upstream's URL, behind the proxy,
@@ -224,7 +227,7 @@ def _add_variables(environ: dict[str, str], command: ToolCommand, url: str, upst
         # https://github.com/pypa/pip/blob/main/src/pip/_internal/utils/pylock.py
         environ.setdefault("PIP_INDEX_URL", upstream)
     environ |= fewer_downloads(command)
-    is_pdm = command.program == "pdm"
-    if is_pdm and has_own_certificates(command) and not own.get("REQUESTS_CA_BUNDLE"):
-        # With this variable, pdm forgets its client certificates. It also reads SSL_CERT_FILE.
+    is_own_bundle = bool(own.get("REQUESTS_CA_BUNDLE"))
+    loses_certificates = command.tool.loses_certificates_with_ca_bundle and not is_own_bundle
+    if loses_certificates and has_own_certificates(command):
         del environ["REQUESTS_CA_BUNDLE"]

@@ -17,12 +17,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.system.programs import absolute_search_path, find_program
-from dpip.client.command_files import ToolCommand, project_folders
-from dpip.client.tool_settings import settings_in_scripts, settings_of_uv
 from dpip.home import Home
+from dpip.tools.files import table
+from dpip.tools.uv import UV
+from dpip.tools.uv_settings import UvSettings, possible_folders, readings, settings_of_uv
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Iterable, Mapping
+
+    from dpip.client.command_files import ToolCommand
 
 VARIABLE = "UV_CACHE_DIR"
 
@@ -36,22 +39,26 @@ class KnownCache(NamedTuple):
 
 def caches_of_command(command: ToolCommand) -> list[KnownCache]:
     """Return the caches that a uv may use which this command starts."""
+    if not command.may_start(UV):
+        return []
     argv, folder, environ = command.argv, command.folder, command.environ
     # The variable may be an argument too, as in `env UV_CACHE_DIR=cache uv sync`.
     names = [each.strip("'\";") for each in command.values("--cache-dir", VARIABLE)]
     names += [f"{each}/uv" for each in command.values("XDG_CACHE_HOME")]
-    scripts = settings_in_scripts(command).values()
+    scripts = (table(each.data, "tool", "uv") for each in command.scripts().values())
     names += [str(each["cache-dir"]) for each in scripts if "cache-dir" in each]
     # A script may run uv a second time, without that option. So the usual cache counts as well.
     if environ.get("UV_NO_CACHE", "").lower() not in {"1", "true"}:
-        names.append(environ.get(VARIABLE) or _configured(argv, folder, environ))
-    bases = project_folders(argv, folder, environ)
+        configured = (_configured(each, environ) for each in readings(argv, folder, environ))
+        names += [environ[VARIABLE]] if environ.get(VARIABLE) else configured
+    bases = possible_folders(argv, folder, environ)
     return _with_uv((base / os.path.expanduser(name) for name in names for base in bases), environ)  # noqa: PTH111
 
 
 def caches_of_user(environ: Mapping[str, str]) -> list[KnownCache]:
     """Return the caches that uv uses outside of any project, in this shell and in others."""
-    names = (environ.get(VARIABLE), _configured((), Path(Path.cwd().anchor), environ))
+    settings = settings_of_uv((), Path(Path.cwd().anchor), environ)
+    names = (environ.get(VARIABLE), _configured(settings, environ))
     return _with_uv((Path(os.path.expanduser(name)) for name in names if name), environ)  # noqa: PTH111
 
 
@@ -62,9 +69,8 @@ def default_cache(environ: Mapping[str, str]) -> Path:
     return Path(environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "uv")  # noqa: PTH111
 
 
-def _configured(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> str:
-    named = (each.get("cache-dir") for each in settings_of_uv(command, folder, environ).values())
-    return str(next(filter(None, named), default_cache(environ)))
+def _configured(settings: UvSettings, environ: Mapping[str, str]) -> str:
+    return str(settings.value("cache-dir") or default_cache(environ))
 
 
 def _with_uv(folders: Iterable[Path], environ: Mapping[str, str]) -> list[KnownCache]:

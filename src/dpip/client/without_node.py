@@ -59,7 +59,7 @@ def _check_pip_options(command: ToolCommand, loaded: Settings, additions: ToolAd
         message, hint = f"{bypass.shown} bypasses the node", BYPASSES[bypass.name]
         # Nothing of this command would use the node. In a home without rules, the caller catches
         # the error and runs pip as it is.
-        if command.tool == "pip":
+        if command.tool.takes_pip_options:
             raise BypassesNode(message, hint=hint)
         # The other tools of the command can still use the node.
         _refuse_or_warn(loaded, additions, f"pip's {message}", hint)

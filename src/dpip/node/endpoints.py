@@ -9,13 +9,12 @@ from typing import TYPE_CHECKING
 
 from starlette.responses import Response
 
-from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import uncached
 from dpip.cache.files.hits import counting_hits
 from dpip.node.extended_pages import ExtendedPages
 from dpip.node.private_index import PrivateIndex, require_credentials
 from dpip.simple.repository import UploadLost
-from dpip.simple.server import FileServer, locks_all_files, provenance_of_download
+from dpip.simple.server import FileServer, agent_of, provenance_of_download
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -39,8 +38,9 @@ class PackageHandlers:
         async def answer(request: Request, name: str) -> Response:
             # uv writes down the index that it has asked. Other tools that lock may have this one
             # as a mirror, as poetry does with its plugin, and then name the public index.
-            is_uv = (header(request, b"user-agent") or "").startswith("uv/")
-            pages = extended if is_uv or not locks_all_files(request) else view.pages
+            agent = agent_of(request)
+            takes_uploads = agent.tool.locks_the_asked_index or not agent.locks_all_files
+            pages = extended if takes_uploads else view.pages
             return await self.core.pages.rendered.answer(pages, request, name)
 
         return answer

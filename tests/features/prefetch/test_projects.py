@@ -19,6 +19,7 @@ from dpip.features.prefetch.project_pythons import Pythons
 from dpip.features.prefetch.project_tools import install_commands
 from dpip.features.prefetch.projects import LocalProject, Needs, needs_of
 from dpip.resolver.markers.environment import target
+from dpip.tools import package_tool
 
 HERE = target(None, None)
 
@@ -266,7 +267,7 @@ def test_the_pythons_of_a_project(
     environ = dict.fromkeys(("PYENV_ROOT", "UV_PYTHON_INSTALL_DIR"), str(tmp_path / "none"))
     environ["PATH"] = str(tmp_path / "bin")
     environ["VIRTUAL_ENV"] = str(tmp_path / "active") if is_active else ""
-    assert Pythons(environ).candidates(tmp_path / "app/file", tool) == expected
+    assert Pythons(environ).candidates(tmp_path / "app/file", package_tool([tool])) == expected
 
 
 @pytest.mark.process
@@ -289,14 +290,14 @@ def test_uv_takes_a_python_of_any_name_from_the_first_folder_of_path(
     write(tmp_path / "app/pyproject.toml", LOWER_BOUND.format(lowest))
     environ = dict.fromkeys(("PYENV_ROOT", "UV_PYTHON_INSTALL_DIR"), str(tmp_path / "none"))
     environ["PATH"] = os.pathsep.join([str(tmp_path / "local"), str(tmp_path / "system")])
-    assert Pythons(environ).candidates(tmp_path / "app/file", tool) == expected
+    assert Pythons(environ).candidates(tmp_path / "app/file", package_tool([tool])) == expected
 
 
 def test_uv_prefers_the_python_that_it_has_installed(tmp_path: Path) -> None:
     for version in ("3.9.1", "3.21.0"):
         write(tmp_path / f"cpython-{version}-linux-x86_64-gnu/bin/python3")
     machine = Pythons({"PATH": "", "UV_PYTHON_INSTALL_DIR": str(tmp_path)})
-    assert machine.candidates(tmp_path / "uv.lock", "uv") == ["3.21.0"]
+    assert machine.candidates(tmp_path / "uv.lock", package_tool(["uv"])) == ["3.21.0"]
 
 
 def backend(name: str, *requires: str) -> str:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import shutil
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -141,6 +143,31 @@ def test_the_url_in_a_lock_file_is_prefetched(
         MODEL.sha256,
         True,
     )
+
+
+def test_the_links_of_a_workspace_install_offline_in_any_folder(
+    index: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """uv takes its settings from the root, even if the member has a table of its own."""
+    home, root, uv = tmp_path / "home", tmp_path / "root", str(programs.require("uv"))
+    project = "[project]\nname = '{}'\nversion = '1'\ndependencies = {}\n[tool.uv]\n"
+    (root / "app").mkdir(parents=True)
+    (root / "app/pyproject.toml").write_text(project.format("app", ["linked"]) + "package = false")
+    for name, value in {"UV_PYTHON": sys.executable, "UV_NO_CACHE": "1"}.items():
+        monkeypatch.setenv(name, value)
+    with node(home, "--index-url", index.url):
+        with Forge() as forge:
+            settings = (
+                f"no-index = true\nfind-links = ['{forge.links}']\nworkspace.members = ['app']"
+            )
+            (root / "pyproject.toml").write_text(project.format("root", []) + settings)
+            subprocess.run([uv, "lock", "--quiet"], cwd=root, check=True)
+            assert prefetch(home, root)["projects"][0]["status"] == "ready"
+        for folder, options in ((root / "app", ()), (tmp_path, ("--directory", "root/app"))):
+            monkeypatch.chdir(folder)
+            done = dpip("run", "--", uv, *options, "sync", DPIP_HOME=str(home))
+            assert "+ linked==1.0" in done.stderr
+            shutil.rmtree(root / ".venv")
 
 
 def test_a_page_of_links_that_redirects_is_kept(index: FixtureIndex, tmp_path: Path) -> None:

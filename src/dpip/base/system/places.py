@@ -65,23 +65,6 @@ def uv_configuration(scope: str, environ: Mapping[str, str]) -> Path:
     return next((path for path in paths if path.is_file()), paths[-1])
 
 
-def pdm_configuration(environ: Mapping[str, str]) -> Path:
-    """Return the configuration file of pdm for this user."""
-    import platformdirs
-
-    return Path(
-        environ.get("PDM_CONFIG_FILE") or platformdirs.user_config_path("pdm") / "config.toml"
-    )
-
-
-def poetry_folder(environ: Mapping[str, str]) -> Path:
-    """Return the folder with the configuration of poetry for this user."""
-    import platformdirs
-
-    usual = platformdirs.user_config_dir("pypoetry", appauthor=False, roaming=True)
-    return Path(environ.get("POETRY_CONFIG_DIR") or usual)
-
-
 def shell_startup_files(environ: Mapping[str, str], *, for_all_users: bool) -> list[Path]:
     """Return the files that the shells of this user, or of all users, run when they start.
 

@@ -21,6 +21,7 @@ from dpip.client.setup import plain_tools
 from dpip.client.target_environment import NoEnvironment, target_python
 from dpip.home import check_format
 from dpip.ipc.process import read_record
+from dpip.tools import TOOLS
 
 if TYPE_CHECKING:
     import argparse
@@ -52,7 +53,7 @@ def run(args: argparse.Namespace) -> int:
     tools = list(plain_tools(Path.cwd(), os.environ, used))
     set_up = {tool.tool for tool in tools if tool.uses_node}
     if record.node:
-        set_up |= {"pip", "uv"}
+        set_up |= {tool.name for tool in TOOLS if tool.is_set_up}
     if record.port and (taken := port_problem(config._replace(port=record.port))):
         tools = [tool.unless(f"{taken}: {control.SETUP_HINT}") for tool in tools]
     if node_url is None or urlsplit(node_url).port != urlsplit(used).port:

@@ -8,6 +8,7 @@ from dpip.base.git_sources import GitSource, sources_in
 from dpip.client.command_files import read_text
 from dpip.client.lock_files import LockText, packages_in, repositories_of
 from dpip.client.named_files import lock_texts, project_texts
+from dpip.tools import TOOLS
 
 if TYPE_CHECKING:
     from dpip.client.command_files import ToolCommand
@@ -20,10 +21,11 @@ def git_sources(command: ToolCommand) -> list[GitSource]:
     texts += [each.requirement.url for each in files.requirements]
     locks = lock_texts(command, files)
     # These tools also look in the folders above, and a program such as make may run any tool.
-    for tool in ("poetry", "pdm"):
-        if not command.tool or (command.tool == tool and not files.locks):
-            locks.append(LockText(f"{tool}.lock", command.project_text(f"{tool}.lock")))
-    if not command.tool:
+    for tool in TOOLS:
+        may_run = not command.tool.is_known or (command.tool is tool and not files.locks)
+        if tool.always_reads_lock and may_run:
+            locks.append(LockText(tool.lock_name, command.project_text(tool.lock_name)))
+    if not command.tool.is_known:
         texts.append(read_text(command.project / "requirements.txt"))
     sources = [source for text in texts for source in sources_in(text)]
     for lock in locks:

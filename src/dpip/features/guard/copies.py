@@ -21,9 +21,9 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
 from dpip.base.http.urls import without_credentials
-from dpip.client.project_indexes import read_toml, table
 from dpip.features.guard.rules import version_of
 from dpip.simple.names import normalize, project_from_filename
+from dpip.tools.files import read_toml, table
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence

@@ -7,15 +7,16 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 from hashlib import blake2b
 from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.client.command_files import project_folders
 from dpip.home import Home
 from dpip.simple.names import normalize
+from dpip.tools import TOOLS, command_line
+from dpip.tools.pip import pythons_in_variables
+from dpip.tools.uv_settings import possible_folders
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -36,26 +37,19 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
             yield Path(environ[name])
     arguments = [part for arg in command for part in arg.split("=", 1)]
     options = list(pairwise(["--python", *arguments]))
-    if "pip" in arguments:
-        options += [("--python", environ.get(name, "")) for name in ("UV_PYTHON", "PIP_PYTHON")]
+    options += [("--python", python) for python in pythons_in_variables(arguments, environ)]
     for option, value in options:
         if value and option in {"--target", "-t", "--prefix", "--python", "-p"}:
             path = Path(value)
             yield path.parent.parent if path.parent.name in {"bin", "Scripts"} else path
-    if command and Path(command[0]).stem in {"uv", "uvx"}:
-        names = {normalize(re.split(r"[^\w.-]", arg)[0]) for arg in arguments}
-        yield from (folder for folder in uv_tools(environ).glob("*") if folder.name in names)
     with contextlib.suppress(OSError):
+        line = command_line(command, Path.cwd(), environ)
+        for tool in TOOLS:
+            yield from tool.environments(line)
         # The environment is at the root of a project or workspace, which may be further up.
-        for start in project_folders(command, Path.cwd(), environ):
+        for start in possible_folders(command, Path.cwd(), environ):
             for name in {".venv", environ.get("UV_PROJECT_ENVIRONMENT") or ".venv"}:
                 yield from (folder / name for folder in (start, *start.parents))
-
-
-def uv_tools(environ: Mapping[str, str]) -> Path:
-    """Return the folder with the environments of `uv tool install`."""
-    data = environ.get("XDG_DATA_HOME") or environ.get("APPDATA") or "~/.local/share"
-    return Path(environ.get("UV_TOOL_DIR") or Path(data, "uv", "tools").expanduser())
 
 
 def remember_environments(home: Path, folders: Iterable[Path]) -> set[Path]:

@@ -18,13 +18,15 @@ import platformdirs
 
 from dpip.base.http.pip_config import settings_on
 from dpip.base.system.programs import find_program
-from dpip.client.command_files import option_values, read_files
+from dpip.client.command_files import read_files
 from dpip.client.lock_files import packages_in
-from dpip.client.project_indexes import table
-from dpip.client.tool_settings import settings_of_uv
 from dpip.features.guard.copies import archive_copy, beginning, installed_copy
-from dpip.features.guard.environments import installed, used_environments, uv_tools
+from dpip.features.guard.environments import installed, used_environments
 from dpip.simple.names import normalize, project_from_filename
+from dpip.tools import option_values
+from dpip.tools.files import table
+from dpip.tools.uv import mentions_uv, mentions_uv_run, named_tools, uv_tools
+from dpip.tools.uv_settings import possible_settings
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -98,8 +100,7 @@ def reused_environments(
     """
     # A script may name uv in its first line.
     first_line = beginning(Path(command[0]), 256).partition(b"\n")[0].decode("latin-1")
-    mentioned = {Path(arg).stem for arg in _arguments([*command, first_line])}
-    if "uvx" not in mentioned and not {"uv", "run"} <= mentioned:
+    if not mentions_uv_run(_arguments([*command, first_line])):
         return set()
     files = read_files(command, Path.cwd(), environ)
     locked = [package.name for lock in files.locks for package in packages_in(lock)]
@@ -130,12 +131,11 @@ def named_environments(command: Sequence[str], environ: Mapping[str, str]) -> li
         places += [folder for folder in above if beginning(folder / "pyvenv.cfg", 1)]
     if "--system" in arguments and (python := find_program("python3", search)):
         places.append(Path(python).parent.parent)
-    if not {"uv", "uvx"}.isdisjoint(Path(arg).stem for arg in arguments):
-        names = {normalize(re.split(r"[^\w.-]", arg)[0]) for arg in arguments}
-        tools = _children(uv_tools(environ), "*")
-        places += [
-            tool for tool in tools if tool.name in names or {"tool", "--all"} <= {*arguments}
-        ]
+    if mentions_uv(arguments):
+        is_for_all = {"tool", "--all"} <= {*arguments}
+        places += (
+            _children(uv_tools(environ), "*") if is_for_all else named_tools(arguments, environ)
+        )
     return _folders(places)
 
 
@@ -174,7 +174,7 @@ def _places(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
     arguments = _arguments(_expanded(command, environ))
     arguments += [value for name, value in environ.items() if name.startswith(_WITH_FOLDERS)]
     arguments += [each.get(key, "") for each in pip.values.values() for key in _PIP_FOLDERS]
-    for document in settings_of_uv(command, Path.cwd(), environ).values():
+    for document in possible_settings(command, Path.cwd(), environ).files.values():
         arguments += [value for value in table(document, "pip").values() if isinstance(value, str)]
     named = _paths(arguments)
     # A program belongs to the environment above its `bin`, or on Windows to the one that it is in.

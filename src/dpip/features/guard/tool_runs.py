@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.client import control
 from dpip.client.locked_hashes import hashes_in_files
-from dpip.client.processes import may_start
 from dpip.client.uv_caches import caches_of_command, remember_caches
 from dpip.features.guard import environments
 from dpip.ipc.admin import Admin
@@ -37,7 +36,7 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
     if run.direct_indexes:
         _warn_unguarded(run.settings, sorted(run.direct_indexes))
     command, home, since = run.command.argv, run.settings.home, time.time()
-    caches = caches_of_command(run.command) if may_start("uv", command) else []
+    caches = caches_of_command(run.command)
     checked = None
     if run.has_rules:
         from dpip.features.guard.checked_run import CheckedRun  # noqa: PLC0415 - rarely needed

@@ -11,8 +11,9 @@ from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.features.mirror.rules.filters import Required
 from dpip.resolver.inputs import sources_of
-from dpip.resolver.project_files import ProjectFiles, is_lock
+from dpip.resolver.project_files import ProjectFiles
 from dpip.resolver.without_builds import read_everything, read_lock
+from dpip.tools import is_lock
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -17,13 +17,14 @@ from msgspec.structs import replace
 
 from dpip.base.git_sources import GitSource, requirement_url
 from dpip.base.http.urls import index_root, local_path
-from dpip.client.project_indexes import read_toml
 from dpip.features.pack.errors import CannotPack
 from dpip.resolver import UserRequirement
 from dpip.resolver.inputs import PROJECT_FILE, ProjectFolder, is_project, is_script, sources_of
 from dpip.resolver.project_files import locked_packages
 from dpip.resolver.search.facts import PackageSource, Requirement
 from dpip.resolver.without_builds import read_lock
+from dpip.tools import TOOLS
+from dpip.tools.files import read_toml
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Set
@@ -31,8 +32,6 @@ if TYPE_CHECKING:
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.resolver import IndexConfig, Pin, ResolveRequest
 
-LOCK_NAMES = ("uv.lock", "poetry.lock", "pdm.lock", "pylock.toml", "Pipfile.lock")
-"""If a project has several, the first counts."""
 _COMMIT = re.compile("[0-9a-f]{40,64}")
 
 
@@ -144,4 +143,4 @@ def _possible_locks(given: CommandInputs) -> Iterator[Path]:
     folders += [local_path(url) for url in urls if url.startswith("file:")]
     for folder in filter(Path.is_dir, folders):
         root = ProjectFolder(folder, given.files).root.folder
-        yield from (root / name for name in LOCK_NAMES)
+        yield from (root / tool.lock_name for tool in TOOLS if tool.lock_format)

@@ -13,10 +13,10 @@ import tomllib
 import warnings
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.client.project_indexes import table
 from dpip.resolver.formats import requirements_txt
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.without_builds import BuildSystem, build_requires
+from dpip.tools.files import table
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

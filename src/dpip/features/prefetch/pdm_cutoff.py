@@ -8,10 +8,10 @@ import time
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from dpip.base.system.places import pdm_configuration
-from dpip.client.project_indexes import read_toml, table
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.simple.names import normalize
+from dpip.tools.files import read_toml, table
+from dpip.tools.pdm import pdm_documents
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -25,8 +25,8 @@ _SECONDS = {"h": 3600, "d": 86400, "w": 7 * 86400}
 def apply_pdm_cutoff(folder: Path, environ: Mapping[str, str], inputs: Inputs) -> None:
     """Set in `inputs` the limits on upload times that pdm has in a folder. Raises ValueError."""
     of_project = table(read_toml(folder / PROJECT_FILE), "tool", "pdm", "resolution")
-    paths = (pdm_configuration(environ), folder / "pdm.toml")
-    for settings in (*(table(read_toml(path), "strategy") for path in paths), of_project):
+    own = (table(document, "strategy") for document in pdm_documents(folder, environ))
+    for settings in (*own, of_project):
         if value := settings.get("exclude-newer"):
             inputs.exclude_newer = _moment(str(value))
     for name, value in table(of_project, "exclude-newer-override").items():

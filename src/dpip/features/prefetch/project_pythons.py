@@ -21,14 +21,16 @@ from packaging.version import Version
 from dpip.base.errors import UsageError
 from dpip.base.system.places import PYTHON, uv_data
 from dpip.base.system.programs import find_program
-from dpip.client.project_indexes import read_toml, table
 from dpip.client.target_environment import users_path
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers.environment import current_target
 from dpip.resolver.project_files import ProjectFiles, repository_of
+from dpip.tools.files import read_toml, table
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
+
+    from dpip.tools import Tool
 
 ENVIRONMENT = "pyvenv.cfg"
 """The file that marks a virtual environment."""
@@ -56,24 +58,26 @@ class Pythons:
         self._programs = {current_target().python: Path(sys.executable)}
         self._versions: dict[Path, str] = {}
 
-    def candidates(self, path: Path, tool: str) -> list[str]:
+    def candidates(self, path: Path, tool: Tool) -> list[str]:
         """Return the versions with which a tool may install a file, one for each minor version."""
         folder = path.parent
         if chosen := self.chosen(tool):
             return [chosen]
-        named = _search(folder / "Pipfile", _IN_PIPFILE) if tool == "pipenv" else ""
+        named = (
+            _search(folder / tool.project_file, _IN_PIPFILE) if tool.names_python_in_project else ""
+        )
         named = named or _in_version_file(folder)
         existing = _search(folder / ".venv" / ENVIRONMENT, _IN_ENVIRONMENT)
         # `uv sync` ignores an active environment, and replaces one that has another version.
-        if tool == "uv" and (named or existing):
+        if tool.manages_pythons and (named or existing):
             return [existing if not named or minor(existing) == minor(named) else named]
-        active = "" if tool == "uv" else self._active
+        active = "" if tool.manages_pythons else self._active
         if existing or active:
             return _one_for_each_minor([existing, active])
-        if tool == "pipenv" and named:
+        if tool.names_python_in_project and named:
             return [named]
         allowed = _requires_python(folder)
-        if tool == "uv":
+        if tool.manages_pythons:
             managed = [each for each in self._managed if each in allowed]
             usual = [*self._first_on_path_for_uv(allowed), *managed[:1]]
         else:
@@ -85,12 +89,12 @@ class Pythons:
         lowest = re.search(_LOWER_BOUND, str(allowed))
         return _one_for_each_minor(fitting or [lowest[1] if lowest else current_target().python])
 
-    def chosen(self, tool: str) -> str | None:
+    def chosen(self, tool: Tool) -> str | None:
         """Return the version that a variable such as UV_PYTHON names; "" if it is not set.
 
         Returns None if its value is neither a version nor a Python that runs.
         """
-        value = self._environ.get(f"{tool.upper()}_PYTHON", "")
+        value = self._environ.get(f"{tool.name.upper()}_PYTHON", "")
         if not value or re.fullmatch(_VERSION, value):
             return value
         program = Path(value if os.sep in value else self._which(value) or "")

@@ -25,15 +25,14 @@ from dpip.client.project_indexes import (
     MAX_INDEXES,
     PROXIED_INDEX,
     credentials_in_variables,
-    pdm_sources,
     project_indexes,
-    read_toml,
     user_indexes,
+    uv_indexes,
 )
 from dpip.features.prefetch.build_needs import BUILD_FILES, build_needs
 from dpip.features.prefetch.pdm_cutoff import apply_pdm_cutoff
 from dpip.features.prefetch.project_pythons import ENVIRONMENT, Pythons, minor
-from dpip.features.prefetch.project_tools import PIPFILE, default_index, tool_of, unread_settings
+from dpip.features.prefetch.project_tools import default_index, tool_of, unread_settings
 from dpip.features.prefetch.tool_indexes import (
     PIP_RULE,
     ToolIndexes,
@@ -61,13 +60,18 @@ from dpip.resolver.inputs import (
 )
 from dpip.resolver.markers import environment
 from dpip.resolver.markers.environment import ALIASES, current_target
-from dpip.resolver.project_files import ProjectFiles, declared_indexes, is_lock, repository_of
+from dpip.resolver.project_files import ProjectFiles, declared_indexes, repository_of
 from dpip.resolver.without_builds import LockedPackage, read_everything, read_lock
+from dpip.tools import IndexChoice, Tool, is_lock
+from dpip.tools.files import read_toml
+from dpip.tools.pdm import pdm_sources
+from dpip.tools.pipenv import PIPENV
+from dpip.tools.uv import UV
+from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence, Set
 
-    from dpip.client.project_indexes import NamedIndex
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.search.facts import Requirement
 
@@ -249,9 +253,9 @@ def read(
     return [task for task in tasks if not _is_covered(task.project, covered)]
 
 
-def _python_doubts(project: LocalProject, tool: str, python: str, machine: Pythons) -> list[str]:
+def _python_doubts(project: LocalProject, tool: Tool, python: str, machine: Pythons) -> list[str]:
     if machine.chosen(tool) is None:
-        return [f"the variable {tool.upper()}_PYTHON is not taken into account"]
+        return [f"the variable {tool.name.upper()}_PYTHON is not taken into account"]
     # uv would have to download it.
     is_there = (project.folder / ".venv" / ENVIRONMENT).is_file() or machine.program(python)
     return [] if is_there else [f"Python {minor(python)} is not installed"]
@@ -268,11 +272,11 @@ def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
     own = [
         each.url
         for each in configured
-        if each.for_all_names and (tool in {"pip", "pipenv"} or each.read_by == tool)
+        if each.for_all_names and (tool.reads_pip_settings or each.read_by == tool.name)
     ]
-    if tool == "pip":
-        own = _add_pip_rule(folder, needs, configured, names_index=names_index)
-    elif tool == "uv":
+    if tool.index_choice is IndexChoice.BEST_VERSION:
+        own = _add_pip_rule(folder, needs, names_index=names_index)
+    elif tool.index_choice is IndexChoice.BY_STRATEGY:
         of_script = needs.tool_settings.index_strategy if is_script(project.path) else None
         strategy = uv_strategy(folder, os.environ, for_uv_pip=False, of_script=of_script)
         needs.tool_indexes = ToolIndexes(IndexRule(strategy or "first-index"))
@@ -280,27 +284,25 @@ def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
         variables = " ".join(os.environ.get(x, "") for x in ("UV_INDEX", "UV_EXTRA_INDEX_URL"))
         first = (index_root(url) for url in own if url in variables)
         needs.indexes = (*filter(None, first), *needs.indexes)
-    elif tool == "poetry":
+    elif tool.index_choice is IndexChoice.BY_PRIORITY:
         needs.tool_indexes = of_poetry(folder, default_index(tool, folder, os.environ))
-    elif tool == "pdm":
+    elif tool.index_choice is IndexChoice.BY_PATTERNS:
         needs.add_credentials(str(each.get("url")) for each in pdm_sources(folder, os.environ))
         needs.tool_indexes = of_pdm(folder, needs.default_index, os.environ)
     else:
         needs.tool_indexes = of_pipenv(folder)
     if not is_lock(project.path.name):
         needs.add_indexes(own)
-    elif tool != "pip":
+    elif tool.project_file:
         own += [each.url for each in project_indexes(folder) if each.for_all_names]
         needs.build_indexes = tuple(filter(None, map(index_root, own)))[:MAX_INDEXES]
-    unread = dict(unread_settings(tool, folder, os.environ))
+    unread = dict(unread_settings(project.path, os.environ))
     needs.doubts += (f"{name} is not taken into account" for name in unread)
     indexes = [needs.default_index, *needs.indexes, needs.tool_indexes.rule.strategy]
     needs.digest = _digest([needs.digest, *indexes, str(unread)])
 
 
-def _add_pip_rule(
-    folder: Path, needs: Needs, configured: Sequence[NamedIndex], *, names_index: bool
-) -> list[str]:
+def _add_pip_rule(folder: Path, needs: Needs, *, names_index: bool) -> list[str]:
     """Set the rule for a file of pip, and return the extra indexes that settings add to it.
 
     `uv pip` installs such files too. It is taken to be the tool if uv has a strategy or an extra
@@ -309,8 +311,9 @@ def _add_pip_rule(
     needs.is_for_pip = True
     # Not all that its files name: pip never asks an index that another setting overrides.
     of_pip = [] if names_index else list(extra_index_urls("", os.environ))
-    of_uv = [each for each in configured if each.for_all_names and each.read_by.startswith("uv")]
-    defaults = {needs.default_index, default_index("uv", folder, os.environ)}
+    configured = uv_indexes(settings_of_uv((), folder, os.environ), os.environ)
+    of_uv = [each for each in configured if each.for_all_names]
+    defaults = {needs.default_index, default_index(UV, folder, os.environ)}
     has_extra_index = any(
         index_root(each.url) not in defaults and not each.name.startswith(PROXIED_INDEX)
         for each in of_uv
@@ -377,7 +380,7 @@ def _named(folder: Path, files: Sequence[str]) -> list[str]:
     texts += [name for name in files if name.endswith(".in") and f"{name[:-3]}.txt" not in texts]
     if folder.name != "requirements":
         texts = [name for name in texts if "requirements" in name]
-    unlocked = [name for name in (PIPFILE, *PROJECT_FILES[:2]) if name in files][:1]
+    unlocked = [name for name in (PIPENV.project_file, *PROJECT_FILES[:2]) if name in files][:1]
     return [*(locks or unlocked), *texts]
 
 
@@ -397,7 +400,7 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
         needs.problems.append(f"{path} is invalid: {error}")
     # A setup.py may read its requirements from any of these.
     for folder in (project.folder, *needs.built):
-        for pattern in ("*.toml", "Pipfile", "*requirements*.*", "requirements/*.*"):
+        for pattern in ("*.toml", PIPENV.project_file, "*requirements*.*", "requirements/*.*"):
             for each in islice(folder.glob(pattern), MAX_DIGESTED):
                 with suppress(UsageError):
                     files.text(each)
@@ -407,14 +410,16 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
 
 
 def _read(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
-    if path.name in {"uv.lock", PROJECT_FILE}:
+    tool = tool_of(path)
+    if path.name == PROJECT_FILE or (tool.reads_uv_settings and path.name == tool.lock_name):
         # uv reports invalid settings itself.
         with suppress(UsageError):
             apply_settings(ProjectFolder(path.parent, files), needs.tool_settings, {})
-    if tool_of(path) == "pdm":
+    if tool.reads_pdm_settings:
         apply_pdm_cutoff(path.parent, os.environ, needs.tool_settings)
-    if path.name == PIPFILE:
-        needs.doubts.append("it has no Pipfile.lock")
+    if path.name == tool.project_file != PROJECT_FILE:
+        # dpip reads the requirements of no other project file.
+        needs.doubts.append(f"it has no {tool.lock_name}")
     elif is_lock(path.name):
         _add_lock(path, files, target, needs)
     else:
@@ -423,35 +428,34 @@ def _read(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None
 
 def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
     lock = read_lock(path.name, files.text(path), target, read_toml(path.with_name(PROJECT_FILE)))
-    if path.name == "pdm.lock":
+    tool = tool_of(path)
+    if not tool.lock_names_indexes:
         needs.add_indexes([index.url for index in project_indexes(path.parent)])
     needs.locked += lock.packages
     needs.others += lock.others
     _add_settings(needs.tool_settings, needs)
     needs.doubts += (f"the build of {name} may fetch more" for name in lock.source_archives)
-    # These lock files do not list the project itself, which their tools build and install.
-    own = ["."] if path.name in {"poetry.lock", "pdm.lock"} else []
+    own = ["."] if tool.lock_omits_project else []
     folders = [path.parent / name for name in (*lock.folders, *own)]
     needs.folders.update(folder.resolve() for folder in folders)
     for name, folder in zip((*lock.folders, *own), folders, strict=True):
         if name not in lock.virtual and (name in lock.folders or _is_package(path, files)):
             _add_build(folder, files, target, needs)
-    # Unlike the others, these tools lock again if the project has changed.
-    if path.name in {"uv.lock", "pdm.lock"}:
+    if tool.locks_again and path.name == tool.lock_name:
         needs.doubts += _limits_not_met(target, needs)
         for folder in folders:
             # The dependencies of a dynamic project were known when it was locked.
             with suppress(UsageError):
                 project = ProjectFolder(folder, files)
                 needs.doubts += _not_locked(project, folders, lock.extras, target, needs)
-                if path.name == "uv.lock":
+                if tool.reads_uv_settings:
                     needs.doubts += _from_other_sources(project, needs)
 
 
 def _from_other_sources(project: ProjectFolder, needs: Needs) -> Iterator[str]:
     """Yield a doubt for each package that uv.lock has from elsewhere than the project now says."""
     sources = sources_of_project(project, os.environ, group_names(project.document))
-    declared = [each for each in declared_indexes(project.root.document) if each.tool == "uv"]
+    declared = [*declared_indexes(project.root.document, tools=[UV])]
     has_own_default = any(each.is_default for each in declared)
     for package in needs.locked:
         own = [each for each in sources if each.name == package.name]
@@ -517,8 +521,8 @@ def _add_settings(inputs: Inputs, needs: Needs) -> None:
 def _is_package(path: Path, files: ProjectFiles) -> bool:
     """Return whether the tool of a file builds the project beside it."""
     document, tool = ProjectFolder(path.parent, files).document, tool_of(path)
-    switch = {"uv": "package", "poetry": "package-mode", "pdm": "distribution"}.get(tool)
-    if switch and isinstance(said := document.find("tool", tool, switch), bool):
+    switch = tool.package_switch
+    if switch and isinstance(said := document.find("tool", tool.name, switch), bool):
         return said
     return document.find("build-system") is not None or path.with_name("setup.py").exists()
 
@@ -547,14 +551,14 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
     except DynamicProject as error:
         needs.doubts.append(error.message)
         return
-    if tool_of(path) == "pdm":
+    if tool_of(path).reads_pdm_settings:
         for inputs, _ in parts:
             apply_pdm_cutoff(path.parent, os.environ, inputs)
     everything, folders = parts[0]
     needs.tool_settings.index_strategy = everything.index_strategy
     if is_project(path):
         needs.extras = [*filter(None, dependencies_of(ProjectFolder(path.parent, files))[1])]
-    if tool_of(path) != "pip":
+    if tool_of(path).project_file:
         needs.universal = ",".join(everything.requires_python.values())
     needs.problems += [each for each in everything.problems if each not in everything.dynamic]
     needs.problems += everything.not_on_index

@@ -16,17 +16,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.http.urls import index_root
-from dpip.client.project_indexes import (
-    MAX_INDEXES,
-    pdm_sources,
-    read_toml,
-    rows,
-    table,
-    uv_documents,
-)
-from dpip.features.prefetch.project_tools import PIPFILE
+from dpip.client.project_indexes import MAX_INDEXES
 from dpip.resolver.inputs import INDEX_STRATEGIES, PROJECT_FILE, IndexRule
 from dpip.simple.names import normalize
+from dpip.tools.files import read_toml, rows, table
+from dpip.tools.pdm import pdm_sources
+from dpip.tools.pipenv import PIPENV
+from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -52,10 +48,10 @@ def uv_strategy(
 ) -> IndexStrategy | None:
     """Return the `index-strategy` that uv has in a folder; None if it is not set, or invalid."""
     values = [environ.get("UV_INDEX_STRATEGY"), of_script]
-    documents = uv_documents(folder, environ).values()
+    settings = settings_of_uv((), folder, environ)
     if for_uv_pip:
-        values += [table(document, "pip").get("index-strategy") for document in documents]
-    values += [document.get("index-strategy") for document in documents]
+        values.append(settings.value("pip", "index-strategy"))
+    values.append(settings.value("index-strategy"))
     value = next(filter(None, values), None)
     return next((each for each in INDEX_STRATEGIES if each == value), None)
 
@@ -132,7 +128,7 @@ def of_pdm(folder: Path, default_index: str, environ: Mapping[str, str]) -> Tool
 
 def of_pipenv(folder: Path) -> ToolIndexes:
     """Return the sources of a Pipfile. By default, a package is looked for on one of them only."""
-    document = read_toml(folder / PIPFILE)
+    document = read_toml(folder / PIPENV.project_file)
     if not table(document, "pipenv").get("install_search_all_sources"):
         return ToolIndexes(PIP_RULE)
     urls = _roots(source.get("url") for source in reversed(rows(document, "source")))

@@ -31,6 +31,7 @@ from dpip.features.prefetch.project_pythons import ENVIRONMENT
 from dpip.features.prefetch.project_tools import install_commands, working_directory
 from dpip.resolver.inputs import ProjectFolder
 from dpip.resolver.project_files import ProjectFiles, repository_of
+from dpip.tools import package_tool
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -112,7 +113,8 @@ def _install(
 ) -> str:
     """Run a command in a new copy of a project; return its error, or "" if it succeeds."""
     tool, *arguments = command
-    program = str(environment_python({})) if tool == "pip" else find_program(tool)
+    is_module = package_tool(command).runs_as_module
+    program = str(environment_python({})) if is_module else find_program(tool)
     if program is None:
         raise UsageError(f"{tool} is not on PATH")
     with tempfile.TemporaryDirectory(prefix="dpip-build-", ignore_cleanup_errors=True) as name:
@@ -122,7 +124,7 @@ def _install(
         if error := _run(create, work, os.environ):
             raise UsageError(f"cannot create an environment with {python}: {error}")
         inner = str(environment.joinpath(*PYTHON))
-        own = [program, *(("-m", "pip", "--python", inner) if tool == "pip" else ()), *arguments]
+        own = [program, *(("-m", tool, "--python", inner) if is_module else ()), *arguments]
         variables = {**_isolating(environment, work / "cache"), **variables}
         otherwise = "the project is not installed"
         with (
@@ -131,7 +133,7 @@ def _install(
         ):
             if environ is None:
                 raise NotRunning(f"{tool} cannot use the node")
-            return _run(with_safe_path(*own) if tool == "pip" else own, folder, environ)
+            return _run(with_safe_path(*own) if is_module else own, folder, environ)
 
 
 def _isolating(environment: Path, cache: Path) -> dict[str, str]:

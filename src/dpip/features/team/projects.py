@@ -12,14 +12,17 @@ from dpip.base.invitation import Invitation
 from dpip.cli.additions import DoctorReport
 from dpip.client.command_files import read_text
 from dpip.client.lock_files import LockText, packages_in
-from dpip.client.project_indexes import project_indexes, read_toml, rows, table, uv_documents
+from dpip.client.project_indexes import project_indexes
 from dpip.client.team_credentials import credentials_url
 from dpip.simple.names import normalize
 from dpip.simple.routing import TEAM
 from dpip.store.routing_table import routes_at
+from dpip.tools import tool_of_project
+from dpip.tools.files import read_toml, table
+from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterator, Mapping
 
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
@@ -60,68 +63,22 @@ def problems_in(
             yield f"uv.lock has {name} from the team's index, which gave it back: {remedy}"
     if not is_named:
         return
-    if (tool := _tool_of(folder)) != "uv":
-        is_safe = _is_poetry_safe if tool == "poetry" else _is_pdm_safe
-        if not is_safe(rows(table(pyproject, "tool", tool), "source"), team):
-            yield f"{tool} may take a private name from another source: {_remedy(folder, team)}"
+    tool = tool_of_project(folder)
+    if tool.may_confuse_sources(pyproject, team):
+        yield f"{tool.name} may take a private name from another source: {_remedy(folder, team)}"
+    if not tool.reads_uv_settings:
         return
-    documents = uv_documents(folder, environ).values()
-    urls = {str(row.get("url")) for document in documents for row in rows(document, "index")}
-    if credentials_url(team) not in urls:
+    settings = settings_of_uv((), folder, environ)
+    if all(row.get("url") != credentials_url(team) for row in settings.indexes):
         yield "plain uv has no credentials for the team's index: run `dpip setup`"
-    strategies = [environ.get("UV_INDEX_STRATEGY")]
-    strategies += [document.get("index-strategy") for document in documents]
-    strategy = next(filter(None, strategies), "first-index")
+    strategy = environ.get("UV_INDEX_STRATEGY") or settings.value("index-strategy") or "first-index"
     if strategy != "first-index" and _asks_team_first(folder, team):
         yield "index-strategy makes uv ask PyPI for private names too: unset it"
 
 
-def _tool_of(folder: Path) -> str:
-    """Return "poetry", "pdm" or "uv": the tool that installs the project in a folder."""
-    tools = table(read_toml(folder / "pyproject.toml"), "tool")
-    if table(tools, "poetry") or (folder / "poetry.lock").exists():
-        return "poetry"
-    # A project of any tool may have settings for pdm's build backend.
-    return "pdm" if "source" in table(tools, "pdm") or (folder / "pdm.lock").exists() else "uv"
-
-
-def _is_poetry_safe(sources: Iterable[dict[str, Any]], team: Invitation) -> bool:
-    """Return whether poetry asks no other source for a private name, with or without a token."""
-    priorities = {
-        index_root(str(row.get("url"))): row.get("priority", "primary")
-        for row in sources
-        if row.get("priority") != "explicit"
-    }
-    primary = [url for url, priority in priorities.items() if priority != "supplemental"]
-    if primary == [index_root(team.index_url)]:
-        # Without a token, `/simple/` answers 404 for a private name.
-        return len(priorities) == 1
-    return primary == [index_root(team.private_url)]
-
-
-def _is_pdm_safe(sources: Iterable[dict[str, Any]], team: Invitation) -> bool:
-    """Return whether pdm has no source but the team's. It ignores the errors of a source."""
-    urls = {str(row.get("name")): str(row.get("url")) for row in sources}
-    return "pypi" in urls and all(_is_of_team(url, team) for url in urls.values())
-
-
 def _remedy(folder: Path, team: Invitation) -> str:
     """Return how a project names the team's index."""
-    tool = _tool_of(folder)
-    if tool == "poetry":
-        return (
-            f"run `poetry source add team {team.private_url}`, and make every other source"
-            " supplemental, as with `poetry source add --priority supplemental PyPI`"
-        )
-    if tool == "pdm":
-        return (
-            f'give pyproject.toml only one [[tool.pdm.source]], with name = "pypi" and'
-            f' url = "{team.index_url}"'
-        )
-    return (
-        f'add [[tool.uv.index]] with name = "team" and url = "{team.private_url}" to'
-        " pyproject.toml, without `explicit`"
-    )
+    return tool_of_project(folder).how_to_name_index(team)
 
 
 def _asks_team_first(folder: Path, team: Invitation) -> bool:

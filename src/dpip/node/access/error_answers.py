@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import NOT_CACHED, ErrorResponse
 from dpip.base.http.urls import without_urls
 from dpip.simple.repository import CredentialsRequired, status_of
+from dpip.simple.server import agent_of
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -55,8 +55,8 @@ def stopping_poetry(error: DpipError, request: Request) -> DpipError:
     next one, where a stranger may own the name. It sends its credentials without being asked for
     them, so it has no use for a 401.
     """
-    is_poetry = (header(request, b"user-agent") or "").startswith("poetry/")
-    if is_poetry and request.method == "GET" and isinstance(error, CredentialsRequired):
+    goes_on = agent_of(request).tool.ignores_login_errors
+    if goes_on and request.method == "GET" and isinstance(error, CredentialsRequired):
         return PoetryCredentialsRequired(error.message)
     return error
 

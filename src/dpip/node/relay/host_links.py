@@ -19,7 +19,6 @@ Unlike one of this node, that works for everybody who follows the index and uses
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
@@ -34,7 +33,7 @@ from dpip.node.relay.errors import NoPublicUrls, NotOnThisIndex, PrivateIndexNot
 from dpip.simple.codecs import served_urls
 from dpip.simple.page import LOCKED_FILES, LockedFiles
 from dpip.simple.routing import uploads_of
-from dpip.simple.server import locks_all_files
+from dpip.simple.server import agent_of
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable
@@ -45,18 +44,9 @@ if TYPE_CHECKING:
     from dpip.node.index import FallbackFiles
     from dpip.simple.model import File, Project
     from dpip.store.catalog.catalog import Catalog
+    from dpip.tools import UserAgent
 
 PREFIX = "/upstream/"
-_WRITES_NO_LOCK = re.compile(r'pip/(?!.*"pipenv")|uv/.*"subcommand":\["(?:pip|tool|uvx)"')
-"""User agents of tools that write no lock file."""
-_UV_INSTALLS = re.compile(r'uv/.*"subcommand":\[(?:"tool"|"uvx"|"pip","(?:install|sync)")')
-"""User agents of uv where it writes no URLs: for a proxy index, it would write public ones."""
-_UV_RESOLVES = re.compile(
-    r'uv/.*"subcommand":\["(?:lock|sync|add|remove|run|export|build|pip","compile)"'
-)
-"""User agents of uv where it needs the files on a page, and may write their URLs."""
-_UV_BUILDS = re.compile(r'uv/.*"subcommand":\["(?:sync|run|build)"')
-"""Those among them that need pages for build requirements, even if the lock file is current."""
 
 
 @dataclass(frozen=True)
@@ -95,9 +85,9 @@ class HostRequest:
         return self.context is not None and self.fallback is None
 
     @property
-    def agent(self) -> str:
-        """The User-Agent header."""
-        return header(self.http, b"user-agent") or ""
+    def agent(self) -> UserAgent:
+        """What is known about the client."""
+        return agent_of(self.http)
 
     @property
     def is_for_pip_lock(self) -> bool:
@@ -110,17 +100,21 @@ class HostRequest:
         return self.context is not None and self.context.is_own_command and self.is_owner
 
     @property
+    def is_uv_install(self) -> bool:
+        """Whether uv asks, and will write no URLs. For a proxy index, those would be public."""
+        return self.agent.tool.uses_proxy_indexes and self.agent.only_installs
+
+    @property
     def is_plain_uv_install(self) -> bool:
         """Whether uv asks without the proxy, and will write no URLs."""
-        return self.context is None and _UV_INSTALLS.match(self.agent) is not None
+        return self.context is None and self.is_uv_install
 
     @property
     def takes_uploads(self) -> bool:
         """Whether the client gets the uploads of extended projects in the place of a host."""
         if not (self.is_reader and self.location):
             return False
-        only_installs = writes_no_lock(self.http) and not locks_all_files(self.http)
-        is_install_by_proxy = self.context is not None and only_installs
+        is_install_by_proxy = self.context is not None and self.agent.only_installs
         return self.is_own_command or self.is_plain_uv_install or is_install_by_proxy
 
 
@@ -150,14 +144,14 @@ class HostLinks:
             # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
             base = f"{_prefix(request)}{public.files}/packages"
             return Links([base + url.removeprefix("../..") for url in served_urls(project.files)])
-        if request.context is not None and writes_no_lock(request.http):
+        if request.context is not None and request.agent.takes_any_source:
             return Links(_links(request, project, {}))
         if request.context is not None and request.fallback is not None:
             # The project names this index, and a snapshot has brought the package from there.
             filenames = {file.filename for file in project.files}
             return Links(_links(request, project, {}, filenames), has_followed_files=True)
         message = f"{project.name!r} is private: a lock file must not name this index for it"
-        if request.context is None and request.agent.startswith("uv/"):
+        if request.context is None and request.agent.tool.uses_proxy_indexes:
             # No command of dpip explains this afterwards, and uv shows only the message.
             index = self._defaults.team_index_of(project.name) or f"{request.http.base_url}private/"
             raise PrivateIndexNotNamed(
@@ -183,17 +177,17 @@ class HostLinks:
         urls = {file.filename: file.url for file in project.files}
         canonical = self._defaults.canonical(request.location, urls)
         followed: set[str] = set()
-        is_install = request.started is not None or _UV_INSTALLS.match(request.agent)
+        is_install = request.started is not None or request.is_uv_install
         if request.context is not None and not is_install:
             followed = {name for name, url in urls.items() if url.startswith("ipfs://")}
         if request.is_plain_uv_install and (public := self._defaults.public):
             # As for private files: uv refuses links to a mirror with paths of its own.
             base = f"https://{public.files}/packages/"
             urls |= {name: base + quote(name) for name in urls if urls[name].startswith("http")}
-        elif request.context is None and _UV_RESOLVES.match(request.agent) and not canonical:
+        elif request.context is None and request.agent.needs_files and not canonical:
             _refuse_other_paths(project.name, urls.values())
         # In a closed network, even `uv sync --locked` needs a snapshot's page for each build.
-        may_build = is_outage and request.context is None and _UV_BUILDS.match(request.agent)
+        may_build = is_outage and request.context is None and request.agent.builds
         if (request.is_plain_uv_install or may_build) and (public := self._defaults.public):
             urls |= {
                 file.filename: _followed_url(f"https://{public.files}/packages/", file)
@@ -201,7 +195,7 @@ class HostLinks:
                 if file.url.startswith("ipfs://")
             }
         visible = self._without_tokens(request, project.name, urls | canonical)
-        takes_any_source = request.is_own_command or writes_no_lock(request.http)
+        takes_any_source = request.is_own_command or request.agent.takes_any_source
         return Links(
             _links(request, project, visible, followed),
             # A tool takes a yanked file only for an exact version, and then prints the reason.
@@ -217,7 +211,7 @@ class HostLinks:
         urls = {}
         # uv accepts only links below the `artifact-base-url` of that index. Its commands that are
         # meant to write a lock file refuse the others, as they should.
-        if request.is_plain_uv_install or _UV_BUILDS.match(request.agent):
+        if request.is_plain_uv_install or request.agent.builds:
             root = request.http["path"].removeprefix(PREFIX).removesuffix(f"{project.name}/")
             for index, base in self._defaults.public_hosts.indexes.items():
                 if location_of(index) == root:
@@ -238,11 +232,6 @@ class HostLinks:
             for filename, url in urls.items()
             if not may_hold_token(url, index) or self._defaults.is_at_public_index(location_of(url))
         }
-
-
-def writes_no_lock(request: Request) -> bool:
-    """Return whether the client of a request is known to write no lock file."""
-    return _WRITES_NO_LOCK.match(header(request, b"user-agent") or "") is not None
 
 
 def _links(

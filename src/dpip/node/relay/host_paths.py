@@ -125,8 +125,8 @@ class HostPaths:
                 # For `six==1.0` with hashes, uv would choose 1.0+acme1 and then refuse its hash.
                 # pip chooses among the files with one of the hashes (`filter_unallowed_hashes`):
                 # https://github.com/pypa/pip/blob/main/src/pip/_internal/index/package_finder.py
-                is_uv = request.agent.startswith("uv/")
-                pages = ExtendedPages(pages, self._index.routes, only_if_pinned=is_uv)
+                only_if_pinned = request.agent.tool.chooses_version_before_hash
+                pages = ExtendedPages(pages, self._index.routes, only_if_pinned=only_if_pinned)
             page = await pages.get(page_request(http, name, request.started))
             return await self.respond(request, page)
         if in_api := JSON_API.fullmatch(location):
@@ -285,7 +285,7 @@ class HostPaths:
         # Anybody but a reader has got the page of a decoy for a private name.
         is_private = self.is_reader and self._index.is_private(page.name)
         # Plain uv may be the first to ask: no command has had the hosts described.
-        if is_private or (request.agent.startswith("uv/") and self._defaults.public is None):
+        if is_private or (request.agent.tool.uses_proxy_indexes and self._defaults.public is None):
             await self._defaults.load()
         of_public = partial(self._links.of_public, is_outage=page.is_outage)
         choose = self._links.of_private if is_private else of_public

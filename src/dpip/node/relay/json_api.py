@@ -23,7 +23,7 @@ from dpip.node.relay.responses import naming_routed, relayed
 from dpip.simple.client import TEMPORARY_STATUSES
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
-from dpip.simple.server import NoVulnerabilityData, locks_all_files, naming_outage
+from dpip.simple.server import NoVulnerabilityData, agent_of, naming_outage
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ class RelayedJson:
         hosts = self._defaults
         is_public = hosts.is_at_public_index(request.location)
         is_own = hosts.is_json_api(request.location)
-        may_answer = is_own and locks_all_files(request.http)
+        may_answer = is_own and agent_of(request.http).locks_all_files
         if self._index.is_private(name) and (is_own or is_public):
             return await naming_routed(self._private(request, name, may_answer=may_answer), name)
         if not may_answer:
@@ -80,7 +80,7 @@ class RelayedJson:
         if may_answer:
             return await self._own.answer(request.http, request.location)
         is_about_release = request.location.split("/")[-3] != "pypi"
-        if is_about_release and not locks_all_files(request.http):
+        if is_about_release and not agent_of(request.http).locks_all_files:
             # After a 404, pip-audit would skip the package and report no vulnerabilities.
             host = request.location.partition("/")[0]
             raise NoVulnerabilityData(

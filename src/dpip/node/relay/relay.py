@@ -31,13 +31,12 @@ from dpip.node.extended_pages import ExtendedPages
 from dpip.node.private_index import PrivateIndex, require_credentials
 from dpip.node.relay.errors import NotForPackages, OtherSource
 from dpip.node.relay.files.model import WayIn
-from dpip.node.relay.host_links import writes_no_lock
 from dpip.node.relay.responses import naming_routed, relayed_page, unchanged_response
 from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.names import normalize
 from dpip.simple.page import LOCKED_FILES
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
-from dpip.simple.server import page_request
+from dpip.simple.server import agent_of, page_request
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.url_contents import LINKS
 
@@ -193,7 +192,8 @@ class Relay:
             return await self.own.answer(request.http, request.location)
         if await self.pages.may_ask(request, address):
             return await self.pages.answer(request, address)
-        if is_default or request.context.is_own_command or writes_no_lock(request.http):
+        takes_any_source = agent_of(request.http).takes_any_source
+        if is_default or request.context.is_own_command or takes_any_source:
             # The name has another source, so the node's own index answers. `host_links.py` refuses
             # tools such as `uv lock`, which would write down the wrong index for it.
             return await self.own.answer(request.http, self.own.location_of_page(address.name))

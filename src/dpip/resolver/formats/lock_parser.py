@@ -20,9 +20,9 @@ import tomli
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
-from dpip.resolver.formats.lock_names import format_of
 from dpip.resolver.locations import is_web_url
 from dpip.simple.names import normalize
+from dpip.tools import format_of
 
 if TYPE_CHECKING:
     from collections.abc import Hashable, Iterable, Iterator

@@ -55,6 +55,13 @@ class TomlDocument:
         except (ValueError, RecursionError) as error:
             raise BadProject(f"{name} is not valid TOML: {error}") from None
 
+    @classmethod
+    def of(cls, data: dict[str, Any]) -> TomlDocument:
+        """Return a document for `data`, which is parsed already. Its errors know no lines."""
+        document = cls("", "")
+        document.data = data
+        return document
+
     def find(self, *keys: str | int) -> Any:
         """Return a value, or None if it is missing.
 

@@ -1,6 +1,6 @@
-"""The indexes that the files of uv, poetry, pdm and pipenv declare.
+"""The indexes that the files of package tools declare.
 
-This is imported before each install, so it uses only the standard library.
+This is imported before each install, so it must be quick to import.
 """
 
 from __future__ import annotations
@@ -9,27 +9,18 @@ import re
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
+from dpip.tools import TOOLS, Tool
+
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
     from dpip.resolver.formats.toml_document import Keys, TomlDocument
-
-TABLES: Mapping[str, tuple[tuple[str, tuple[str, ...]], ...]] = {
-    "uv.toml": (("uv", ("index",)),),
-    "pyproject.toml": (
-        ("uv", ("tool", "uv", "index")),
-        ("poetry", ("tool", "poetry", "source")),
-        ("pdm", ("tool", "pdm", "source")),
-    ),
-    "Pipfile": (("pipenv", ("source",)),),
-}
-"""Tools and their arrays of indexes, by file. A script has those of pyproject.toml."""
 
 
 class DeclaredIndex(NamedTuple):
     """A row in an array of indexes."""
 
-    tool: str
+    tool: Tool
     name: str
     url: str
     """As written; empty for poetry's default index."""
@@ -44,25 +35,25 @@ class DeclaredIndex(NamedTuple):
 
 
 def declared_indexes(
-    document: TomlDocument, kind: str = "pyproject.toml"
+    document: TomlDocument, kind: str = "pyproject.toml", tools: Iterable[Tool] = TOOLS
 ) -> Iterator[DeclaredIndex]:
-    """Yield the indexes in a file of one of the `TABLES`, in order. Raises BadProject.
+    """Yield the indexes in a file, in order. Raises BadProject.
 
     Args:
         document: The parsed file.
-        kind: A key of `TABLES`, such as "pyproject.toml" or "Pipfile".
+        kind: Its name in `Tool.index_tables`, such as "Pipfile". A script is a "pyproject.toml".
+        tools: Those whose indexes are wanted.
     """
-    for tool, table in TABLES[kind]:
-        for keys, row in document.items(dict, *table):
-            name, priority = document.get(str, *keys, "name"), row.get("priority")
-            is_explicit = row.get("explicit") or priority == "explicit"
-            is_default = row.get("default") or priority == "default"
+    tables = ((tool, keys) for tool in tools for name, keys in tool.index_tables if name == kind)
+    for tool, table in tables:
+        for position, (keys, row) in enumerate(document.items(dict, *table)):
+            is_explicit, is_default = tool.index_role(row, position)
             yield DeclaredIndex(
                 tool=tool,
-                name=name,
+                name=document.get(str, *keys, "name"),
                 url=document.get(str, *keys, "url"),
-                is_explicit=bool(is_explicit or (tool == "pipenv" and keys[-1])),
-                is_default=bool(is_default or (tool == "pdm" and name == "pypi")),
+                is_explicit=is_explicit,
+                is_default=is_default,
                 is_flat=row.get("format") == "flat" or row.get("type") == "find_links",
                 keys=keys,
                 row=row,

@@ -26,7 +26,6 @@ from msgspec.structs import replace
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import path_of
 from dpip.resolver.formats import pyproject, requirements_txt
-from dpip.resolver.formats.lock_names import is_lock
 from dpip.resolver.formats.pyproject import PROJECT_FILE
 from dpip.resolver.formats.requirements_txt import Inputs, RequirementsReader
 from dpip.resolver.formats.toml_document import BadProject, script_metadata
@@ -45,6 +44,8 @@ from dpip.resolver.search.request import (
     UserRequirement,
 )
 from dpip.resolver.search.sources import for_extras, sources_of
+from dpip.tools import is_lock
+from dpip.tools.pipenv import PIPENV
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
@@ -131,7 +132,7 @@ class ProjectReader:
         """
         name = PurePath(location).name
         # Read as requirements, these would fail with an error about the syntax of some line.
-        if is_lock(name) or name == "Pipfile":
+        if is_lock(name) or name == PIPENV.project_file:
             raise UsageError(
                 f"dpip cannot take requirements from {location}",
                 hint="export them with the tool that wrote the file",

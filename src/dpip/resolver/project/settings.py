@@ -23,6 +23,7 @@ from dpip.resolver.project.indexes import credentials_of, declared_indexes, with
 from dpip.resolver.project.workspace import UV
 from dpip.resolver.search.index_rule import INDEX_STRATEGIES
 from dpip.resolver.search.request import ALL, RESOLUTIONS
+from dpip.tools import IndexChoice
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -259,13 +260,10 @@ class _Settings(msgspec.Struct):
 
     def add_indexes(self, kind: str) -> None:
         indexes = list(declared_indexes(self.document, kind))
-        primary = [
-            each
-            for each in indexes
-            if each.tool == "poetry" and each.row.get("priority", "primary") == "primary"
-        ]
+        ranked = [each for each in indexes if each.tool.index_choice is IndexChoice.BY_PRIORITY]
+        primary = [each for each in ranked if each.row.get("priority", "primary") == "primary"]
         # With a primary source, poetry asks the default index only if that is listed, too.
-        has_default = any(each.tool == "poetry" and not each.url for each in indexes)
+        has_default = any(not each.url for each in ranked)
         last = primary[-1] if primary and not has_default else None
         for index in indexes:
             for key in sorted(index.row.keys() - INDEX_KEYS):
@@ -278,7 +276,9 @@ class _Settings(msgspec.Struct):
 
     def _add_index(self, index: DeclaredIndex, *, is_default: bool) -> None:
         inputs = self.inputs
-        url = expand_variables(index.url, self.environ) if index.tool == "pdm" else index.url
+        url = index.url
+        if index.tool.expands_index_urls:
+            url = expand_variables(url, self.environ)
         inputs.written[url] = index.url
         user, password = (
             expand_variables(self.document.get(str, *index.keys, key), self.environ)

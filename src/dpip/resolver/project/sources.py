@@ -22,6 +22,9 @@ from dpip.resolver.names import normalize
 from dpip.resolver.project.indexes import declared_indexes
 from dpip.resolver.project.workspace import UV, ProjectFolder
 from dpip.resolver.search.facts import PackageSource
+from dpip.tools import uv
+from dpip.tools.pdm import PDM
+from dpip.tools.poetry import POETRY
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -147,11 +150,13 @@ def _uv_source(
             member_source, marker=source.marker, editable=entry.get("editable") is not False
         )
     if kind == "index":
-        declared = [*declared_indexes(project.document), *declared_indexes(project.root.document)]
-        declared += declared_indexes(
-            project.files.document(project.root.folder / "uv.toml"), "uv.toml"
-        )
-        return _on_index(source, document.get(str, *keys, kind), "uv", declared)
+        own_file = project.files.document(project.root.folder / "uv.toml")
+        declared = [
+            *declared_indexes(project.document, tools=[uv.UV]),
+            *declared_indexes(project.root.document, tools=[uv.UV]),
+            *declared_indexes(own_file, "uv.toml"),
+        ]
+        return _on_index(source, document.get(str, *keys, kind), declared)
     return _direct(source, owner, keys)
 
 
@@ -179,10 +184,8 @@ def _direct(source: PackageSource, owner: ProjectFolder, keys: Keys) -> PackageS
     )
 
 
-def _on_index(
-    source: PackageSource, name: str, tool: str, declared: Iterable[DeclaredIndex]
-) -> PackageSource:
-    named = (each for each in declared if each.tool == tool and each.name.lower() == name.lower())
+def _on_index(source: PackageSource, name: str, declared: Iterable[DeclaredIndex]) -> PackageSource:
+    named = (each for each in declared if each.name.lower() == name.lower())
     index = next(named, None)
     if index is None:
         return replace(source, problem=f"the project declares no index {name!r}")
@@ -227,14 +230,14 @@ def _poetry_source(project: ProjectFolder, name: str, keys: Keys) -> PackageSour
     source = replace(source, marker=_checked_marker(document, keys, *markers))
     if is_direct:
         return _direct(source, project, keys)
-    return _on_index(source, index, "poetry", declared_indexes(document))
+    return _on_index(source, index, declared_indexes(document, tools=[POETRY]))
 
 
 def _pdm_sources(document: TomlDocument, environ: Mapping[str, str]) -> Iterator[PackageSource]:
-    for index in (each for each in declared_indexes(document) if each.tool == "pdm"):
+    for index in declared_indexes(document, tools=[PDM]):
         for keys, pattern in document.items(str, *index.keys, "include_packages"):
             source = PackageSource(normalize(pattern), document.origin(keys))
-            source = _on_index(source, index.name, "pdm", [index])
+            source = _on_index(source, index.name, [index])
             yield replace(
                 source, index=expand_variables(source.index, environ), written=source.index
             )

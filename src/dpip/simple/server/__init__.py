@@ -18,7 +18,6 @@ from dpip.simple.server.file_responses import (
 from dpip.simple.server.file_server import FileServer
 from dpip.simple.server.integrity import provenance_of_download, provenance_of_upload
 from dpip.simple.server.legacy_json import JsonResponses, NoVulnerabilityData
-from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.negotiation import PageFormat
 from dpip.simple.server.page_responses import (
     STALE,
@@ -37,6 +36,7 @@ from dpip.simple.server.placeholders import (
     tool_for_placeholders,
 )
 from dpip.simple.server.upload_server import UploadServer
+from dpip.simple.server.user_agents import agent_of
 
 __all__ = [
     "METADATA_SUFFIX",
@@ -50,10 +50,10 @@ __all__ = [
     "RequestedFile",
     "ServeFile",
     "UploadServer",
+    "agent_of",
     "answer_for_placeholder",
     "file_chunks",
     "freshness_of",
-    "locks_all_files",
     "naming_outage",
     "page_request",
     "page_response",

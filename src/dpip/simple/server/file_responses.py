@@ -49,6 +49,7 @@ from dpip.simple.repository import (
     WholeFile,
 )
 from dpip.simple.server.page_responses import ONLY_STORED
+from dpip.simple.server.user_agents import agent_of
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator
@@ -318,7 +319,7 @@ def _span(request: Request, etag: str, size: int, *, needs_etag: bool) -> Span |
     if needs_etag and if_range is None:
         # `curl -C -` and `wget -c` send no ETag, and would append a correct end to a wrong
         # beginning. The complete file keeps curl from that.
-        if (header(request, b"user-agent") or "").startswith("Wget"):
+        if agent_of(request).appends_blindly:
             # Wget would skip as many bytes of it as it has, and append the rest.
             raise CannotResume("the partial file may be wrong, because an earlier download failed")
         return None

@@ -37,8 +37,8 @@ from dpip.simple.repository import (
     UpstreamUnavailable,
 )
 from dpip.simple.server.file_responses import METADATA_SUFFIX, file_response
-from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.page_responses import naming_outage
+from dpip.simple.server.user_agents import agent_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -120,7 +120,7 @@ class FileServer:
             # During an outage, installers are offered only the files that can be served. Tools
             # that lock are offered all files of a release, and may ask for the metadata of any.
             # No archive can stand in for another.
-            if not (file.is_metadata and locks_all_files(request)):
+            if not (file.is_metadata and agent_of(request).locks_all_files):
                 raise
             if (wheel := await self._other_wheel(file.archive_name)) is None:
                 raise

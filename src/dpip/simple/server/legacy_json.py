@@ -30,7 +30,7 @@ from dpip.simple.model import is_valid_name, version_in
 from dpip.simple.names import normalize
 from dpip.simple.page import LOCKED_FILES, LockedFiles, PageRequest, Purpose
 from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamInvalid
-from dpip.simple.server.lock_writers import locks_all_files
+from dpip.simple.server.user_agents import agent_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -84,7 +84,7 @@ class JsonResponses:
         page = await self.read(request, name, version)
         files = (await page.decode()).files
         # A mirror asks about all projects, and would make the node read metadata for each.
-        is_mirror = (header(request, b"user-agent") or "").startswith("bandersnatch")
+        is_mirror = agent_of(request).is_mirror
         # Reading metadata may start a download, which a page of another web site must not do.
         wants_links = not (version or is_mirror or request.get(CROSS_SITE))
         links = await self._project_links(files) if wants_links else {}
@@ -115,7 +115,7 @@ class JsonResponses:
             name: The project's name from the path, in any spelling.
             version: The version to describe; empty for the whole project.
         """
-        if version and not (self._read_metadata and locks_all_files(request)):
+        if version and not (self._read_metadata and agent_of(request).locks_all_files):
             raise NoVulnerabilityData("this node does not know all about a release")
         if not is_valid_name(name):
             raise ProjectNotFound(f"invalid project name {name[:200]!r}")

@@ -26,7 +26,6 @@ from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.page import LOCKED_FILES, Freshness, LockedFiles, PageRequest, Purpose
 from dpip.simple.repository import ProjectNotFound
-from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.negotiation import PageFormat, accepts_gzip, choose_format
 from dpip.simple.server.placeholders import (
     answer_for_placeholder,
@@ -34,6 +33,7 @@ from dpip.simple.server.placeholders import (
     render_with_placeholders,
     tool_for_placeholders,
 )
+from dpip.simple.server.user_agents import agent_of
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Hashable
@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 
     from dpip.simple.codecs.rendering import RenderedPage
     from dpip.simple.page import Page, PageSource
+    from dpip.tools import Tool
 
 ONLY_STORED = "only-if-cached"
 _REFRESH = frozenset({"max-age=0", "no-cache"})
@@ -64,12 +65,12 @@ class RenderedPages:
     def __init__(self) -> None:
         self._pages: LRUCache[Hashable, RenderedPage] = LRUCache(MAX_RENDERED, _size)
 
-    async def get(self, page: Page, tool: str | None = None) -> RenderedPage:
+    async def get(self, page: Page, tool: Tool | None = None) -> RenderedPage:
         """Return a page, which is decoded and rendered only once. Raises UpstreamInvalid.
 
         Args:
             page: A page after all filters.
-            tool: "pip" or "uv" to add the placeholders for that tool; None for none.
+            tool: The tool for which to add placeholders; None for none.
         """
         key = page.content.version, tool
         if (rendered := self._pages.get(key)) is None:
@@ -100,7 +101,7 @@ class RenderedPages:
         return await page_response(request, await self.get(page, tool), is_stale=page.is_stale)
 
 
-def _render(page: Page, tool: str | None) -> RenderedPage:
+def _render(page: Page, tool: Tool | None) -> RenderedPage:
     return render_with_placeholders(page, tool) if tool else render(page.content.project)
 
 
@@ -126,9 +127,8 @@ async def page_response(
     if gzipped:
         etag = f'{etag[:-1]}-gz"'
     # With a page and a file from its cache, pip would install a release that is blocked by now.
-    # Older versions of pip ask each time by itself.
-    is_pip = (header(request, b"user-agent") or "").startswith("pip/")
-    caching = "no-cache" if is_stale else f"max-age={0 if is_pip else max_age}"
+    must_ask = agent_of(request).tool.trusts_cached_pages
+    caching = "no-cache" if is_stale else f"max-age={0 if must_ask else max_age}"
     headers = {"etag": etag, "cache-control": caching} | _VARY
     if page.last_serial is not None:
         headers["x-pypi-last-serial"] = str(page.last_serial)
@@ -176,18 +176,17 @@ def page_request(request: Request, name: str, confirmed_since: float | None = No
     """
     if not is_valid_name(name):
         raise _unknown(name)
-    purpose = Purpose.LOCK if locks_all_files(request) else Purpose.INSTALL
+    agent = agent_of(request)
+    purpose = Purpose.LOCK if agent.locks_all_files else Purpose.INSTALL
     locked = request.get(LOCKED_FILES) or LockedFiles()
-    # Tools such as pip-compile also call themselves pip, so pip counts only in a single install.
-    agents = ("uv/",) if confirmed_since is None else ("uv/", "pip/")
-    prefers_unyanked = (header(request, b"user-agent") or "").startswith(agents)
+    in_install = confirmed_since is not None and agent.tool.prefers_unyanked_in_installs
     return PageRequest(
         name,
         freshness_of(request),
         purpose,
         confirmed_since,
         locked,
-        prefers_unyanked=prefers_unyanked,
+        prefers_unyanked=agent.tool.prefers_unyanked or in_install,
     )
 
 

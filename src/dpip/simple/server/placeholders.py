@@ -16,7 +16,6 @@ its cache would install it for an exact version.
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
 from typing import TYPE_CHECKING
 from urllib.parse import quote
@@ -24,7 +23,6 @@ from urllib.parse import quote
 from msgspec import structs
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import uncached
 from dpip.simple.codecs import render, served_urls
 from dpip.simple.filenames import parse_version
@@ -32,6 +30,7 @@ from dpip.simple.model import File, is_valid_name, version_in
 from dpip.simple.names import project_from_filename
 from dpip.simple.page import PageRequest
 from dpip.simple.repository import FileNotFound
+from dpip.simple.server.user_agents import agent_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -42,13 +41,10 @@ if TYPE_CHECKING:
 
     from dpip.simple.codecs.rendering import RenderedPage
     from dpip.simple.page import Page, PageSource
+    from dpip.tools import Tool
 
 _SUFFIX = "-0withheld-py3-none-any.whl"
 _METADATA = ".metadata"
-_PIP = re.compile(r"pip/(\d{1,4})\.(\d{1,4})\S* \{")
-"""The User-Agent of pip itself. Other clients that call themselves pip add no JSON."""
-FIRST_PIP = (23, 2)
-"""An older pip reads no metadata file from a JSON page, so a placeholder would end its search."""
 
 
 class ReleaseWithheld(DpipError):
@@ -60,27 +56,25 @@ class ReleaseWithheld(DpipError):
     default_hint = "see `dpip rules explain NAME`"
 
 
-def tool_for_placeholders(request: Request, page: Page) -> str | None:
-    """Return "pip" or "uv" if a page needs placeholders, and the client is known to skip them.
+def tool_for_placeholders(request: Request, page: Page) -> Tool | None:
+    """Return the client's tool if a page needs placeholders, and the client is known to skip them.
 
     Args:
         request: The client's HTTP request, whose User-Agent names the tool.
         page: A page after all filters, which may have withheld releases.
     """
-    agent = (header(request, b"user-agent") or "") if page.withheld_releases else ""
-    if (pip := _PIP.match(agent)) and (int(pip[1]), int(pip[2])) >= FIRST_PIP:
-        return "pip"
-    return "uv" if agent.startswith("uv/") else None
+    agent = agent_of(request)
+    return agent.tool if page.withheld_releases and agent.skips_placeholders else None
 
 
 def render_with_placeholders(
-    page: Page, tool: str, urls: Sequence[str] | None = None, folder: str = ""
+    page: Page, tool: Tool, urls: Sequence[str] | None = None, folder: str = ""
 ) -> RenderedPage:
     """Render a page as `render` does, with placeholders whose links start with `folder`. Blocks.
 
     Args:
         page: A page with withheld releases.
-        tool: "pip" or "uv", from `tool_for_placeholders`.
+        tool: The result of `tool_for_placeholders`.
         urls: One URL for each real file, in order. Default: the node's own.
         folder: The prefix for the links of placeholders; empty for links relative to the page.
     """
@@ -90,7 +84,7 @@ def render_with_placeholders(
         if version := parse_version(version_in(file.filename) or ""):
             placeholders.pop(version, None)
     finals = [version for version in placeholders if not version.is_prerelease]
-    if tool == "pip" and finals and not project.files:
+    if not tool.quotes_yank_reasons and finals and not project.files:
         # pip never says why a release is yanked, but it tries one that is not.
         placeholders[max(finals)] = structs.replace(placeholders[max(finals)], yanked=None)
     files = list(placeholders.values())

@@ -14,11 +14,12 @@ from dpip.base.errors import UsageError
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
-from dpip.features.guard.environments import remember_environments, used_environments, uv_tools
+from dpip.features.guard.environments import remember_environments, used_environments
 from dpip.features.guard.rules import Subject, moment, short_line
 from dpip.installer.places import cache as launcher_cache
 from dpip.ipc.admin import Admin
 from dpip.simple.repository import FileNotFound
+from dpip.tools.uv import uv_tools
 
 if TYPE_CHECKING:
     import argparse

@@ -284,8 +284,10 @@ def _mention_other_hosts(tasks: list[InstallTask], records: list[FileRecord]) ->
             " client without dpip may not get them:"
             f" {printable(', '.join(_shortened(sorted(elsewhere))))}\n"
         )
-    if any(tool_of(task.project.path) == "poetry" for task in tasks):
-        sys.stderr.write("note: poetry needs `dpip run`, or a mirror plugin, to use a snapshot\n")
+    for tool in dict.fromkeys(tool_of(task.project.path) for task in tasks):
+        if tool.needs_mirror_plugin:
+            needed = "`dpip run`, or a mirror plugin,"
+            sys.stderr.write(f"note: {tool.name} needs {needed} to use a snapshot\n")
 
 
 def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[FileRecord]:

@@ -1,4 +1,4 @@
-"""The package tool that a command line starts."""
+"""The name of the program that a command line starts, however it is installed."""
 
 from __future__ import annotations
 
@@ -9,17 +9,15 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-_TOOLS = re.compile(r"pip|pip-compile|pip-sync|piptools|uvx?|poetry|pdm|pipenv|pex")
 _PYTHON = re.compile(r"python|pypy|graalpy", re.IGNORECASE)
 """A part of the name: it is `Python` on macOS, and there are `pythonw` and `platform-python`."""
 _STARTERS = frozenset({"safe_path.py", "__pip-runner__.py"})
 """The scripts with which dpip and pip start pip, in a Python of any name."""
 _IMPORT_OF_PIP = r"""\b(?:import|from)\s+pip\b|run_module\(\s*['"]pip['"]"""
-_SCRIPTS = {"__pip-runner__": "pip", "get-pip": "pip", "piptools": "pip-compile", "uvx": "uv"}
 
 
-def package_tool(command: Sequence[str]) -> str:
-    """Return the package tool that a command line starts, such as "pip" or "uv"; else ""."""
+def program_of(command: Sequence[str]) -> str:
+    """Return a name such as "pip" for `pip3.12`, or for `python -m pip`; "" if there is none."""
     arguments = iter(command)
     path = PurePath(next(arguments, ""))
     if _PYTHON.search(path.name) or any(PurePath(arg).name in _STARTERS for arg in command[1:2]):
@@ -29,15 +27,7 @@ def package_tool(command: Sequence[str]) -> str:
     # Nix has `.pip-wrapped`, and conda on Windows `pip-script.py`.
     name = re.sub(r"^\.|-wrapped$|(?:-script)?\.(?:exe|pyz?)$", "", name)
     # Besides `pip3.12`, Fedora and FreeBSD have `pip-3.12`, and users of pipx `poetry@1.8`.
-    name = re.sub(r"[-@]?\d[\d.]*$", "", name)
-    name = _SCRIPTS.get(name, name)
-    return name if _TOOLS.fullmatch(name) else ""
-
-
-def may_start(tool: str, command: Sequence[str]) -> bool:
-    """Return whether a command is a package tool, or may run it, as any script can."""
-    runs_others = "run" in command or any(PurePath(arg).stem == "uvx" for arg in command[:3])
-    return runs_others or package_tool(command) in {"", tool}
+    return re.sub(r"[-@]?\d[\d.]*$", "", name)
 
 
 def _script(arguments: Iterator[str]) -> str:

@@ -1,0 +1,59 @@
+"""What dpip knows about package tools, with a module for each of them.
+
+Other code finds a `Tool` by a command line, a file or a User-Agent, and asks for its properties.
+It compares no names, so that a new tool needs no change there.
+
+    >>> from pathlib import Path
+    >>> from dpip.tools import command_line, user_agent
+
+    >>> command_line(["python", "-m", "poetry", "lock"], Path.cwd(), {}).tool.lock_name
+    'poetry.lock'
+    >>> user_agent('uv/0.13.15 {"installer":{"subcommand":["uvx"]}}').only_installs
+    True
+
+To add a tool, write a subclass of `Tool` (`model.py`), and list it in `TOOLS` (`lookup.py`). The
+defaults are those of a program of which nothing is known, so they are on the safe side.
+
+The rest of dpip uses the names in `__all__`, and these modules. An import contract in
+import-contracts.toml keeps all others private.
+
+    files                           TOML files that may be missing or invalid
+    pip, uv, poetry, pdm, pipenv    for code that exists for one tool, such as a reader of its files
+    uv_settings                     the configuration that uv uses
+
+Each command imports all of this before it starts its tool. So nothing here does any work when it is
+imported, or needs a module that commands do without, such as `dataclasses`.
+"""
+
+from dpip.tools.lookup import (
+    TOOLS,
+    command_line,
+    format_of,
+    is_lock,
+    lock_files_of,
+    package_tool,
+    tool_of_file,
+    tool_of_lock,
+    tool_of_project,
+    user_agent,
+)
+from dpip.tools.model import CommandLine, IndexChoice, NamedIndex, Tool, UserAgent, option_values
+
+__all__ = [
+    "TOOLS",
+    "CommandLine",
+    "IndexChoice",
+    "NamedIndex",
+    "Tool",
+    "UserAgent",
+    "command_line",
+    "format_of",
+    "is_lock",
+    "lock_files_of",
+    "option_values",
+    "package_tool",
+    "tool_of_file",
+    "tool_of_lock",
+    "tool_of_project",
+    "user_agent",
+]

@@ -1,0 +1,66 @@
+"""Reads the files of tools. One that is missing or invalid counts as empty: its tool reports that.
+
+They may be a stranger's, so their size is limited, and no value is trusted to have its usual type.
+"""
+
+from __future__ import annotations
+
+import os
+import tomllib
+from contextlib import suppress
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
+PROJECT_FILE = "pyproject.toml"
+MAX_SIZE = 16 * 2**20
+"""Bytes. Real files have at most a few megabytes."""
+Table = dict[str, Any]
+
+
+def text_of(path: Path) -> str:
+    """Return the text of a regular file in UTF-8; empty if it cannot be read."""
+    with suppress(OSError, ValueError):
+        # Whatever is read from a pipe would be missing for the tool.
+        if path.is_file() and path.stat().st_size <= MAX_SIZE:
+            return path.read_bytes().decode("utf-8-sig")
+    return ""
+
+
+def read_toml(path: Path) -> Table:
+    """Return the contents of a TOML file, not to be changed; empty if it cannot be read."""
+    return _parsed(text) if (text := text_of(path)) else {}
+
+
+@lru_cache(16)
+def _parsed(text: str) -> Table:
+    # A command looks into a pyproject.toml a dozen times before it starts its tool.
+    with suppress(ValueError, RecursionError):
+        return tomllib.loads(text)
+    return {}
+
+
+def nearest(name: str, folder: Path) -> Path | None:
+    """Return the nearest file of a name in or above a folder."""
+    return next(filter(os.path.isfile, (each / name for each in (folder, *folder.parents))), None)
+
+
+def table(value: Any, *keys: str) -> Table:
+    """Return a table inside a TOML document; empty if it is missing or something else."""
+    for key in keys:
+        value = value.get(key) if isinstance(value, dict) else None
+    return value if isinstance(value, dict) else {}
+
+
+def array(document: Mapping[str, Any], *keys: str) -> list[Any]:
+    """Return an array inside a TOML document; empty if it is missing or something else."""
+    value = table(document, *keys[:-1]).get(keys[-1])
+    return value if isinstance(value, list) else []
+
+
+def rows(document: Mapping[str, Any], *keys: str) -> list[Table]:
+    """Return an array of tables inside a TOML document; empty if it is missing."""
+    return [row for row in array(document, *keys) if isinstance(row, dict)]

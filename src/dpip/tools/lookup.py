@@ -1,0 +1,105 @@
+"""The list of all tools, and how one is found: by a command line, a file or a User-Agent."""
+
+from __future__ import annotations
+
+from fnmatch import fnmatch
+from functools import lru_cache
+from typing import TYPE_CHECKING
+
+from dpip.base.system.programs import find_program
+from dpip.tools.files import PROJECT_FILE, read_toml, table
+from dpip.tools.hatch import HATCH
+from dpip.tools.model import CommandLine, Tool, UserAgent
+from dpip.tools.pdm import PDM
+from dpip.tools.pex import PEX
+from dpip.tools.pip import PIP
+from dpip.tools.pip_tools import PIP_COMPILE, PIP_SYNC
+from dpip.tools.pipenv import PIPENV
+from dpip.tools.poetry import POETRY
+from dpip.tools.programs import program_of
+from dpip.tools.uv import UV
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+    from pathlib import Path
+
+TOOLS: tuple[Tool, ...] = (UV, POETRY, PDM, PIP, PIPENV, PIP_COMPILE, PIP_SYNC, PEX, HATCH)
+"""If a project has the lock files of several, the first counts."""
+_UNKNOWN = Tool()
+_BY_PROGRAM = {program: tool for tool in TOOLS for program in tool.programs}
+_BY_AGENT = {agent: tool for tool in TOOLS for agent in tool.agents}
+
+
+def package_tool(argv: Sequence[str]) -> Tool:
+    """Return the tool that a command line starts. For other programs, `is_known` is false."""
+    return _BY_PROGRAM.get(program_of(argv), _UNKNOWN)
+
+
+def command_line(argv: Sequence[str], folder: Path, environ: Mapping[str, str]) -> CommandLine:
+    """Return a command line with its tool. `folder` is its working directory."""
+    return CommandLine(argv, folder, environ, package_tool(argv))
+
+
+def lock_files_of(command: CommandLine) -> list[Path] | None:
+    """Return all files into which any command may write URLs; None if that is unknown."""
+    if command.tool.is_known:
+        return command.tool.lock_files(command)
+    # As in `timeout 60 pip install six`. Such a program may also change the folder.
+    inner = (command_line(command.argv[at:], command.folder, command.environ) for at in (1, 2))
+    return [] if any(each.tool.lock_files(each) == [] for each in inner) else None
+
+
+@lru_cache(64)
+def user_agent(header: str) -> UserAgent:
+    """Return what a User-Agent header says about its client, which may be any program."""
+    name, slash, _ = header.partition("/")
+    if slash and name in _BY_AGENT:
+        return _BY_AGENT[name].user_agent(header)
+    return UserAgent(
+        _UNKNOWN,
+        is_mirror=header.startswith("bandersnatch"),
+        appends_blindly=header.startswith("Wget"),
+    )
+
+
+def format_of(filename: str) -> str:
+    """Return the format of a lock file by its name, such as "pylock.dev.toml"; "" if it is none."""
+    return tool_of_lock(filename).lock_format
+
+
+def is_lock(filename: str) -> bool:
+    """Return whether a name without its folder is that of a lock file which dpip can read."""
+    return bool(format_of(filename))
+
+
+def tool_of_lock(filename: str) -> Tool:
+    """Return the tool of a lock file that dpip can read. For other names, `is_known` is false."""
+    tools = (tool for tool in TOOLS for each in tool.lock_patterns if fnmatch(filename, each))
+    return next(tools, _UNKNOWN)
+
+
+def tool_of_file(path: Path, *, is_script: bool = False) -> Tool:
+    """Return the tool that installs a lock file, a project file, requirements or a script."""
+    if (tool := tool_of_lock(path.name)).is_known:
+        return tool
+    if is_script:
+        return UV
+    if path.name != PROJECT_FILE:
+        tools = (tool for tool in TOOLS if tool.install_command)
+        return next((tool for tool in tools if tool.project_file == path.name), PIP)
+    document = read_toml(path)
+    for tool in TOOLS:
+        if tool.is_configured_in(document):
+            return tool
+    is_package = "build-system" in document or path.with_name("setup.py").exists()
+    has_uv = "project" in document and find_program(UV.name)
+    return UV if UV.name in table(document, "tool") or has_uv or not is_package else PIP
+
+
+def tool_of_project(folder: Path) -> Tool:
+    """Return the tool that locks the pyproject.toml in a folder; by default, uv."""
+    document = read_toml(folder / PROJECT_FILE)
+    for tool in (each for each in TOOLS if each is not UV and each.project_file == PROJECT_FILE):
+        if tool.is_configured_in(document) or (folder / tool.lock_name).exists():
+            return tool
+    return UV

@@ -1,0 +1,304 @@
+"""The questions that dpip asks about a package tool, each with the answer for an unknown one."""
+
+from __future__ import annotations
+
+import os
+import re
+from enum import Enum, auto
+from itertools import pairwise
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from dpip.tools.files import nearest
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from dpip.base.invitation import Invitation
+    from dpip.tools.files import Table
+
+_PROJECT = re.compile(r"\0--(?:project|directory)[=\0]([^\0]{1,255})")
+
+
+class IndexChoice(Enum):
+    """How a tool chooses among several indexes; `features/prefetch/tool_indexes.py` has each."""
+
+    BEST_VERSION = auto()
+    BY_STRATEGY = auto()
+    BY_PRIORITY = auto()
+    BY_PATTERNS = auto()
+    ONE_SOURCE = auto()
+
+
+class NamedIndex(NamedTuple):
+    """An index that is configured for a tool."""
+
+    url: str
+    tool: str = ""
+    """Empty if it is not known."""
+    for_all_names: bool = False
+    """False if the user has chosen it for certain packages, or for one command."""
+    file_origin: str = ""
+    """Where a lock file says that its files are, such as "https://files.example"."""
+    name: str = ""
+    read_by: str = ""
+    """The tool in whose variables or configuration it was found."""
+
+
+class Tool:
+    """A package tool. Each has a subclass with one instance; this class is for other programs."""
+
+    name = ""
+    """As in messages. In capitals, its variables begin with it."""
+    manual = ""
+    """The URL of its documentation."""
+
+    # -- Its commands
+
+    programs: tuple[str, ...] = ()
+    """The names of its programs and modules, as `program_of` returns them."""
+    variables: Mapping[str, str] = {}
+    """What dpip adds to its environment."""
+    timeout_variables: tuple[str, ...] = ()
+    """The variables with the seconds for which it waits for data."""
+    index_variables: tuple[str, ...] = ()
+    """The variables with URLs of indexes."""
+    is_set_up = False
+    """Whether `dpip setup` always makes it use the node."""
+    needs_dpip_run = False
+    """Whether `dpip doctor` says that it uses the node only under `dpip run`."""
+    needs_mirror_plugin = False
+    """Whether no setting of its own can replace the public index."""
+    runs_as_module = False
+    """Whether it is started with `python -m`, and has to be told where to install."""
+    takes_pip_options = False
+    """Whether all options of its commands are those of pip."""
+    reads_pip_settings = False
+    reads_uv_settings = False
+    reads_pdm_settings = False
+    copies_pip_settings = False
+    """Whether it writes pip's index into its files, where the node must not appear."""
+    loses_certificates_with_ca_bundle = False
+    """Whether REQUESTS_CA_BUNDLE makes it forget its client certificates."""
+
+    # -- Its requests; see also `UserAgent`
+
+    agents: tuple[str, ...] = ()
+    """The names before the slash in its User-Agent."""
+    locks_the_asked_index = False
+    """Whether its lock names the index that it has asked, and never one that this one mirrors."""
+    uses_proxy_indexes = False
+    """Whether it may ask the node in the place of a host, and accepts only that host's links."""
+    chooses_version_before_hash = False
+    """Whether it takes the best version even if that has none of the required hashes."""
+    prefers_unyanked = False
+    """Whether it takes a yanked file only if no other one will do."""
+    prefers_unyanked_in_installs = False
+    """The same, but only known for one run of its `install`: other tools have its User-Agent."""
+    quotes_yank_reasons = False
+    """Whether it says why a release is yanked if it finds no other."""
+    trusts_cached_pages = False
+    """Whether it installs from its cache without any request while a page is fresh there."""
+    ignores_login_errors = False
+    """Whether it goes on to the next index after status 401."""
+
+    # -- Its lock files
+
+    lock_name = ""
+    """The lock file of a project."""
+    lock_patterns: tuple[str, ...] = ()
+    """Patterns for the names of all its lock files, if dpip can read them."""
+    lock_format = ""
+    """What `resolver/formats/lock_parser.py` calls their format."""
+    always_reads_lock = False
+    """Whether all its commands work on the project, and dpip reads that lock file for them."""
+    lock_has_urls = True
+    """Whether the lock file has the URLs of files."""
+    lock_names_indexes = True
+    """False if locked packages are looked for on all indexes of the project."""
+    are_lock_indexes_known = True
+    """Whether dpip finds all indexes that the packages of a lock file may come from."""
+    lock_omits_project = False
+    """Whether it installs the project itself, although the lock file does not list that."""
+    locks_again = False
+    """Whether an install updates the lock file if the project has changed."""
+
+    # -- Its projects
+
+    project_file = ""
+    """The file that describes a project; empty if it only installs what it is given."""
+    index_tables: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    """The names of files with an array of indexes, each with the keys that lead to it."""
+    expands_index_urls = False
+    """Whether it replaces `${NAME}` in the URLs of those indexes."""
+    index_choice = IndexChoice.BEST_VERSION
+    install_command = ""
+    """The subcommand that installs a project; empty if `dpip prefetch` cannot read those."""
+    install_command_for_lock = ""
+    """The one for a project with a lock file, if that is another."""
+    options_for_everything: tuple[str, ...] = ()
+    """The options of that subcommand for all extras and groups."""
+    package_switch = ""
+    """The key in its table of pyproject.toml that says whether the project is built."""
+    keys_that_fetch_more: tuple[tuple[str, ...], ...] = ()
+    """Keys in that table with which an install needs more than the lock file has."""
+    manages_pythons = False
+    """Whether it installs Pythons, and ignores an active environment."""
+    names_python_in_project = False
+    """Whether its project file chooses the version of Python, by `python_version`."""
+
+    @property
+    def is_known(self) -> bool:
+        """False for a program that is no package tool. It may start any, as make does."""
+        return bool(self.name)
+
+    def __repr__(self) -> str:
+        return f"<tool {self.name!r}>"
+
+    def user_agent(self, header: str) -> UserAgent:
+        """Return what the whole User-Agent header says, which begins with one of its `agents`."""
+        return UserAgent(self, locks_all_files=bool(self.lock_name))
+
+    def uses_project(self, command: CommandLine) -> bool:
+        """Return whether one of its commands may read the project and its lock file."""
+        return bool(self.project_file)
+
+    def lock_files(self, command: CommandLine) -> list[Path] | None:
+        """Return all files into which one of its commands may write URLs; None if that is unknown.
+
+        They need not exist.
+        """
+        # Without a lock file here, an option may have sent the tool to another folder.
+        path = nearest(self.lock_name, command.project) if self.project_file else None
+        return [path] if path else None
+
+    def index_role(self, row: Table, position: int) -> tuple[bool, bool]:
+        """Return two facts about a row of its `index_tables`, whose `position` counts from 0.
+
+        They say whether the index is only for the packages that name it, and whether it replaces
+        the default index.
+        """
+        return False, False
+
+    # The next six are asked for any command, because one tool may start another.
+
+    def indexes(self, command: CommandLine) -> Iterable[NamedIndex]:
+        """Return the indexes that it may use besides those of `index_tables` and of variables."""
+        return ()
+
+    def trusted_hosts(self, command: CommandLine) -> list[str]:
+        """Return each `host` or `host:port` of which it would accept any certificate."""
+        return []
+
+    def client_certificate(self, command: CommandLine) -> str:
+        """Return the path of the certificate that it would show to all hosts, or ""."""
+        return ""
+
+    def has_own_certificates(self, command: CommandLine) -> bool:
+        """Return whether it has certificates with which the node cannot connect in its place."""
+        return False
+
+    def own_proxy(self, command: CommandLine, scripts: Mapping[Path, Table]) -> Path | str | None:
+        """Return the file, option or variable that gives it a proxy which overrides dpip's.
+
+        `scripts` has the inline metadata of the command's scripts.
+        """
+        return None
+
+    def environments(self, command: CommandLine) -> Iterable[Path]:
+        """Return where it may have installed, besides `.venv` and the folders that are named."""
+        return ()
+
+    # The rest is about the project in a folder.
+
+    def is_configured_in(self, pyproject: Table) -> bool:
+        """Return whether a pyproject.toml shows that no other tool installs its project."""
+        return False
+
+    def default_indexes(self, folder: Path, environ: Mapping[str, str]) -> list[Any]:
+        """Return the settings for the index that it asks last, by priority. Some may be empty."""
+        return []
+
+    def settings_beside(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
+        """Return its settings for installing a file, except those that are read with that file."""
+        return {}
+
+    def may_confuse_sources(self, pyproject: Table, team: Invitation) -> bool:
+        """Return whether a project that names a team's index asks others for private names, too."""
+        return False
+
+    def how_to_name_index(self, team: Invitation) -> str:
+        """Return how a project names the index of a team, as a part of a sentence."""
+        return f"add {team.private_url} to its indexes"
+
+
+class UserAgent(NamedTuple):
+    """What the User-Agent of a request says about its client. The defaults are for any program."""
+
+    tool: Tool
+    only_installs: bool = False
+    """It is known to write the URLs that it gets into no file."""
+    takes_any_source: bool = False
+    """It keeps no lock file, so the node may answer for another index than it has asked."""
+    locks_all_files: bool = False
+    """It may write all files of a release into a lock file, so it needs them even in an outage."""
+    needs_files: bool = False
+    """It needs the files on a page, and not only the versions, and may write their URLs."""
+    builds: bool = False
+    """It may need pages for build requirements, even if its lock file is current."""
+    skips_placeholders: bool = False
+    """It goes on to other versions after a wheel whose metadata has a wrong name."""
+    is_mirror: bool = False
+    """It asks about all projects."""
+    appends_blindly: bool = False
+    """If it asks for the rest of a file and gets all of it, it keeps the beginning that it has."""
+
+
+class CommandLine:
+    """A command line, with the folder and the variables with which it is about to run.
+
+    `tool` is the one that it starts; `command_line` finds that.
+    """
+
+    def __init__(
+        self, argv: Sequence[str], folder: Path, environ: Mapping[str, str], tool: Tool
+    ) -> None:
+        self.argv = argv
+        self.folder = folder
+        self.environ = environ
+        self.tool = tool
+        self.project = project_folder(argv, folder)
+
+    @property
+    def uses_project(self) -> bool:
+        """Whether it may install from the project in its folder, and from its lock file."""
+        # A program such as make may run `uv sync`.
+        return self.tool.uses_project(self) or not self.tool.is_known
+
+    def values(self, *options: str) -> list[str]:
+        """Return the values of options, see `option_values`."""
+        return [*option_values(self.argv, *options)]
+
+    def begins_with(self, *programs: str) -> bool:
+        """Return whether a program is among its first arguments, as in `timeout 60 pdm sync`."""
+        return any(Path(arg).stem in programs for arg in self.argv[:3])
+
+    def may_start(self, tool: Tool) -> bool:
+        """Return whether it is a command of a tool, or may run that, as any script can."""
+        runs_others = "run" in self.argv or self.begins_with("uvx")
+        return runs_others or self.tool is tool or not self.tool.is_known
+
+
+def option_values(command: Sequence[str], *options: str) -> Iterator[str]:
+    """Yield the values of options in a command. An argument may be a command too, for `sh -c`."""
+    for argv in (command, " ".join(command).split()):
+        for arg, following in pairwise((*argv, "")):
+            name, equals, value = arg.partition("=")
+            if name in options and (value := value if equals else following):
+                yield value
+
+
+def project_folder(command: Sequence[str], folder: Path) -> Path:
+    """Return the folder where a command looks for its project."""
+    named = _PROJECT.search("\0".join(command))
+    return Path(os.path.normpath(folder / named[1])) if named else folder

@@ -1,0 +1,128 @@
+"""pdm."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.http.urls import index_root
+from dpip.tools.files import PROJECT_FILE, Table, read_toml, rows, table
+from dpip.tools.model import CommandLine, IndexChoice, NamedIndex, Tool, UserAgent
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from dpip.base.invitation import Invitation
+
+_SOURCES = ("tool", "pdm", "source")
+_OWN_FILE = "pdm.toml"
+
+
+class _Pdm(Tool):
+    name = "pdm"
+    manual = "https://pdm-project.org/latest/usage/config/"
+
+    programs = ("pdm",)
+    timeout_variables = ("PDM_REQUEST_TIMEOUT",)
+    index_variables = ("PDM_PYPI_URL",)
+    needs_dpip_run = True
+    reads_pdm_settings = True
+    # It also reads SSL_CERT_FILE, so it does not need that variable.
+    loses_certificates_with_ca_bundle = True
+
+    agents = ("pdm", "unearth")
+
+    lock_name = "pdm.lock"
+    lock_patterns = (lock_name,)
+    lock_format = "pdm"
+    always_reads_lock = True
+    lock_names_indexes = False
+    lock_omits_project = True
+    locks_again = True
+
+    project_file = PROJECT_FILE
+    index_tables = ((PROJECT_FILE, _SOURCES),)
+    expands_index_urls = True
+    index_choice = IndexChoice.BY_PATTERNS
+    install_command = "install"
+    options_for_everything = ("--group=:all",)
+    package_switch = "distribution"
+    keys_that_fetch_more = (
+        *(("plugins",), ("options",)),
+        *(("scripts", "pre_install"), ("scripts", "post_install")),
+    )
+
+    def user_agent(self, header: str) -> UserAgent:
+        # unearth is its library for finding files, which other programs use too.
+        return UserAgent(self, locks_all_files=header.startswith("pdm/"))
+
+    def lock_files(self, command: CommandLine) -> list[Path] | None:
+        if "sync" in command.argv:
+            return []
+        if named_locks(command) or command.environ.get("PDM_LOCKFILE"):
+            return None
+        return super().lock_files(command)
+
+    def index_role(self, row: Table, position: int) -> tuple[bool, bool]:
+        return False, row.get("name") == "pypi"
+
+    def indexes(self, command: CommandLine) -> Iterator[NamedIndex]:
+        if command.may_start(self):
+            for source in pdm_sources(command.project, command.environ):
+                for_all_names = not source.get("include_packages")
+                yield NamedIndex(str(source.get("url")), self.name, for_all_names)
+
+    def has_own_certificates(self, command: CommandLine) -> bool:
+        if not command.begins_with(self.name):
+            return False
+        sources = pdm_sources(command.folder, command.environ)
+        return any({"client_cert", "ca_certs"} & source.keys() for source in sources)
+
+    def is_configured_in(self, pyproject: Table) -> bool:
+        # These two tables belong to the build backend, which a project of any tool may have.
+        return bool(table(pyproject, "tool", "pdm").keys() - {"build", "version"})
+
+    def default_indexes(self, folder: Path, environ: Mapping[str, str]) -> list[Any]:
+        sources = rows(read_toml(folder / PROJECT_FILE), *_SOURCES)
+        named = [row.get("url") for row in sources if row.get("name") == "pypi"]
+        configured = [source.get("url") for source in pdm_sources(folder, environ)]
+        return [*named, environ.get("PDM_PYPI_URL"), *configured[:1]]
+
+    def settings_beside(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
+        own = path.with_name(_OWN_FILE)
+        return {own: read_toml(own)}
+
+    def may_confuse_sources(self, pyproject: Table, team: Invitation) -> bool:
+        # It ignores the errors of a source, so it must have none but the team's.
+        urls = {str(row.get("name")): str(row.get("url")) for row in rows(pyproject, *_SOURCES)}
+        of_team = {index_root(team.private_url), index_root(team.index_url)}
+        return "pypi" not in urls or not of_team.issuperset(map(index_root, urls.values()))
+
+    def how_to_name_index(self, team: Invitation) -> str:
+        return (
+            f'give pyproject.toml only one [[tool.pdm.source]], with name = "pypi" and'
+            f' url = "{team.index_url}"'
+        )
+
+
+PDM = _Pdm()
+
+
+def named_locks(command: CommandLine) -> list[str]:
+    """Return the paths that a command gives to pdm in the place of pdm.lock."""
+    return command.values("-L", "--lockfile")
+
+
+def pdm_documents(folder: Path, environ: Mapping[str, str]) -> list[Table]:
+    """Return pdm's own configuration: that of the user, then that of the project in a folder."""
+    import platformdirs  # noqa: PLC0415 - most commands do without it
+
+    of_user = environ.get("PDM_CONFIG_FILE") or platformdirs.user_config_path("pdm") / "config.toml"
+    return [read_toml(Path(of_user)), read_toml(folder / _OWN_FILE)]
+
+
+def pdm_sources(folder: Path, environ: Mapping[str, str]) -> Iterator[Table]:
+    """Yield the tables of indexes in pdm's own configuration."""
+    for document in pdm_documents(folder, environ):
+        default = table(document, "pypi")
+        yield from (each for each in (default, *default.values()) if isinstance(each, dict))

@@ -1,0 +1,90 @@
+"""poetry."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.http.urls import index_root
+from dpip.tools.files import PROJECT_FILE, Table, read_toml, rows, table
+from dpip.tools.model import CommandLine, IndexChoice, Tool
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from dpip.base.invitation import Invitation
+
+_SOURCES = ("tool", "poetry", "source")
+
+
+class _Poetry(Tool):
+    name = "poetry"
+    manual = "https://python-poetry.org/docs/repositories/"
+
+    programs = ("poetry",)
+    timeout_variables = ("POETRY_REQUESTS_TIMEOUT",)
+    needs_mirror_plugin = True
+
+    agents = ("poetry",)
+    ignores_login_errors = True
+
+    lock_name = "poetry.lock"
+    lock_patterns = (lock_name,)
+    lock_format = "poetry"
+    always_reads_lock = True
+    lock_has_urls = False
+    lock_omits_project = True
+
+    project_file = PROJECT_FILE
+    index_tables = ((PROJECT_FILE, _SOURCES),)
+    index_choice = IndexChoice.BY_PRIORITY
+    install_command = "install"
+    options_for_everything = ("--all-extras", "--all-groups")
+    package_switch = "package-mode"
+    keys_that_fetch_more = (("requires-plugins",), ("build-constraints",))
+
+    def index_role(self, row: Table, position: int) -> tuple[bool, bool]:
+        return row.get("priority") == "explicit", row.get("priority") == "default"
+
+    def has_own_certificates(self, command: CommandLine) -> bool:
+        if any(name.startswith("POETRY_CERTIFICATES_") for name in command.environ):
+            return True
+        return command.begins_with(self.name) and bool(
+            table(read_toml(poetry_folder(command.environ) / "auth.toml"), "certificates")
+        )
+
+    def is_configured_in(self, pyproject: Table) -> bool:
+        return self.name in table(pyproject, "tool")
+
+    def settings_beside(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
+        own = path.with_name("poetry.toml")
+        return {own: read_toml(own)}
+
+    def may_confuse_sources(self, pyproject: Table, team: Invitation) -> bool:
+        priorities = {
+            index_root(str(row.get("url"))): row.get("priority", "primary")
+            for row in rows(pyproject, *_SOURCES)
+            if row.get("priority") != "explicit"
+        }
+        primary = [url for url, priority in priorities.items() if priority != "supplemental"]
+        if primary == [index_root(team.index_url)]:
+            # Without a token, `/simple/` answers 404 for a private name.
+            return len(priorities) > 1
+        return primary != [index_root(team.private_url)]
+
+    def how_to_name_index(self, team: Invitation) -> str:
+        return (
+            f"run `poetry source add team {team.private_url}`, and make every other source"
+            " supplemental, as with `poetry source add --priority supplemental PyPI`"
+        )
+
+
+POETRY = _Poetry()
+
+
+def poetry_folder(environ: Mapping[str, str]) -> Path:
+    """Return the folder with the configuration of poetry for this user."""
+    import platformdirs  # noqa: PLC0415 - most commands do without it
+
+    usual = platformdirs.user_config_dir("pypoetry", appauthor=False, roaming=True)
+    return Path(environ.get("POETRY_CONFIG_DIR") or usual)

@@ -1,0 +1,220 @@
+"""uv. `uv_commands.py` has its subcommands, and `uv_settings.py` its configuration."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+from dpip.tools.files import PROJECT_FILE, Table, rows, table
+from dpip.tools.model import CommandLine, IndexChoice, Tool, UserAgent
+from dpip.tools.uv_commands import SUBCOMMANDS, UNKNOWN, parse
+from dpip.tools.uv_settings import (
+    PROGRAMS,
+    possible_folders,
+    project_of,
+    readings,
+    settings_of_uv,
+    workspace_root,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping
+
+    from dpip.base.invitation import Invitation
+
+SYNC_DOWNLOADS = 16
+"""Files that `uv sync` downloads at a time through the proxy."""
+_DOWNLOADS = "UV_CONCURRENT_DOWNLOADS"
+
+
+class _Uv(Tool):
+    name = "uv"
+    manual = "https://docs.astral.sh/uv/concepts/indexes/"
+
+    programs = PROGRAMS
+    timeout_variables = ("UV_HTTP_TIMEOUT",)
+    index_variables = ("UV_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL", "UV_DEFAULT_INDEX")
+    is_set_up = True
+    reads_uv_settings = True
+
+    agents = ("uv",)
+    locks_the_asked_index = True
+    uses_proxy_indexes = True
+    chooses_version_before_hash = True
+    prefers_unyanked = True
+    quotes_yank_reasons = True
+
+    lock_name = "uv.lock"
+    lock_patterns = (lock_name, "*.py.lock")
+    lock_format = "uv"
+    locks_again = True
+
+    project_file = PROJECT_FILE
+    index_tables = (("uv.toml", ("index",)), (PROJECT_FILE, ("tool", "uv", "index")))
+    index_choice = IndexChoice.BY_STRATEGY
+    install_command = "sync"
+    options_for_everything = ("--all-packages", "--all-extras", "--all-groups")
+    package_switch = "package"
+    manages_pythons = True
+
+    def user_agent(self, header: str) -> UserAgent:
+        named = re.search(r'"subcommand":\[([^\]]{0,100})', header)
+        if named is None:
+            # Older versions do not name it.
+            return UserAgent(self, skips_placeholders=True)
+        subcommand = " ".join(re.findall(r'"([^"]*)"', named[1]))
+        effect = SUBCOMMANDS.get(subcommand, UNKNOWN)
+        return UserAgent(
+            self,
+            only_installs=not effect.writes_urls,
+            # Like pip-compile, this one mostly writes a requirements file, which has no URLs.
+            takes_any_source=not effect.writes_urls or subcommand == "pip compile",
+            locks_all_files=effect.writes_urls,
+            needs_files=effect.needs_files,
+            builds=effect.builds,
+            skips_placeholders=True,
+        )
+
+    def uses_project(self, command: CommandLine) -> bool:
+        return parse(command.argv).group not in {"pip", "tool"}
+
+    def lock_files(self, command: CommandLine) -> list[Path] | None:
+        call = parse(command.argv)
+        if not call.subcommand:
+            return None
+        if not SUBCOMMANDS[call.subcommand].writes_urls:
+            return []
+        project = project_of(call, command.folder, command.environ)
+        if call.subcommand in {"pip compile", "export"}:
+            # Of their formats, only requirements.txt is known to have no URLs.
+            settings = settings_of_uv(command.argv, command.folder, command.environ)
+            chosen = " ".join((*call.arguments, str(settings.value("pip", "output-file"))))
+            if re.search(r"pylock|--format[= ](?!requirements)", chosen):
+                return None
+        # A script has a lock file only if somebody has asked for one.
+        scripts = dict.fromkeys((call.target, *command.values("--script")))
+        bases = possible_folders(command.argv, command.folder, command.environ)
+        paths = [base / f"{script}.lock" for base in bases for script in scripts if script]
+        return [*paths, (workspace_root(project) or project) / self.lock_name]
+
+    def index_role(self, row: Table, position: int) -> tuple[bool, bool]:
+        return bool(row.get("explicit")), bool(row.get("default"))
+
+    def trusted_hosts(self, command: CommandLine) -> list[str]:
+        named = command.values("--trusted-host") + command.values("--allow-insecure-host")
+        named += command.environ.get("UV_INSECURE_HOST", "").split()
+        settings = settings_of_uv(command.argv, command.folder, command.environ)
+        return [*_hosts([*named, *map(str, settings.joined("allow-insecure-host"))])]
+
+    def client_certificate(self, command: CommandLine) -> str:
+        return command.environ.get("SSL_CLIENT_CERT", "")
+
+    def own_proxy(self, command: CommandLine, scripts: Mapping[Path, Table]) -> Path | str | None:
+        if not command.may_start(self):
+            return None
+        own = parse(command.argv).arguments if command.tool is self else ()
+        names = [arg.partition("=")[0] for arg in own if arg.startswith("--")]
+        names += [name for name, text in command.environ.items() if name.startswith("UV_") and text]
+        if name := next(filter(_is_about_proxy, names), None):
+            return name
+        files: dict[Path, Table] = {}
+        for settings in readings(command.argv, command.folder, command.environ):
+            files |= settings.files
+        files |= {path: table(each, "tool", "uv") for path, each in scripts.items()}
+        return next((path for path, each in files.items() if _names_proxy(each)), None)
+
+    def environments(self, command: CommandLine) -> list[Path]:
+        if command.tool is not self:
+            return []
+        parts = (part for arg in command.argv for part in arg.split("=", 1))
+        return named_tools(parts, command.environ)
+
+    def default_indexes(self, folder: Path, environ: Mapping[str, str]) -> list[Any]:
+        named: list[Any] = [environ.get("UV_DEFAULT_INDEX", "").rpartition("=")[2]]
+        named += [environ.get("UV_INDEX_URL")]
+        for document in settings_of_uv((), folder, environ).files.values():
+            named += [row.get("url") for row in rows(document, "index") if row.get("default")]
+            named += [document.get("index-url")]
+        return named
+
+    def settings_beside(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
+        folder = path.absolute().parent
+        # A project is read with the settings of its workspace.
+        read = {folder, workspace_root(folder) if path.name == PROJECT_FILE else None}
+        files = settings_of_uv((), folder, environ).files
+        return {each: settings for each, settings in files.items() if each.parent not in read}
+
+    def how_to_name_index(self, team: Invitation) -> str:
+        return (
+            f'add [[tool.uv.index]] with name = "team" and url = "{team.private_url}" to'
+            " pyproject.toml, without `explicit`"
+        )
+
+
+UV = _Uv()
+
+
+def fewer_downloads(command: CommandLine) -> dict[str, str]:
+    """Return the variable that limits the downloads of `uv sync`, unless the user has a limit.
+
+    uv reaches an index over one connection, with HTTP/2. Through the proxy it would open fifty, and
+    the node as many to the index. Their handshakes take longer than the files of most projects.
+    """
+    if command.tool is not UV or parse(command.argv).subcommand not in {"sync", "pip sync"}:
+        return {}
+    # To resolve, uv needs many small pages, and those do gain from more connections.
+    if _DOWNLOADS in command.environ or not (command.project / UV.lock_name).exists():
+        return {}
+    settings = settings_of_uv(command.argv, command.folder, command.environ)
+    return {} if settings.value("concurrent-downloads") else {_DOWNLOADS: str(SYNC_DOWNLOADS)}
+
+
+def uv_tools(environ: Mapping[str, str]) -> Path:
+    """Return the folder with the environments of `uv tool install`."""
+    data = environ.get("XDG_DATA_HOME") or environ.get("APPDATA") or "~/.local/share"
+    return Path(environ.get("UV_TOOL_DIR") or Path(data, "uv", "tools").expanduser())
+
+
+def named_tools(arguments: Iterable[str], environ: Mapping[str, str]) -> list[Path]:
+    """Return the environments of the installed tools that arguments name, as `Ruff==1.0` does."""
+    names = {re.sub(r"[-_.]+", "-", re.split(r"[^\w.-]", arg)[0]).lower() for arg in arguments}
+    with contextlib.suppress(OSError):
+        return [folder for folder in uv_tools(environ).glob("*") if folder.name in names]
+    return []
+
+
+def mentions_uv(arguments: Iterable[str]) -> bool:
+    """Return whether any of these arguments is uv or uvx."""
+    return any(Path(arg).stem in PROGRAMS for arg in arguments)
+
+
+def mentions_uv_run(arguments: Iterable[str]) -> bool:
+    """Return whether arguments have `uv run`, `uv tool run` or `uvx` among them."""
+    words = {Path(arg).stem for arg in arguments}
+    return "uvx" in words or {"uv", "run"} <= words
+
+
+def _hosts(strings: Iterable[str]) -> Iterator[str]:
+    """Yield `host` or `host:port` for values that may also be URLs."""
+    for text in strings:
+        with contextlib.suppress(ValueError):
+            # uv limits a URL to its scheme.
+            if not text.startswith("http://"):
+                yield urlsplit(text).netloc if "://" in text else text
+
+
+def _names_proxy(document: Table) -> bool:
+    """Return whether a configuration file of uv has a proxy, so that uv ignores the variables."""
+    # `no-proxy` only limits the proxies in uv's own settings.
+    return any(_is_about_proxy(key) for key in document if key != "no-proxy")
+
+
+def _is_about_proxy(name: str) -> bool:
+    """uv gains settings too often to list the safe ones, so a new one is judged by its name.
+
+    A proxy index is an index like any other, and is reached through the proxy of dpip.
+    """
+    return "proxy" in name.lower() and "index" not in name.lower()

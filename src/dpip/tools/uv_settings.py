@@ -1,0 +1,180 @@
+"""The configuration files that uv uses. Tests compare this with the real uv.
+
+uv takes its settings from up to three files, in this order of priority:
+
+1. The nearest uv.toml, or else pyproject.toml with `[tool.uv]`. In a workspace, the search begins
+   at the root, so that a member's own table has no effect. `uv tool` and `uvx` skip this file.
+2. The uv.toml of the user.
+3. That of the system.
+
+`--config-file` replaces all three, and `--no-config` turns them off.
+https://docs.astral.sh/uv/concepts/configuration-files/
+
+`settings_of_uv` is for decisions that must agree with uv. Where it is harmless to find too much and
+harmful to miss something, callers use `possible_settings`.
+"""
+
+from __future__ import annotations
+
+import os
+from fnmatch import fnmatch
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from dpip.base.system.places import uv_configuration
+from dpip.tools.files import PROJECT_FILE, Table, array, nearest, read_toml, rows, table
+from dpip.tools.model import option_values
+from dpip.tools.programs import program_of
+from dpip.tools.uv_commands import UvCall, parse
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+PROGRAMS = ("uv", "uvx")
+_DIRECTORY = ("--directory", "UV_WORKING_DIR", "UV_WORKING_DIRECTORY")
+_PROJECT = ("--project", "UV_PROJECT")
+
+
+class UvSettings(NamedTuple):
+    """The tables with settings for uv by their files, those first that have priority."""
+
+    files: dict[Path, Table]
+
+    def value(self, *keys: str) -> Any:
+        """Return a single value, such as that of `"pip", "index-strategy"`; None if it is unset."""
+        values = (table(each, *keys[:-1]).get(keys[-1]) for each in self.files.values())
+        return next((value for value in values if value is not None), None)
+
+    def joined(self, key: str) -> list[Any]:
+        """Return an array such as "find-links", for which uv joins those of all files."""
+        return [item for each in self.files.values() for item in array(each, key)]
+
+    @property
+    def indexes(self) -> list[Table]:
+        """The rows of "index"."""
+        return [row for each in self.files.values() for row in rows(each, "index")]
+
+
+def settings_of_uv(argv: Sequence[str], folder: Path, environ: Mapping[str, str]) -> UvSettings:
+    """Return the settings that uv has for a command line, in a working directory.
+
+    Without `argv`, they are those of `uv sync`. In the command line of another program, such as
+    `sh -c`, each option of uv counts as one for the uv that it starts.
+    """
+    return _settings(parse(argv) if _is_uv(argv) else UvCall("", argv), folder, environ)
+
+
+def readings(argv: Sequence[str], folder: Path, environ: Mapping[str, str]) -> list[UvSettings]:
+    """Return the settings of a command's uv, and those of a second uv if it runs a program.
+
+    An option among the arguments of that program may be for uv or not, as in `uvx tox --no-config`.
+    """
+    own = settings_of_uv(argv, folder, environ)
+    runs_program = _is_uv(argv) and parse(argv).target
+    return [own, _settings(UvCall("", argv), folder, environ)] if runs_program else [own]
+
+
+def possible_settings(argv: Sequence[str], folder: Path, environ: Mapping[str, str]) -> UvSettings:
+    """Return every file that might apply to a command. A script may run uv with other options."""
+    files: dict[Path, Table] = {}
+    plain = settings_of_uv((), folder, {**environ, "UV_NO_CONFIG": ""})
+    for each in (*readings(argv, folder, environ), plain):
+        files |= each.files
+    projects = (nearest(PROJECT_FILE, each) for each in possible_folders(argv, folder, environ))
+    for path in filter(None, projects):
+        # The table of a workspace's member has no settings, but may have indexes for its sources.
+        files.setdefault(path, table(read_toml(path), "tool", "uv"))
+    return UvSettings(files)
+
+
+def possible_folders(argv: Sequence[str], folder: Path, environ: Mapping[str, str]) -> list[Path]:
+    """Return `folder`, and all to which options or variables may send a command's uv."""
+    bases = [folder]
+    for option, *variables in (_DIRECTORY, _PROJECT):
+        names = (*option_values(argv, option, *variables), *map(environ.get, variables))
+        bases += [Path(os.path.normpath(base / name)) for base in bases for name in names if name]
+    return list(dict.fromkeys(bases))
+
+
+def project_of(call: UvCall, folder: Path, environ: Mapping[str, str]) -> Path:
+    """Return the folder in which uv begins to look for its project."""
+    working = folder.absolute() / _named(call, environ, *_DIRECTORY)
+    if named := _named(call, environ, *_PROJECT):
+        project = working / named
+        project = project.parent if project.name == PROJECT_FILE else project
+    elif call.subcommand == "run" and call.target.endswith((".py", ".pyw")):
+        project = (working / call.target).parent
+    else:
+        project = working
+    return Path(os.path.normpath(project))
+
+
+def workspace_root(folder: Path) -> Path | None:
+    """Return the root of the workspace that a folder is in. A single project is its own root."""
+    if (path := nearest(PROJECT_FILE, folder)) is None:
+        return None
+    project, own = path.parent, table(read_toml(path), "tool", "uv")
+    if own.get("managed") is False:
+        return None
+    if "workspace" in own:
+        return project
+    if "project" not in read_toml(path):
+        return None
+    # Only the next pyproject.toml counts: the examples inside a member are no members.
+    if above := nearest(PROJECT_FILE, project.parent):
+        workspace = table(read_toml(above), "tool", "uv", "workspace")
+        member = project.relative_to(above.parent)
+        members, excluded = (
+            [os.path.normpath(str(each)) for each in array(workspace, key)]
+            for key in ("members", "exclude")
+        )
+        is_listed = any(_is_member(member, pattern) for pattern in members)
+        if is_listed and not any(fnmatch(str(member), pattern) for pattern in excluded):
+            return above.parent
+    return project
+
+
+def _is_member(project: Path, pattern: str) -> bool:
+    # Unlike in "exclude", a single star stands for one folder only.
+    has_depth = "**" in pattern or len(Path(pattern).parts) == len(project.parts)
+    spellings = {pattern, pattern.replace(f"**{os.sep}", "")}
+    return has_depth and any(fnmatch(str(project), each) for each in spellings)
+
+
+def _settings(call: UvCall, folder: Path, environ: Mapping[str, str]) -> UvSettings:
+    if name := _named(call, environ, "--config-file", "UV_CONFIG_FILE"):
+        path = folder / _named(call, environ, *_DIRECTORY) / name
+        return UvSettings({path: read_toml(path)})
+    if "--no-config" in call.arguments or _is_on(environ, "UV_NO_CONFIG"):
+        return UvSettings({})
+    files = {}
+    if call.group not in {"tool", "self"}:
+        project = project_of(call, folder, environ)
+        files = _nearest_settings(workspace_root(project) or project)
+    for scope in ("user",) if _is_on(environ, "UV_NO_SYSTEM_CONFIG") else ("user", "global"):
+        path = uv_configuration(scope, environ)
+        files[path] = read_toml(path)
+    return UvSettings(files)
+
+
+def _nearest_settings(folder: Path) -> dict[Path, Table]:
+    for parent in (folder, *folder.parents):
+        # Even an empty uv.toml or an empty table ends the search.
+        if os.path.isfile(path := parent / "uv.toml"):  # noqa: PTH113 - it raises no error
+            return {path: read_toml(path)}
+        if "uv" in (tools := table(read_toml(path := parent / PROJECT_FILE), "tool")):
+            return {path: table(tools, "uv")}
+    return {}
+
+
+def _named(call: UvCall, environ: Mapping[str, str], option: str, *variables: str) -> str:
+    values = (*option_values(call.arguments, option), *map(environ.get, variables))
+    return next(filter(None, values), "")
+
+
+def _is_on(environ: Mapping[str, str], variable: str) -> bool:
+    return environ.get(variable, "").lower() in {"1", "true", "t", "yes", "y", "on"}
+
+
+def _is_uv(argv: Sequence[str]) -> bool:
+    return program_of(argv) in PROGRAMS

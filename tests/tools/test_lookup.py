@@ -1,0 +1,83 @@
+"""A tool is found by its User-Agent, and says into which files a command may write URLs."""
+
+from __future__ import annotations
+
+import doctest
+from pathlib import Path
+
+import pytest
+
+import dpip.tools
+from dpip.tools import TOOLS, command_line, lock_files_of, user_agent
+
+
+def test_the_example() -> None:
+    failed, attempted = doctest.testmod(dpip.tools)
+    assert attempted
+    assert not failed
+
+
+def test_each_tool_has_a_manual_and_names_of_its_own() -> None:
+    assert all(tool.manual.startswith("https://") for tool in TOOLS)
+    for kind in ("programs", "agents", "lock_patterns"):
+        names = [name for tool in TOOLS for name in getattr(tool, kind)]
+        assert len(names) == len(set(names))
+
+
+@pytest.mark.parametrize(
+    ("header", "tool", "properties"),
+    [
+        ('pip/26.3 {"ci":null}', "pip", "only_installs takes_any_source skips_placeholders"),
+        ('pip/23.1.2 {"ci":null}', "pip", "only_installs takes_any_source"),
+        ('pip/26.3 {"user_data":"pipenv"}', "pip", "locks_all_files skips_placeholders"),
+        ("uv/0.9.5 {}", "uv", "skips_placeholders"),
+        (
+            'uv/0.13 {"subcommand":["sync"]}',
+            "uv",
+            "locks_all_files needs_files builds skips_placeholders",
+        ),
+        ("poetry/2.5", "poetry", "locks_all_files"),
+        ("pdm/2.29", "pdm", "locks_all_files"),
+        ("unearth/0.18", "pdm", ""),
+        ("bandersnatch/7.0", "", "is_mirror"),
+        ("Wget/1.21", "", "appends_blindly"),
+        ("uv", "", ""),
+        ("dpip/0.1 pip/compatible", "", ""),
+    ],
+)
+def test_user_agents(header: str, tool: str, properties: str) -> None:
+    agent = user_agent(header)
+    assert agent.tool.name == tool
+    assert {name for name, value in agent._asdict().items() if value is True} == {
+        *properties.split()
+    }
+
+
+@pytest.mark.parametrize(
+    ("command", "names"),
+    [
+        ("uvx black", []),
+        ("uv pip install lamp", []),
+        ("timeout 60 pip install lamp", []),
+        ("pdm sync", []),
+        ("uv sync", ["uv.lock"]),
+        ("uv run job.py", ["job.py.lock", "uv.lock"]),
+        ("uv lock --script job.py", ["job.py.lock", "uv.lock"]),
+        ("uv --directory other add lamp", ["other/uv.lock"]),
+        ("uv pip compile a.in", ["uv.lock"]),
+        ("poetry lock", ["poetry.lock"]),
+        ("uv pip compile a.in -o pylock.toml", None),
+        ("uv export --format cyclonedx1.5", None),
+        ("uv tomorrow", None),
+        ("pip install --report a.json lamp", None),
+        ("pip lock lamp", None),
+        ("pdm lock", None),
+        ("make", None),
+    ],
+)
+def test_where_a_command_may_write_urls(
+    tmp_path: Path, command: str, names: list[str] | None
+) -> None:
+    (tmp_path / "poetry.lock").touch()
+    paths = lock_files_of(command_line(command.split(), tmp_path, {}))
+    assert paths == (None if names is None else [tmp_path / name for name in names])
