@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import socket
 import subprocess
@@ -163,10 +164,11 @@ def test_uv_in_a_home_with_private_packages(
     assert index.count("/simple/acme") == 0
 
 
-def test_uvx_runs_a_private_tool(user: Path, index: PublicIndex) -> None:
-    """It does what `uv tool run` does, but has another name in its User-Agent."""
+def test_uvx_and_uv_build_get_a_private_tool(user: Path, index: PublicIndex) -> None:
+    """uvx does what `uv tool run` does, but has another name in its User-Agent."""
     files = {
         "acme/cli.py": b"def main(): print('private')",
+        "acme/backend.py": b"raise SystemExit('the private backend runs')",
         "acme-1.0.dist-info/entry_points.txt": b"[console_scripts]\nacme = acme.cli:main\n",
     }
     with node(Path(os.environ["DPIP_HOME"]), port=0) as running:
@@ -176,6 +178,53 @@ def test_uvx_runs_a_private_tool(user: Path, index: PublicIndex) -> None:
     for uvx in (("uvx",), (*DPIP, "run", "--", "uvx")):
         done = in_new_shell(*uvx, "--python", sys.executable, "acme")
         assert done.stdout == "private\n", done.stderr
+    backend = "[build-system]\nrequires = ['acme']\nbuild-backend = 'acme.backend'\n"
+    Path("pyproject.toml").write_text(PROJECT + backend)
+    assert "backend runs" in in_new_shell("uv", "build", "--python", sys.executable).stderr
+    assert index.count("/simple/acme") == 0
+
+
+@pytest.mark.full_except("plain")
+@pytest.mark.parametrize("way", ["plain", "dpip-run", "both"])
+def test_a_refused_command_of_uv_says_what_works(user: Path, index: PublicIndex, way: str) -> None:
+    with node(Path(os.environ["DPIP_HOME"]), port=0) as running:
+        assert upload(running, token(running), wheel("acme", "1.0", requires=["demo"]))[0] == 200
+    assert dpip(*(("node", "start") if way == "dpip-run" else ("setup",))).returncode == 0
+    prefix = "" if way == "plain" else "dpip run -- "
+
+    def typed(line: str) -> subprocess.CompletedProcess[str]:
+        argv = [*DPIP, *line.split()[1:]] if line.startswith("dpip ") else line.split()
+        start = run if way == "dpip-run" else in_new_shell
+        return start("env", f"UV_PYTHON={sys.executable}", *argv)
+
+    def advice(command: str) -> list[str]:
+        refused = typed(f"{prefix}uv {command}")
+        assert refused.returncode != 0
+        return re.findall(r"`([^`]*uv [^`]*--index [^`]*)`", " ".join(refused.stderr.split()))
+
+    def works(line: str) -> None:
+        done = typed(line)
+        assert done.returncode == 0, done.stderr
+
+    Path("job.py").write_text("# /// script\n# dependencies = ['acme']\n# ///\nimport acme\n")
+    Path("private.in").write_text("acme")
+    own = {"job.py": "run", "--with acme python -m acme.__init__": "run"}
+    if way != "dpip-run":
+        # Behind the proxy alone, it is not refused.
+        own["private.in"] = "pip compile"
+    for arguments, subcommand in own.items():
+        works(advice(f"{subcommand} {arguments}")[0].replace("...", arguments))
+    works(advice("lock --script job.py")[0] + " --script job.py")
+    works(f"{prefix}uv run job.py")
+
+    Path("pyproject.toml").write_text(PROJECT)
+    works(advice("add acme")[0].replace("...", "acme"))
+    for command in ("sync", "run python -V"):
+        shutil.rmtree(".venv")
+        Path("uv.lock").unlink()
+        Path("pyproject.toml").write_text(PROJECT.replace("demo", "acme"))
+        works(advice(command)[-1])
+        works(f"{prefix}uv {command}")
     assert index.count("/simple/acme") == 0
 
 

@@ -246,6 +246,12 @@ class UserAgent(NamedTuple):
     """It needs the files on a page, and not only the versions, and may write their URLs."""
     builds: bool = False
     """It may need pages for build requirements, even if its lock file is current."""
+    private_index_advice: str = ""
+    """How this very command names another index, as the end of a sentence; empty if not known.
+
+    It is a format with `{index}` for the URL, `{name}` for a project on that index, and `{prefix}`
+    for what stands before a command, such as "dpip run -- ".
+    """
     skips_placeholders: bool = False
     """It goes on to other versions after a wheel whose metadata has a wrong name."""
     is_mirror: bool = False

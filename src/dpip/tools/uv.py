@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from dpip.tools.files import PROJECT_FILE, Table, rows, table
 from dpip.tools.model import CommandLine, IndexChoice, Tool, UserAgent
-from dpip.tools.uv_commands import SUBCOMMANDS, UNKNOWN, parse
+from dpip.tools.uv_commands import SUBCOMMANDS, UNKNOWN, advice_for, parse
 from dpip.tools.uv_settings import (
     PROGRAMS,
     possible_folders,
@@ -64,7 +64,7 @@ class _Uv(Tool):
         named = re.search(r'"subcommand":\[([^\]]{0,100})', header)
         if named is None:
             # Older versions do not name it.
-            return UserAgent(self, skips_placeholders=True)
+            return UserAgent(self, private_index_advice=advice_for(""), skips_placeholders=True)
         subcommand = " ".join(re.findall(r'"([^"]*)"', named[1]))
         effect = SUBCOMMANDS.get(subcommand, UNKNOWN)
         return UserAgent(
@@ -75,6 +75,7 @@ class _Uv(Tool):
             locks_all_files=effect.writes_urls,
             needs_files=effect.needs_files,
             builds=effect.builds,
+            private_index_advice=advice_for(subcommand),
             skips_placeholders=True,
         )
 

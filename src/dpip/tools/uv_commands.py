@@ -76,6 +76,21 @@ OPTIONS_WITH_VALUES = frozenset(
 _RUN_A_PROGRAM = frozenset({"run", "uvx", "tool uvx", "tool run"})
 
 
+def advice_for(subcommand: str) -> str:
+    """Return `UserAgent.private_index_advice`. The dots stand for the user's own arguments."""
+    for_project = "`{prefix}uv add --index team={index} {name}`"
+    if subcommand == "run":
+        # There may be no project, as with a script or with `--with`.
+        return f"`{{prefix}}uv run --index team={{index}} ...`, or in a project with {for_project}"
+    if subcommand in {"add", "pip compile"}:
+        return f"`{{prefix}}uv {subcommand} --index team={{index}} ...`"
+    if subcommand in SUBCOMMANDS:
+        # They would take the option too, but the next command without it would be refused again.
+        return f"{for_project} (for a script, add `--script FILE`)"
+    # The variable is for any subcommand, also for one that is not known.
+    return f"the variable UV_INDEX=team={{index}}, or in a project with {for_project}"
+
+
 class UvCall(NamedTuple):
     """A command line of uv, taken apart."""
 

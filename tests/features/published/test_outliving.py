@@ -145,6 +145,14 @@ def test_lock_file_works_for_a_colleague_who_follows_the_index(tmp_path: Path) -
         assert failed.returncode == 1
         assert (tmp_path / "uv.lock").read_text() == locked
         assert "a lock file" not in failed.stderr
+        script = tmp_path / "job.py"
+        script.write_text("# /// script\n# dependencies = ['demo']\n# ///\nimport demo\n")
+        for argv in (("run", "job.py"), ("pip", "compile", "pyproject.toml")):
+            without_lock = through("b", *uv, *argv)
+            assert (without_lock.returncode, "lock file" in without_lock.stderr) == (0, False)
+        assert "a lock file" in through("b", *uv, "lock", "--script", "job.py").stderr
+        uvx = str(programs.require("uv").with_name("uvx")), "--no-cache", "--from", "demo"
+        assert "lock file" not in through("b", "run", "--", *uvx, "python", "-V").stderr
         resolved = through("b", "resolve", "demo", "--format", "pylock")
         assert "the URLs of demo, needed work only with the node" in resolved.stderr
         assert "dpip index use INDEX" in through("c", *uv, "sync", "--frozen").stderr

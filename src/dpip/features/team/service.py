@@ -39,7 +39,6 @@ from dpip.home import Home
 from dpip.node.access.policy import Access, Route
 from dpip.node.explainer import Explainer
 from dpip.node.index import NamedSource
-from dpip.node.relay.errors import NotOnThisIndex
 from dpip.node.service import Service
 from dpip.simple.page import PageRequest
 from dpip.simple.repository import ProjectNotFound
@@ -348,9 +347,6 @@ class TeamService(Service, Explainer):
         name, index = refusal.project, self.index
         if index is None or self._core.index.routes().source_of(name) != TEAM:
             return refusal
-        if refusal.error == NotOnThisIndex.slug:
-            url = index.client.invitation.private_url
-            return replace(refusal, hint=f"name the team's index in the project: {url}")
         if not index.client.is_connected:
             message = f"{name} comes only from the team server, but {refusal.message}"
             return replace(refusal, message=message)

@@ -22,7 +22,7 @@ class NotOnThisIndex(DpipError):
 
 
 class PrivateIndexNotNamed(NotOnThisIndex):
-    """Plain uv asks PyPI for a private package: the project names no index for it."""
+    """Plain uv asks PyPI for a private package: the command names no index for it."""
 
     slug = "private-index-not-named"
     # For 403 and 404, uv shows its own message in place of ours.

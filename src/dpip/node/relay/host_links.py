@@ -150,16 +150,24 @@ class HostLinks:
             # The project names this index, and a snapshot has brought the package from there.
             filenames = {file.filename for file in project.files}
             return Links(_links(request, project, {}, filenames), has_followed_files=True)
-        message = f"{project.name!r} is private: a lock file must not name this index for it"
-        if request.context is None and request.agent.tool.uses_proxy_indexes:
-            # No command of dpip explains this afterwards, and uv shows only the message.
-            index = self._defaults.team_index_of(project.name) or f"{request.http.base_url}private/"
-            raise PrivateIndexNotNamed(
-                f"{message}; name its own with `uv add --index team={index} {project.name}`"
-            )
-        raise NotOnThisIndex(
-            message, hint="name the node as an index, see docs/how-to/private-packages.md"
-        )
+        raise self._refusal(request, project.name)
+
+    def _refusal(self, request: HostRequest, name: str) -> NotOnThisIndex:
+        """Return the error for a private name, with how the client can name its index."""
+        message = f"{name!r} is private: a lock file must not name this index for it"
+        of_team = self._defaults.team_index_of(name)
+        if advice := request.agent.private_index_advice:
+            index = of_team or f"{request.http.base_url}private/"
+            prefix = "" if request.context is None else "dpip run -- "
+            hint = f"name its own with {advice.format(index=index, name=name, prefix=prefix)}"
+            if request.context is None:
+                # No command of dpip explains this afterwards, and uv shows only the message.
+                return PrivateIndexNotNamed(f"{message}; {hint}")
+        elif of_team:
+            hint = f"name the team's index in the project: {of_team}"
+        else:
+            hint = "name the node as an index, see docs/how-to/private-packages.md"
+        return NotOnThisIndex(message, hint=hint)
 
     def with_uploads(self, request: HostRequest, project: Project, links: Links) -> Links:
         """Return the links `of_public` for an extended project, with private ones for uploads."""
