@@ -88,7 +88,8 @@ def test_the_workflows_name_these_versions() -> None:
 
 def test_works_with_names_the_versions_that_are_installed() -> None:
     rows = re.findall(r"\| (\w+) \| real, ([^|]+) \|", text_of("docs/reference/works-with.md"))
-    locks = " ".join(map(text_of, (ROOT / "locks/peers").glob("*.txt")))
+    # What comes from conda-forge has its version in its script.
+    locks = " ".join(map(text_of, (*ROOT.glob("locks/peers/*.txt"), *ROOT.glob(".ci/peers/*"))))
     assert len(rows) > 5
     for tool, versions in rows:
         for version in versions.split(" and "):

@@ -15,6 +15,7 @@ from dpip.tools.pex import PEX
 from dpip.tools.pip import PIP
 from dpip.tools.pip_tools import PIP_COMPILE, PIP_SYNC
 from dpip.tools.pipenv import PIPENV
+from dpip.tools.pixi import PIXI
 from dpip.tools.poetry import POETRY
 from dpip.tools.programs import program_of
 from dpip.tools.uv import UV
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
     from pathlib import Path
 
-TOOLS: tuple[Tool, ...] = (UV, POETRY, PDM, PIP, PIPENV, PIP_COMPILE, PIP_SYNC, PEX, HATCH)
+TOOLS: tuple[Tool, ...] = (UV, POETRY, PDM, PIP, PIPENV, PIP_COMPILE, PIP_SYNC, PEX, HATCH, PIXI)
 """If a project has the lock files of several, the first counts."""
 _UNKNOWN = Tool()
 _BY_PROGRAM = {program: tool for tool in TOOLS for program in tool.programs}

@@ -1,0 +1,71 @@
+"""pixi, as far as it installs from PyPI. Its requests for conda's packages are passed on.
+
+It has uv built in, but reads none of uv's settings. dpip does not read pixi.lock: the node finds
+each locked file by its URL, on the public index or on one that the manifest names.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from dpip.tools.files import PROJECT_FILE, Table, array, read_toml, table
+from dpip.tools.model import CommandLine, NamedIndex, Tool
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+
+class _Pixi(Tool):
+    name = "pixi"
+    manual = "https://pixi.sh/latest/reference/pixi_manifest/"
+
+    programs = ("pixi",)
+    needs_dpip_run = True
+    agents = ("pixi",)
+    lock_name = "pixi.lock"
+    project_file = "pixi.toml"
+
+    def lock_files(self, command: CommandLine) -> list[Path] | None:
+        folder, _ = self._workspace(command)
+        return [folder / self.lock_name] if folder else None
+
+    def indexes(self, command: CommandLine) -> Iterator[NamedIndex]:
+        _, manifest = self._workspace(command)
+        # `[project]` is the earlier name of `[workspace]`.
+        parts: list[Any] = [manifest, manifest.get("workspace"), manifest.get("project")]
+        parts += table(manifest, "feature").values()
+        for part in parts:
+            options = table(part, "pypi-options")
+            for url in filter(
+                None, (options.get("index-url"), *array(options, "extra-index-urls"))
+            ):
+                yield NamedIndex(str(url), self.name, for_all_names=True)
+            for target in (part, *table(part, "target").values()):
+                for requirement in table(target, "pypi-dependencies").values():
+                    if url := table(requirement).get("index"):
+                        yield NamedIndex(str(url), self.name)
+
+    def environments(self, command: CommandLine) -> list[Path]:
+        folder, _ = self._workspace(command)
+        return [*folder.glob(".pixi/envs/*")] if folder else []
+
+    def _workspace(self, command: CommandLine) -> tuple[Path | None, Table]:
+        """Return the folder of the workspace that a command's pixi would use, and its manifest."""
+        if not command.may_start(self):
+            return None, {}
+        options = ("--manifest-path", "-m") if command.tool is self else ("--manifest-path",)
+        # The option may be another program's, as in `pixi run python -m pytest`.
+        named = (command.folder / name for name in command.values(*options))
+        start = Path(os.path.normpath(next(filter(os.path.exists, named), command.folder)))
+        for folder in (start, *start.parents):
+            manifest = read_toml(folder / self.project_file)
+            manifest = manifest or table(read_toml(folder / PROJECT_FILE), "tool", "pixi")
+            # A manifest with only `[package]` belongs to a workspace further up.
+            if "workspace" in manifest or "project" in manifest:
+                return folder, manifest
+        return None, {}
+
+
+PIXI = _Pixi()
