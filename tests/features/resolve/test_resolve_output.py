@@ -35,6 +35,9 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FixtureIndex:
     index.add("colors", wheel("colors", "0.4"))
     Path("app.in").write_text("app\n")
     Path("all.in").write_text("-r app.in\nlib\n")
+    Path("markers.in").write_text(
+        'app ; sys_platform != "win32"\ncolors ; python_version > "3.7"\n'
+    )
     Path("limits.txt").write_text("lib<9\n")
     Path("empty.in").write_text("# nothing yet\n")
     return index
@@ -57,6 +60,7 @@ def resolve(index: FixtureIndex, capsys: pytest.CaptureFixture[str]) -> Resolve:
         ["app.in", "--universal"],
         ["app.in", "--universal", "--no-annotate", "--generate-hashes"],
         ["app.in", "--no-deps"],
+        ["markers.in", "--no-strip-markers"],
         ["app.in", "--emit-index-url"],
         ["empty.in"],
     ],

@@ -87,6 +87,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--format", None, "Output format (default: from FILE's extension)", choices=FORMATS)
     flag("--generate-hashes", "Include the hashes of all files")
     flag("--no-annotate", "Omit the comments that say what requires a package")
+    flag(
+        "--no-strip-markers",
+        "Keep the markers of requirements, such as sys_platform, at their pins",
+    )
     flag("--emit-index-url", "Include the index URLs, without credentials, in a requirements file")
     many("--no-emit-package", "NAME", "Omit a package from the output, but not its dependencies")
     flag("--only-deps", "Omit the required packages themselves, but not their dependencies")
@@ -308,6 +312,7 @@ def _request(
         constraints=(*request.constraints, *limits),
         preferences=earlier.versions(),
         all_files=args.generate_hashes or args.universal or args.format == "pylock",
+        keeps_markers=args.no_strip_markers,
     )
 
 

@@ -115,6 +115,8 @@ class ResolveRequest(msgspec.Struct, frozen=True):
     """Accept only files whose hash the user supplied."""
     all_files: bool = False
     """Pins need all files of their version, also those for other environments."""
+    keeps_markers: bool = False
+    """Pins get markers even without `universal`: those of the requirements that lead to them."""
     preferences: Mapping[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
     """Versions to try first, by project name."""
     universal: bool = False

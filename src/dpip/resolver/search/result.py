@@ -33,7 +33,7 @@ class Pin(msgspec.Struct, frozen=True):
     requires: tuple[str, ...] = ()
     """Names of the pinned projects that it requires, sorted."""
     marker: str = ""
-    """The environments that need it; empty: all. Set by universal resolution only."""
+    """The environments that need it; empty: all. Set with `universal` or `keeps_markers` only."""
     url: str = ""
     """The URL of its direct reference, if it has one."""
     written: str = ""

@@ -60,7 +60,23 @@ class EnvironmentSearch:
         references = self.provider.finder.direct_references
         virtual = {name for name, direct in references.items() if direct.only_dependencies}
         installed = tuple(pin for pin in chosen_pins if pin.name not in virtual)
+        # A universal search sets the markers itself, once it has solved all environments.
+        if self._request.keeps_markers and not self._request.universal:
+            installed = self._with_markers(installed)
         return Solution(installed, warnings(self.provider, self.decided, chosen_pins))
+
+    def _with_markers(self, installed: Sequence[Pin]) -> tuple[Pin, ...]:
+        """Return the pins, each with the markers of the requirements that have led to it."""
+        from dpip.resolver.markers import algebra  # noqa: PLC0415 - slow, rarely needed
+        from dpip.resolver.search.pin_markers import pin_markers  # noqa: PLC0415 - the same
+
+        # As in a universal solution, the markers are for the target's Python and later ones.
+        oldest = self._request.target.variables["python_version"]
+        pythons = algebra.from_text(f"python_version >= '{oldest}'")
+        needed = pin_markers(self.provider, self.decided, pythons)
+        return tuple(
+            replace(pin, marker=algebra.text(needed[pin.name], pythons)) for pin in installed
+        )
 
     def _start(self) -> FactRequest | None:
         """Make a new solver, or return the direct references that must be read first."""

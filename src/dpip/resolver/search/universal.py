@@ -33,14 +33,14 @@ from msgspec.structs import replace
 from packaging.version import Version
 
 from dpip.resolver.markers import algebra, wheel_tags
-from dpip.resolver.markers.algebra import FALSE, PYTHON, TRUE, Cut, and_, and_not, or_
+from dpip.resolver.markers.algebra import PYTHON, TRUE, Cut, and_, and_not, or_
 from dpip.resolver.markers.environment import lower_bounds
 from dpip.resolver.names import wheel_name
 from dpip.resolver.search.environment import Forked
 from dpip.resolver.search.facts import FactRequest
+from dpip.resolver.search.pin_markers import pin_markers
 from dpip.resolver.search.result import Impossible, Pin, Solution
 from dpip.resolver.search.single import EnvironmentSearch
-from dpip.resolver.solver.pubgrub import ROOT
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -259,7 +259,7 @@ class UniversalSearch:
     def _finish_part(
         self, environments: EnvironmentSet, search: EnvironmentSearch, outcome: Solution
     ) -> None:
-        needed = pin_markers(search, environments)
+        needed = pin_markers(search.provider, search.decided, environments.marker)
         preferences = dict(self.request.preferences)
         for pin in outcome.pins:
             # Later parts try these versions first, so that parts differ only where they must.
@@ -310,27 +310,3 @@ def _merge_pin(before: tuple[Pin, Marker] | None, pin: Pin, where: Marker) -> tu
         wanted_by=tuple(sorted({*other.wanted_by, *pin.wanted_by})),
     )
     return joined, or_(elsewhere, where)
-
-
-def pin_markers(search: EnvironmentSearch, environments: EnvironmentSet) -> dict[str, Marker]:
-    """Return the marker under which each pin of a solution is needed, by name.
-
-    A package is needed where a needed package requires it: follow the requirements from the
-    root until no marker grows. That ends even if requirements form a cycle, because markers only
-    grow, and finitely many can be made from those in the requirements.
-    """
-    provider, decided = search.provider, search.decided
-    needed: dict[int, Marker] = dict.fromkeys(decided, FALSE)
-    needed[ROOT] = environments.marker
-    queue = [ROOT]
-    while queue:
-        package = queue.pop()
-        for edge, marker in provider.links(package, decided[package]):
-            wider = or_(needed[edge], and_(needed[package], marker))
-            # Equivalent markers are the same object.
-            if wider is not needed[edge]:
-                needed[edge] = wider
-                queue.append(edge)
-    # An extra has no pin. It links to its project, which therefore has its marker too.
-    keys = provider.keys
-    return {keys[each].name: where for each, where in needed.items() if not keys[each].extra}
