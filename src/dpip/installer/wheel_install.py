@@ -246,17 +246,20 @@ def install(
     *,
     is_requested: bool = False,
     direct_url: str = "",
+    installer: str = "dpip",
 ) -> list[Path]:
     """Install a wheel into the directory `target`; return the scripts that Python is to run.
 
     `is_requested`: the user has asked for it by name (PEP 376). `direct_url` is the text of
-    direct_url.json (PEP 610). Raises BadWheel before anything is written if a name is not
-    acceptable, and OSError.
+    direct_url.json (PEP 610), and `installer` the name in the file INSTALLER. Raises BadWheel
+    before anything is written if a name is not acceptable, and OSError.
     """
     try:
         with zipfile.ZipFile(wheel) as archive:
             installation = _Installation(archive, target, scripts, layout)
-            return installation.run(is_requested=is_requested, direct_url=direct_url)
+            return installation.run(
+                is_requested=is_requested, direct_url=direct_url, installer=installer
+            )
     except (*ZIP_ERRORS, csv.Error) as error:
         raise BadWheel(str(error)) from None
 
@@ -274,7 +277,7 @@ class _Installation:
         self._directories: set[str] = set()
         self._python_scripts: list[Path] = []
 
-    def run(self, *, is_requested: bool, direct_url: str) -> list[Path]:
+    def run(self, *, is_requested: bool, direct_url: str, installer: str) -> list[Path]:
         archive, layout, windows = self._archive, self._layout, os.name == "nt"
         # `zipfile` changes backslashes on Windows, and cuts names at a null byte.
         members = {member.orig_filename: member for member in archive.infolist()}
@@ -304,7 +307,7 @@ class _Installation:
             content = self._scripts.for_entry_point(module, function, is_gui=is_gui)
             added.append(self._write(path, content, mode=0o555))
             self._python_scripts.append(Path(self._target, path))
-        added.append(self._write(f"{layout.site}/{info}/INSTALLER", b"dpip\n"))
+        added.append(self._write(f"{layout.site}/{info}/INSTALLER", f"{installer}\n".encode()))
         if direct_url:
             added.append(self._write(f"{layout.site}/{info}/direct_url.json", direct_url.encode()))
         if is_requested:

@@ -64,6 +64,18 @@ def test_a_changed_pin_an_upgrade_and_a_reinstall(sides: Sides) -> None:
     assert "bulb-1.0 lamp-1.0\n" in sides.step("install", "lamp==1.0").output
 
 
+@pytest.mark.full_except("pip")
+def test_in_a_conda_environment_the_installer_is_pip(sides: Sides) -> None:
+    """mamba exports only the packages of installers that it knows."""
+    installer = sides.site / "bulb-1.0.dist-info/INSTALLER"
+    assert not sides.by_dpip("install", "bulb==1.0").fallback_to_pip
+    assert installer.read_text() == "dpip\n"
+    sides.reset()
+    (sides.prefix / "conda-meta").mkdir()
+    assert not sides.by_dpip("install", "bulb==1.0").fallback_to_pip
+    assert installer.read_text() == "pip\n"
+
+
 @pytest.mark.full
 @pytest.mark.parametrize("option", ["--user", "--target saved", "--prefix saved"])
 def test_other_places(sides: Sides, option: str) -> None:

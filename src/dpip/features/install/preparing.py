@@ -56,6 +56,8 @@ def prepare(
     layouts = {name: _layout(wheel, destination.scheme) for name, wheel in wheels.items()}
     # The workers of a command that was killed may still be writing to their own trees.
     trees = {name: folder / os.urandom(4).hex() for name in wheels}
+    # `mamba env export` leaves out the packages of installers that it does not know.
+    installer = "pip" if (destination.root / "conda-meta").is_dir() else "dpip"
     # The largest first, so that it does not come last and alone.
     names = sorted(wheels, key=lambda name: -wheels[name].package.path.stat().st_size)
     with (
@@ -76,6 +78,7 @@ def prepare(
                 scripts=[python.executable, pip.folder, template],
                 is_requested=wheel.is_requested,
                 direct_url=wheel.direct_url,
+                installer=installer,
             ).result()
             if options.get("compile", "1"):
                 (record,) = (trees[name] / layouts[name][0]).glob("*.dist-info/RECORD")
