@@ -8,10 +8,13 @@ The steps, in order:
 3. `with_kept_hashes` and `moved_commits` compare the solution with the earlier file.
 4. `portable` and `index_options` write paths and URLs so that they work on other machines.
 5. `as_requirements`, `as_pylock` or `as_json` returns the text.
+
+`select_as_pip` reads a pylock.toml back, as pip does when it installs one.
 """
 
 from dpip.resolver.formats.earlier_lock import EarlierLock
 from dpip.resolver.formats.earlier_lock import read as read_earlier_lock
+from dpip.resolver.formats.lock_parser import select_as_pip
 from dpip.resolver.formats.lockfile import as_json
 from dpip.resolver.formats.lockfile import requirements as as_requirements
 from dpip.resolver.formats.portable import index_options, portable
@@ -28,6 +31,7 @@ __all__ = [
     "moved_commits",
     "portable",
     "read_earlier_lock",
+    "select_as_pip",
     "with_hashes",
     "with_kept_hashes",
 ]

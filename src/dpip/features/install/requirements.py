@@ -150,27 +150,25 @@ class WantedPackages:
 
     def _add_lock(self, path: Path, options: PipOptions) -> None:
         """Add the packages of a pylock.toml, as pins with hashes whose files are known."""
-        from packaging import pylock, tags  # noqa: PLC0415 - slow, rarely needed
+        from dpip.resolver.locking import select_as_pip  # noqa: PLC0415 - slow, rarely needed
 
         if self._pip.release < FIRST_PIP_FOR_LOCKS or any(map(options.get, FOR_TAGS)):
             raise FallbackToPip(f"dpip does not know how this pip reads {path.name}")
         try:
-            lock = pylock.Pylock.from_dict(tomllib.loads(self._read(str(path))))
-            compatible = [tags.Tag(*tag.split("-")) for tag in self._pip.tags]
-            selected = list(lock.select(environment=self._pip.markers, tags=compatible))  # type: ignore[arg-type]
-        except (pylock.PylockValidationError, pylock.PylockSelectError) as error:
+            selected = select_as_pip(self._read(str(path)), self._pip.markers, self._pip.tags)
+        except (ValueError, RecursionError) as error:
             raise FallbackToPip(f"{path.name}: {error}") from None
-        for package, file in selected:
-            if not isinstance(file, pylock.PackageWheel | pylock.PackageSdist):
+        for package in selected:
+            if (file := package.file) is None:
                 raise FallbackToPip(
                     f"{path.name} has a folder, a repository or a URL for {package.name}"
                 )
             if not package.version or "sha256" not in file.hashes:
                 raise FallbackToPip(f"{path.name} has no version and SHA-256 for {package.name}")
-            url = (path.parent / file.path).absolute().as_uri() if file.path else file.url or ""
-            sha256, is_wheel = file.hashes["sha256"], isinstance(file, pylock.PackageWheel)
+            url = (path.parent / file.path).absolute().as_uri() if file.path else file.url
+            sha256, is_wheel = file.hashes["sha256"], file.name.endswith(".whl")
             self.locked[package.name] = CandidateFile(
-                file.filename, url, "wheel" if is_wheel else "sdist", sha256, file.size
+                file.name, url, "wheel" if is_wheel else "sdist", sha256, package.size
             )
             pin = GivenOption("", f"{package.name}=={package.version}", "file")
             self._add(pin, [f"sha256:{sha256}"])

@@ -2,7 +2,7 @@
 
 Each format has a schema, which names only the keys that dpip uses and ignores all others. So a file
 that its own tool accepts is not refused. `packaging.pylock` is too strict for that: it enforces all
-of PEP 751, and uv does not.
+of PEP 751, and uv does not. It is asked only what pip would do with a lock (`select_as_pip`).
 
 Each schema turns its packages into `LockedPackage`, which is the same for all formats.
 `project_files.py` returns all of them, and `read_locks.py` those that one environment needs.
@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import re
+import tomllib
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qsl, unquote
 
@@ -25,7 +26,7 @@ from dpip.simple.names import normalize
 from dpip.tools import format_of
 
 if TYPE_CHECKING:
-    from collections.abc import Hashable, Iterable, Iterator
+    from collections.abc import Hashable, Iterable, Iterator, Mapping
 
 MAX_KEY_PARTS = 32
 """The parser's time and memory grow with the square of the parts of a key such as `a.b.c`."""
@@ -469,12 +470,12 @@ def _parse_pipenv(text: str) -> PipenvLock:
 # All formats
 
 
-def _load_toml(text: str) -> dict[str, Any]:
+def _load_toml(text: str, *, is_toml_1_0: bool = False) -> dict[str, Any]:
     if _LONG_KEY.search(text):
         raise ValueError(f"a key has more than {MAX_KEY_PARTS} parts")
     # uv accepts TOML 1.1, such as an inline table on several lines. The `tomllib` of the Pythons
     # that dpip supports does not.
-    return tomli.loads(text)
+    return tomllib.loads(text) if is_toml_1_0 else tomli.loads(text)
 
 
 def parse_pylock(text: str) -> Pylock:
@@ -483,6 +484,51 @@ def parse_pylock(text: str) -> Pylock:
         return msgspec.convert(_load_toml(text), Pylock)
     except msgspec.ValidationError as error:
         raise ValueError(str(error)) from None
+
+
+class SelectedPackage(msgspec.Struct, frozen=True):
+    """A package that pip installs from a pylock.toml."""
+
+    name: str
+    """The normalized name (PEP 503)."""
+    version: str
+    """Empty if the lock file has none."""
+    file: FileEntry | None = None
+    """Its wheel or source archive; None for a folder, a repository or an archive by URL."""
+    size: int | None = None
+    """Of that file, in bytes."""
+
+
+def select_as_pip(
+    text: str, markers: Mapping[str, str], tags: Iterable[str]
+) -> list[SelectedPackage]:
+    """Return the packages of a pylock.toml that pip installs in an environment.
+
+    pip leaves it to `packaging.pylock` whether a lock is valid and which entries apply. So this
+    asks the same library, and raises ValueError or RecursionError for a lock that pip refuses.
+
+    Args:
+        text: The contents of the file.
+        markers: The values of the environment markers (PEP 508), by name.
+        tags: The supported wheel tags, such as "py3-none-any", the best one first.
+    """
+    from packaging import pylock  # noqa: PLC0415 - slow, rarely needed
+    from packaging.tags import Tag  # noqa: PLC0415 - the same
+
+    try:
+        lock = pylock.Pylock.from_dict(_load_toml(text, is_toml_1_0=True))
+        compatible = [Tag(*tag.split("-")) for tag in tags]
+        chosen = list(lock.select(environment=markers, tags=compatible))  # type: ignore[arg-type]
+    except (pylock.PylockValidationError, pylock.PylockSelectError) as error:
+        raise ValueError(str(error)) from None
+    selected = []
+    for package, file in chosen:
+        entry, size = None, None
+        if isinstance(file, pylock.PackageWheel | pylock.PackageSdist):
+            url, path, size = file.url or "", file.path or "", file.size
+            entry = FileEntry(name=file.filename, url=url, path=path, hashes=dict(file.hashes))
+        selected.append(SelectedPackage(package.name, str(package.version or ""), entry, size))
+    return selected
 
 
 def parse(filename: str, text: str) -> UvLock | Pylock | PoetryLock | PdmLock | PipenvLock:
