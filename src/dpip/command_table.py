@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.databases import Databases
+    from dpip.store.rules_in_force import RulesInForce
     from dpip.store.scan import Report
 
 COMMANDS: dict[str, tuple[str, str]] = {
@@ -182,15 +183,11 @@ def node_builder() -> Callable[[Settings, Launch], Node]:
 # `dpip install`, the other commands of pip, and `dpip run`
 
 
-def rule_checks() -> list[Callable[[Settings], bool]]:
-    """Return the functions that say whether a home has rules which only its node applies.
+def rules_in_force(settings: Settings) -> RulesInForce:
+    """Return the kinds of rules that a home has, which decide whether a tool may miss the node."""
+    from dpip.features.guard import in_force
 
-    If one says so, a tool that would bypass the node is refused. Otherwise it runs with a warning.
-    """
-    from dpip.features.guard.in_force import is_guarded
-    from dpip.features.published.indexes import has_closed_index
-
-    return [has_closed_index, is_guarded]
+    return in_force.rules_in_force(settings)
 
 
 def node_checks(settings: Settings) -> list[Callable[[Settings, RunningNode], None]]:

@@ -38,6 +38,8 @@ SELECT_PACKAGES = (
     "osv_feeds",
 )  # fmt: skip
 """Settings that decide which packages a node offers."""
+ONLY = "only:"
+"""The prefix of an entry of `followed_indexes` that is the only source of its projects."""
 OF_THE_TEAM = (
     "cooldown", "cooldown_exceptions", "osv_feeds", "public_hosts", "trusted_nodes", "name",
 )  # fmt: skip

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from dpip.client.node_link import NodeLink
     from dpip.ipc.process import RunningNode
     from dpip.settings import Settings
+    from dpip.store.rules_in_force import RulesInForce
 
 
 class ToolRun(NamedTuple):
@@ -29,6 +30,6 @@ class ToolRun(NamedTuple):
 class ToolAdditions(Protocol):
     """The part of `command_table.py` that the run of a tool needs. It is documented there."""
 
-    def rule_checks(self) -> list[Callable[[Settings], bool]]: ...
+    def rules_in_force(self, settings: Settings) -> RulesInForce: ...
     def node_checks(self, settings: Settings) -> list[Callable[[Settings, RunningNode], None]]: ...
     def steps_around_tool(self) -> list[Callable[[ToolRun], AbstractContextManager[None]]]: ...

@@ -22,6 +22,7 @@ from dpip.client.tool_settings import (
 )
 from dpip.home import Home
 from dpip.settings import saved
+from dpip.store.rules_in_force import mark_for_shells
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -66,7 +67,7 @@ def _check_pip_options(command: ToolCommand, loaded: Settings, additions: ToolAd
         return
     # The remaining options are unknown to dpip, perhaps those of a newer pip. Without rules, the
     # worst that one can do is to miss the cache, which is no reason to refuse it.
-    if not options or not home_has_rules(loaded, additions):
+    if not options or not additions.rules_in_force(loaded).forbids_bypass:
         return
     if unknown := first_unknown(options, command):
         raise BypassesNode(
@@ -76,7 +77,7 @@ def _check_pip_options(command: ToolCommand, loaded: Settings, additions: ToolAd
 
 
 def _refuse_or_warn(loaded: Settings, additions: ToolAdditions, message: str, hint: str) -> None:
-    if home_has_rules(loaded, additions):
+    if additions.rules_in_force(loaded).forbids_bypass:
         raise BypassesNode(message, hint=hint)
     sys.stderr.write(f"dpip: not cached: {message}; {hint}\n")
 
@@ -90,7 +91,7 @@ def go_without_node_or_raise(
         sys.stderr.write(f"dpip: {state} ({error.message}): {fallback}\n")
         if isinstance(error, control.StartFailed):
             sys.stderr.write(f"dpip: hint: {error.hint}\n")
-    elif home_has_rules(loaded, additions):
+    elif additions.rules_in_force(loaded).forbids_bypass:
         # Otherwise a node that cannot start would leave the user no way to install anything.
         hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and its rules"
         if control.needs_port(loaded.home):
@@ -114,25 +115,13 @@ def may_go_without_node(loaded: Settings, additions: ToolAdditions, error: DpipE
     # The tool knows nothing of these two settings, and would ask its own index.
     if isinstance(error, control.NodeInUse) and (loaded.index_url or loaded.offline):
         return False
-    return not home_has_rules(loaded, additions)
-
-
-def home_has_rules(loaded: Settings, additions: ToolAdditions) -> bool:
-    """Return whether tools must not bypass the node of a home."""
-    # Most commands never get here, and this loads msgspec and the model of the index protocol.
-    from dpip.store.routing_table import has_rules  # noqa: PLC0415
-
-    return has_rules(loaded.home) or any(check(loaded) for check in additions.rule_checks())
+    return not additions.rules_in_force(loaded).forbids_bypass
 
 
 def update_no_rules_mark(home: Path, additions: ToolAdditions) -> None:
     """Record for new shells whether uv may bypass the node once dpip has been uninstalled."""
-    may_bypass = False
-    # A home that cannot be read may have rules.
+    rules = None
+    # A home that cannot be read may have rules. One without `dpip setup` needs no mark.
     with contextlib.suppress(DpipError):
-        may_bypass = control.needs_port(home) and not home_has_rules(saved(home), additions)
-    with contextlib.suppress(OSError):
-        if may_bypass:
-            Home(home).no_rules_mark.touch(0o600)
-        else:
-            Home(home).no_rules_mark.unlink()
+        rules = additions.rules_in_force(saved(home)) if control.needs_port(home) else None
+    mark_for_shells(Home(home), rules, may_create=True)

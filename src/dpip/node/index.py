@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from dpip.base.http.urls import index_root, location_of
 from dpip.cache.configured import ConfiguredIndex
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of
+from dpip.store.rules_in_force import RulesInForce
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from dpip.cache.pages.freshness import FreshnessPolicy
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.node.foundation import Foundation
+    from dpip.node.rules import ReleaseRules
     from dpip.simple.page import Page
 
 FallbackFiles = frozenset[tuple[str, str | None]]
@@ -64,9 +66,9 @@ class UpstreamLayer:
     """Changes what upstream offers, such as the rules of a mirror. This one changes nothing."""
 
     @property
-    def is_active(self) -> bool:
-        """Whether it changes pages now. The node then answers tools in upstream's place."""
-        return False
+    def rules(self) -> RulesInForce:
+        """How it changes pages now. With any rules, the node answers tools in upstream's place."""
+        return RulesInForce.NONE
 
     @property
     def hides_files(self) -> bool:
@@ -195,7 +197,16 @@ class Index:
     @property
     def is_composed(self) -> bool:
         """Whether any layer changes the pages of upstream."""
-        return any(layer.is_active for layer in self.layers)
+        return any(layer.rules for layer in self.layers)
+
+    def rules_in_force(self, release_rules: ReleaseRules) -> RulesInForce:
+        """Return the kinds of rules that this node applies now."""
+        rules = RulesInForce.WITHHELD_RELEASES if release_rules.has_any else RulesInForce.NONE
+        if self.routes().sources != {DEFAULT_SOURCE}:
+            rules |= RulesInForce.ROUTES
+        for layer in self.layers:
+            rules |= layer.rules
+        return rules
 
     @property
     def closed_since(self) -> float:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import time
 from functools import partial
@@ -19,10 +18,10 @@ from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL
 from dpip.node.monitoring.logs import write_repeats
 from dpip.node.readiness import BUCKET_INTERVAL, CHECK_INTERVAL
 from dpip.node.team_database import FOLLOW_INTERVAL, WATERMARK_INTERVAL
-from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.content_store import ipfs_errors
 from dpip.store.kept_pages import KeptPages
 from dpip.store.rebuild import compute_missing_cids
+from dpip.store.rules_in_force import mark_for_shells
 
 if TYPE_CHECKING:
     from dpip.node.core import NodeCore
@@ -140,17 +139,10 @@ class Node:
 
     async def _remove_no_rules_mark(self) -> None:
         """Tell new shells of rules that no command has made, such as a trusted peer's blocks."""
-        home = self.stored.home
 
         def remove() -> None:
-            with contextlib.suppress(OSError):
-                if home.no_rules_mark.exists() and (
-                    self.core.rules.has_any
-                    or self.index.routes().sources != {DEFAULT_SOURCE}
-                    or self.index.closed_since
-                    or home.mirror_config.exists()
-                ):
-                    home.no_rules_mark.unlink()
+            if self.stored.home.no_rules_mark.exists():
+                mark_for_shells(self.stored.home, self.index.rules_in_force(self.core.rules))
 
         await asyncio.to_thread(remove)
 

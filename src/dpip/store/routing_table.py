@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.home import Home
-from dpip.simple.routing import DEFAULT_SOURCE, Routes
+from dpip.simple.routing import Routes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -67,11 +67,3 @@ def routes_at(home: Path) -> Routes:
 
     with closing(State(home)) as state:
         return Routes.from_patterns(state.routing_table())
-
-
-def has_rules(home: Path) -> bool:
-    """Return whether a home has routes, private packages or a mirror's rules.
-
-    Package tools must not bypass the node then. Raises the errors of `State`.
-    """
-    return Home(home).mirror_config.is_file() or routes_at(home).sources != {DEFAULT_SOURCE}

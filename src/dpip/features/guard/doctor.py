@@ -14,11 +14,10 @@ from dpip.client.uv_caches import caches_of_command, known_caches, remember_cach
 from dpip.features.guard.copies import Fault, NodeJudge
 from dpip.features.guard.environments import remember_environments, used_environments
 from dpip.features.guard.guarantees import GAPS_HINT, gap_lines, gaps
-from dpip.features.guard.in_force import is_guarded
+from dpip.features.guard.in_force import rules_in_force
 from dpip.features.guard.installs import copies_in
 from dpip.features.guard.uv_cache import UvCache, urls_in
 from dpip.ipc.admin import Admin
-from dpip.store.routing_table import has_rules
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -39,7 +38,7 @@ def examine_rules(settings: Settings) -> DoctorReport:
 
     In a home with rules this starts the node, which alone can tell.
     """
-    if not (is_guarded(settings) or has_rules(settings.home)):
+    if not rules_in_force(settings).forbids_bypass:
         return DoctorReport({"forbidden": [], "not_guarded": []}, [])
     try:
         breaches = list(dict.fromkeys(_breaches(settings)))

@@ -1,4 +1,4 @@
-"""Whether a home has rules against bad releases, for a command that may do without its node.
+"""The rules of a home, for a command that may do without its node.
 
 `dpip resolve` and `dpip install` ask this, so databases are imported only if the home has them.
 """
@@ -10,17 +10,35 @@ from typing import TYPE_CHECKING
 
 from dpip.base.quantities import parse_duration
 from dpip.home import Home
+from dpip.settings import ONLY
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.routing_table import routes_at
+from dpip.store.rules_in_force import RulesInForce
 
 if TYPE_CHECKING:
     from dpip.settings import Settings
 
 
-def is_guarded(settings: Settings) -> bool:
-    """Return whether a home has a cooldown, OSV feeds, blocks or a team; they need a node."""
+def rules_in_force(settings: Settings) -> RulesInForce:
+    """Return the kinds of rules that a home has. Raises the errors of `State`."""
+    home, rules = Home(settings.home), RulesInForce.NONE
+    for index in settings.followed_indexes:
+        rules |= RulesInForce.CLOSED_INDEX if index.startswith(ONLY) else RulesInForce.OPEN_INDEX
+    if home.mirror_config.is_file():
+        rules |= RulesInForce.MIRROR
+    if settings.database_url or home.cache_mark.exists():
+        # Another server may make a rule at any moment.
+        return rules | RulesInForce.ROUTES | RulesInForce.WITHHELD_RELEASES
+    if routes_at(settings.home).sources != {DEFAULT_SOURCE}:
+        rules |= RulesInForce.ROUTES
+    if _withholds_releases(settings):
+        rules |= RulesInForce.WITHHELD_RELEASES
+    return rules
+
+
+def _withholds_releases(settings: Settings) -> bool:
     if parse_duration(settings.cooldown) or settings.osv_feeds or settings.team:
         return True
-    if settings.database_url or Home(settings.home).cache_mark.exists():
-        return True  # Another server may make a rule at any moment.
     if not Home(settings.home).has_state():
         return False
     from dpip.store.state import State  # noqa: PLC0415 - slow, rarely needed

@@ -22,6 +22,7 @@ from dpip.client.locked_hashes import hashes_in_files
 from dpip.client.uv_caches import caches_of_command, remember_caches
 from dpip.features.guard import environments
 from dpip.ipc.admin import Admin
+from dpip.store.rules_in_force import RulesInForce
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -65,9 +66,9 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
 
 def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
     """Warn that tools reach these indexes directly, if the home has a cooldown or blocks."""
-    from dpip.features.guard.in_force import is_guarded  # noqa: PLC0415 - rarely needed
+    from dpip.features.guard.in_force import rules_in_force  # noqa: PLC0415 - rarely needed
 
-    if is_guarded(loaded):
+    if RulesInForce.WITHHELD_RELEASES in rules_in_force(loaded):
         sys.stderr.write(
             f"dpip: warning: cooldown and blocks do not apply to {', '.join(urls)}:"
             " cache_extra_indexes is off\n"

@@ -35,6 +35,7 @@ from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
 from dpip.simple.upload import Upload, UploadForbidden
 from dpip.store.catalog.records import ArchiveRecord
+from dpip.store.rules_in_force import RulesInForce, mark_for_shells
 from dpip.store.uploads import NewFile
 
 if TYPE_CHECKING:
@@ -121,8 +122,7 @@ class PrivateUploads:
     async def _apply(self, name: str) -> None:
         self._routes.reload()
         # A private name is a rule, and the node may end before its periodic check of that mark.
-        with contextlib.suppress(OSError):
-            await asyncio.to_thread(self._stored.home.no_rules_mark.unlink)
+        await asyncio.to_thread(mark_for_shells, self._stored.home, RulesInForce.ROUTES)
         await self.refresh(uploads_of(name) if self._routes().extends(name) else name)
 
     async def refresh(self, page: str) -> None:

@@ -17,6 +17,7 @@ from dpip.ipfs import CID
 from dpip.ipfs.errors import InvalidArgument, InvalidPath, IpfsError, NotFound
 from dpip.ipfs.ipns import DiskRecords, is_domain, parse_name
 from dpip.ipfs.remote import gateway_url, parse_address
+from dpip.settings import ONLY
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -25,7 +26,6 @@ if TYPE_CHECKING:
     from dpip.ipfs import ipns
     from dpip.settings import Settings
 
-ONLY = "only:"
 KEEP = "keep:"
 PUBLISHED = "index "
 """Prefix of the names of the pins of published indexes."""
@@ -137,12 +137,3 @@ def check_followed_indexes(settings: Settings) -> None:
     """Raise UsageError if the setting `followed_indexes` is invalid."""
     for text in settings.followed_indexes:
         Subscription.parse(text)
-
-
-def has_closed_index(settings: Settings) -> bool:
-    """Return whether a home follows an index that is the only source of its projects.
-
-    A tool that bypassed the node would ask upstream for them. An open index is no such rule: it
-    only adds to upstream, and a release of dpip may follow one by default.
-    """
-    return any(text.startswith(ONLY) for text in settings.followed_indexes)

@@ -30,12 +30,11 @@ from dpip.base.http.pip_config import (
 from dpip.base.http.urls import index_root, local_path, without_credentials
 from dpip.cache.upstream_index import upstream_of
 from dpip.client.target_environment import target_python
-from dpip.features.guard.in_force import is_guarded
+from dpip.features.guard.in_force import rules_in_force
 from dpip.home import Home
 from dpip.ipc.process import read_record
 from dpip.resolver import BuildOptions, IndexConfig, ProxyKind
 from dpip.resolver.inputs import IndexRule
-from dpip.store import routing_table
 
 if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
@@ -193,22 +192,22 @@ def way_to_indexes(
         node = _optional_node(loaded, options, for_store=options.offline)
     if node is None:
         return direct
-    has_rules = _has_rules(loaded)
+    rules = rules_in_force(loaded)
     # The user wants extra indexes to be reached directly. But the resolver has one connection for
     # all its indexes: either all go through the node, or none does.
     if not loaded.cache_extra_indexes:
         urls = [*config.indexes, *(source.index for source in inputs.sources if source.index)]
         known = node.answers_for()
         extra = [url for url in urls if index_root(url) not in known]
-        if extra and not has_rules:
+        if extra and not rules.changes_pages:
             return direct
         # With routes alone, the node is used all the same: it keeps private names from the index.
-        if extra and _withholds_files(loaded):
+        if extra and rules.changes_public_pages:
             raise UsageError(
                 f"the rules of this node do not apply to {without_credentials(extra[0])}",
                 hint="run `dpip config unset cache_extra_indexes`",
             )
-    return node, ProxyKind.FILTER if has_rules else ProxyKind.CACHE
+    return node, ProxyKind.FILTER if rules.changes_pages else ProxyKind.CACHE
 
 
 def _optional_node(
@@ -217,7 +216,8 @@ def _optional_node(
     """Return the home's node if it has rules; with `for_store`, also if it may have packages."""
     # A node that is running may have been started with settings that are in no file, such as
     # `--index-url`. So it is not passed over in silence either.
-    is_needed = _has_rules(loaded) or (for_store and read_record(loaded.home) is not None)
+    is_running = for_store and read_record(loaded.home) is not None
+    is_needed = is_running or rules_in_force(loaded).changes_pages
     may_have_packages = for_store and Home(loaded.home).shared.catalog.is_file()
     if not (is_needed or may_have_packages):
         return None
@@ -231,20 +231,6 @@ def _optional_node(
             raise
         options.warn(f"stored packages are not used: {error.message}")
         return None
-
-
-def _has_rules(loaded: Settings) -> bool:
-    """Return whether a home has routes or any other rules. Only its node applies them."""
-    return _withholds_files(loaded) or routing_table.has_rules(loaded.home)
-
-
-def _withholds_files(loaded: Settings) -> bool:
-    """Return whether a home has a cooldown, blocks, followed indexes or a mirror's rules."""
-    return (
-        bool(loaded.followed_indexes)
-        or is_guarded(loaded)
-        or Home(loaded.home).mirror_config.is_file()
-    )
 
 
 def watched_files() -> list[str]:

@@ -52,7 +52,7 @@ class CommandStart:
         keep_certificate({origin(url)[1] for url in hosts["origins"]}, self.certificates)
         return hosts | {
             "file_origins": origins,
-            "has_rules": hosts["has_routes"] or self.rules.has_any or self.index.is_composed,
+            "has_rules": self.index.rules_in_force(self.rules).changes_pages,
             "has_snapshots": self.index.has_snapshots(),
         }
 
