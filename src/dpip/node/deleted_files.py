@@ -36,8 +36,9 @@ from dpip.ipfs.disk import PIN, Pins
 from dpip.simple.codecs import file_keys
 from dpip.simple.filenames import is_distribution_of
 from dpip.simple.model import Project, version_in, versions_of
-from dpip.simple.page import Page, Purpose
+from dpip.simple.page import Page, Purpose, StepReason
 from dpip.simple.repository import FileNotFound
+from dpip.simple.routing import PRIVATE, TEAM
 from dpip.store.catalog import deletions
 from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED, FileRecord
 from dpip.store.catalog.page_values import DecodedPage
@@ -50,11 +51,13 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
 
     from dpip.cache.pages.writes import PageWrites
+    from dpip.ipfs.disk import Archives
     from dpip.node.index import Index
     from dpip.node.rules import ReleaseRules
     from dpip.simple.model import File
     from dpip.simple.page import PageRequest
     from dpip.simple.repository import ProjectNotFound
+    from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.deletions import DeletedFile
     from dpip.store.stores import Stores
 
@@ -109,7 +112,9 @@ class DeletedFiles:
         if not files:
             return page
         key = tuple((file.url, file.sha256) for file in files)
-        return page.filtered(lambda project: _with_deleted(project, files), key)
+        return page.filtered(
+            lambda project: with_deleted(project, files), key, StepReason("deleted", YANK_REASON)
+        )
 
     async def in_place_of(
         self, error: ProjectNotFound, index_url: str, request: PageRequest
@@ -128,7 +133,10 @@ class DeletedFiles:
 
     def require_kept(self, file: FileRecord) -> None:
         """Raise FileNotFound unless a deleted archive by URL is pinned or prefetched. Blocks."""
-        if not (self._is_pinned(file) or file.filename in prefetched_names(self._stored.state)):
+        if not (
+            _is_pinned(self._stored.contents, file)
+            or file.filename in prefetched_names(self._stored.state)
+        ):
             # By its hash, because many archives have a name such as v1.0.tar.gz.
             raise FileNotFound(
                 f"the host has deleted {file.filename}, but the node has a copy",
@@ -138,13 +146,8 @@ class DeletedFiles:
     def _deleted(self, index_url: str, name: str) -> list[DeletedFile]:
         """Return the deleted files of a project, unless the owner has chosen to lose them."""
         catalog, index = self._stored.catalog.for_index(index_url), self._index
-        deleted = deletions.deleted_files(catalog, name)
-        if not deleted or index_url != OWN_INDEX:
-            return deleted
-        source, record = index.routes().source_of(name), catalog.page_record(name)
-        # What `dpip private delete` removes stays away, as does all from a former source.
-        is_from_index = source not in index.named_sources and not index.is_closed(name)
-        return deleted if is_from_index and record and record.source == source else []
+        deleted = restorable_files(catalog, name, index.routes().source_of(name))
+        return [] if deleted and index_url == OWN_INDEX and index.is_closed(name) else deleted
 
     def _choose(
         self,
@@ -168,36 +171,14 @@ class DeletedFiles:
             wanted = locked
         prefetched = prefetched_names(self._stored.state) if stored - wanted else set()
 
-        def is_kept(file: DeletedFile) -> bool:
-            # Prefetching a stranger's project must not add a release to anybody else's page.
-            is_prefetched = file.was_listed and file.record.filename in prefetched
-            return file.record.key in stored and (is_prefetched or self._is_allowed_by_pin(file))
-
-        chosen = {each.record.filename: each.record for each in deleted if is_kept(each)}
+        kept = kept_files(catalog, self._stored.contents, deleted, prefetched)
+        chosen = {record.filename: record for record in kept}
         # Several files may have been claimed under one name. Then the command's own one counts.
         chosen |= {
             each.record.filename: each.record for each in deleted if each.record.key in wanted
         }
-        return [
-            structs.replace(deletions.former_entry(catalog, record), yanked=YANK_REASON)
-            for record in chosen.values()
-            if self._rules.refusal(record) is None
-        ]
-
-    def _is_allowed_by_pin(self, file: DeletedFile) -> bool:
-        # `dpip store pin lamp` pins whatever is stored under that name, wherever it came from.
-        is_believed = file.was_listed or deletions.is_vouched_for(
-            self._stored.catalog, file.record.key
-        )
-        return is_believed and self._is_pinned(file.record)
-
-    def _is_pinned(self, record: FileRecord) -> bool:
-        with ipfs_errors():
-            archive = self._stored.contents.find(record.key)
-            if archive is None or archive.filename != record.filename:
-                return False
-            # Every archive has the pin `PIN`.
-            return bool(Pins(self._stored.blocks).names_of(archive.root) - {PIN})
+        allowed = (record for record in chosen.values() if self._rules.refusal(record) is None)
+        return [yanked_entry(catalog, record) for record in allowed]
 
     # Files that were gone before the node first saw their page
 
@@ -286,7 +267,8 @@ class DeletedFiles:
             each
             for url in (OWN_INDEX, *catalog.indexes(name))
             for each in self._deleted(url, name)
-            if catalog.is_stored(each.record.key) and not self._is_allowed_by_pin(each)
+            if catalog.is_stored(each.record.key)
+            and not _is_allowed_by_pin(catalog, self._stored.contents, each)
         ]
         allowed = [each for each in files if self._rules.refusal(each.record) is None]
         if not allowed:
@@ -318,7 +300,58 @@ def _unlisted(page: Page, hashes: frozenset[str]) -> frozenset[str]:
     return frozenset(each for each in hashes if response.body.rfind(each.encode()) < 0)
 
 
-def _with_deleted(project: Project, deleted: Sequence[File]) -> Project:
+# `dpip prefetch` uses these functions too, to know what a node will offer offline. They block.
+
+
+def restorable_files(catalog: Catalog, name: str, source: str) -> list[DeletedFile]:
+    """Return the files that an index has deleted. `source` is from the routing table."""
+    deleted = deletions.deleted_files(catalog, name)
+    if not deleted or catalog.index_url != OWN_INDEX:
+        return deleted
+    record = catalog.page_record(name)
+    # What `dpip private delete` removes stays away, as does all from a former source.
+    return deleted if source not in {PRIVATE, TEAM} and record and record.source == source else []
+
+
+def kept_files(
+    catalog: Catalog,
+    archives: Archives,
+    deleted: Sequence[DeletedFile],
+    prefetched: Collection[str],
+) -> list[FileRecord]:
+    """Return the deleted files that are stored, and are pinned or have a `prefetched` name."""
+    stored = catalog.stored_keys({each.record.key for each in deleted})
+
+    def is_kept(file: DeletedFile) -> bool:
+        # Prefetching a stranger's project must not add a release to anybody else's page.
+        is_prefetched = file.was_listed and file.record.filename in prefetched
+        return is_prefetched or _is_allowed_by_pin(catalog, archives, file)
+
+    return [each.record for each in deleted if each.record.key in stored and is_kept(each)]
+
+
+def _is_allowed_by_pin(catalog: Catalog, archives: Archives, file: DeletedFile) -> bool:
+    # `dpip store pin lamp` pins whatever is stored under that name, wherever it came from.
+    is_believed = file.was_listed or deletions.is_vouched_for(catalog, file.record.key)
+    return is_believed and _is_pinned(archives, file.record)
+
+
+def _is_pinned(archives: Archives, record: FileRecord) -> bool:
+    with ipfs_errors():
+        archive = archives.find(record.key)
+        if archive is None or archive.filename != record.filename:
+            return False
+        # Every archive has the pin `PIN`.
+        return bool(Pins(archives.store).names_of(archive.root) - {PIN})
+
+
+def yanked_entry(catalog: Catalog, record: FileRecord) -> File:
+    """Return the entry with which a deleted file comes back."""
+    return structs.replace(deletions.former_entry(catalog, record), yanked=YANK_REASON)
+
+
+def with_deleted(project: Project, deleted: Sequence[File]) -> Project:
+    """Return a page with the entries of deleted files in front of its own."""
     # The page may be older than the tombstones.
     listed = {file.filename for file in project.files}
     files = [file for file in deleted if file.filename not in listed]

@@ -14,6 +14,7 @@ from msgspec import structs
 
 from dpip.simple.filenames import release_key
 from dpip.simple.model import version_in, with_files
+from dpip.simple.page import FileAction, StepReason
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.simple.routing import uploads_of
 
@@ -59,10 +60,12 @@ class ExtendedPages:
         except (ProjectNotFound, UpstreamUnavailable) as error:
             if not files:
                 raise
-            page = uploads.filtered(lambda uploaded: replace(uploaded, name=name, files=files), key)
+            page = uploads.filtered(
+                lambda uploaded: replace(uploaded, name=name, files=files), key, _why
+            )
             is_stale = page.is_stale or isinstance(error, UpstreamUnavailable)
             return replace(page, name=name, is_stale=is_stale)
-        page = page.filtered(lambda project: _beside(project, files), key)
+        page = page.filtered(lambda project: with_uploads(project, files), key, _why, files)
         withheld = (*page.withheld, *uploads.withheld)
         releases = (*page.withheld_releases, *uploads.withheld_releases)
         is_stale = page.is_stale or uploads.is_stale
@@ -73,11 +76,21 @@ class ExtendedPages:
         return self._pages.projects()
 
 
-def _beside(project: Project, uploads: tuple[File, ...]) -> Project:
+def with_uploads(project: Project, uploads: tuple[File, ...]) -> Project:
     """Return a page with uploads, except those of which upstream has published its own since."""
     public = {release_key(file.filename) for file in project.files}
     added = (file for file in uploads if release_key(file.filename) not in public)
     return with_files(project, (*project.files, *added))
+
+
+def _why(action: FileAction, _filename: str) -> StepReason:
+    if action is FileAction.REMOVED:
+        return StepReason(
+            "upload", "it was uploaded, but upstream has published this release since"
+        )
+    if action is FileAction.YANKED:
+        return StepReason("upload", ONLY_IF_PINNED)
+    return StepReason("upload", "it was uploaded, so no cooldown applies")
 
 
 def _yanked_if_local(file: File) -> File:

@@ -45,7 +45,7 @@ from dpip.base.http.urls import (
 )
 from dpip.simple.codecs.project_list import HtmlListReader, JsonListReader
 from dpip.simple.model import MEDIA_PREFIX
-from dpip.simple.page import HEADERS, PageResponse, Validators
+from dpip.simple.page import HEADERS, PageResponse, PageStep, Validators
 from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
@@ -100,6 +100,16 @@ class Fetched:
     index_url: str = field(default="", compare=False)
     response: PageResponse | None = field(default=None, compare=False)
     decoded: Project | None = field(default=None, compare=False)
+    steps: tuple[PageStep, ...] = field(default=(), compare=False)
+    """What has changed the project since the index sent it, in order."""
+
+    def after(self, step: PageStep) -> Fetched:
+        """Return the response with the project that a step has made.
+
+        Args:
+            step: A change of the project, with its reason.
+        """
+        return replace(self, project=step.after, steps=(*self.steps, step))
 
     @property
     def is_modified(self) -> bool:

@@ -3,11 +3,15 @@
 Most pages pass unchanged, and a large one takes a tenth of a second to decode. So a `Page` holds
 its content in the form in which it arrived or was stored, and decodes it only for those who read
 `project`. A filter is a function from a project to a project, and is put off in the same way.
+
+Whatever adds, removes or yanks files is a `PageStep`, and has to give its name and its reason.
+Which files it has changed is computed only for `dpip rules explain` and for the debug log.
 """
 
 from __future__ import annotations
 
 import enum
+import logging
 import re
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -20,10 +24,11 @@ from dpip.simple.model import MEDIA_PREFIX
 from dpip.simple.repository import UpstreamInvalid
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Hashable
+    from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
 
-    from dpip.simple.model import Project, ProjectEntry
+    from dpip.simple.model import File, Project, ProjectEntry
 
+log = logging.getLogger(__name__)
 HEADERS = (
     "cache-control", "content-type", "etag", "last-modified", "location", "retry-after", "warning",
     "www-authenticate", "x-pypi-last-serial",
@@ -91,6 +96,8 @@ class PageRequest:
     prefers_unyanked: bool = False
     wants_deleted: bool = False
     """Whether deleted files are put back even if the purpose is INSPECT."""
+    is_for_explanation: bool = False
+    """No client has asked for the page, so it does not count as a use of the project."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,6 +212,68 @@ class WithheldRelease(NamedTuple):
     """In ISO 8601 and UTC; None if the index does not say."""
 
 
+class FileAction(enum.StrEnum):
+    """What a step does to a file of a page."""
+
+    ADDED = "added"
+    REMOVED = "removed"
+    YANKED = "yanked"
+
+
+class StepReason(NamedTuple):
+    """Why a step has changed a file, for the user. `step` is its name, such as "mirror"."""
+
+    step: str
+    text: str
+    """A clause about the file, such as "it is not stored"."""
+    hint: str = ""
+    """What the user can do about it; may be empty."""
+
+
+class FileChange(NamedTuple):
+    """A file that a step has added, removed or yanked."""
+
+    action: FileAction
+    """REMOVED also for a file that the step has but does not add."""
+    file: File
+    why: StepReason
+
+
+class PageStep(NamedTuple):
+    """One change of a page on its way from the index to a client."""
+
+    before: Project
+    """The page that the step has got."""
+    after: Project
+    """The page that it has made."""
+    why: StepReason | Callable[[FileAction, str], StepReason]
+    """One reason for all files, or a function of the action and the file's name."""
+    candidates: Sequence[File] = ()
+    """Files that the step may add. Those that it has not added count as removed."""
+
+    def changes(self) -> Iterator[FileChange]:
+        """Yield the differences between the two pages. This takes time for a large page."""
+        before = {file.filename: file for file in self.before.files}
+        after = {file.filename: file for file in self.after.files}
+        for file in (*self.before.files, *self.candidates):
+            if not _is_same(file, after.get(file.filename)):
+                yield self._change(FileAction.REMOVED, file)
+        for name, file in after.items():
+            if not _is_same(file, before.get(name)):
+                yield self._change(FileAction.ADDED, file)
+            elif file.yanked is not None and before[name].yanked is None:
+                yield self._change(FileAction.YANKED, file)
+
+    def _change(self, action: FileAction, file: File) -> FileChange:
+        why = self.why if isinstance(self.why, StepReason) else self.why(action, file.filename)
+        return FileChange(action, file, why)
+
+
+def _is_same(file: File, other: File | None) -> bool:
+    """Return whether two files of one name are the same. A step may supply a missing hash."""
+    return other is not None and len({file.sha256, other.sha256} - {None}) < 2
+
+
 @dataclass(frozen=True, slots=True)
 class Page:
     """The answer to a `PageRequest`."""
@@ -238,31 +307,68 @@ class Page:
 
         return await asyncio.to_thread(lambda: self.content.project)
 
-    def filtered(self, change: Callable[[Project], Project], key: Hashable) -> Page:
+    def filtered(
+        self,
+        change: Callable[[Project], Project],
+        key: Hashable,
+        why: StepReason | Callable[[FileAction, str], StepReason],
+        candidates: Sequence[File] = (),
+    ) -> Page:
         """Return this page with a changed project. Equal keys must mean the same change.
 
         Args:
             change: Returns the project as the client is to see it; called only when that is needed.
             key: Identifies the change in the caches of rendered pages.
+            why: The name of this step and its reason, as in `PageStep`.
+            candidates: The files that `change` may add, if it does not always add them all.
         """
-        return replace(self, content=_FilteredContent(self.content, change, key), is_filtered=True)
+
+        def step(project: Project) -> PageStep:
+            return PageStep(project, change(project), why, candidates)
+
+        return replace(self, content=_FilteredContent(self.content, step, key), is_filtered=True)
+
+    def steps(self) -> list[PageStep]:
+        """Return what the filters have done to this page, in order. Blocks unless it is decoded."""
+        steps, content = [], self.content
+        while isinstance(content, _FilteredContent):
+            steps.append(content.step)
+            content = content.original
+        return steps[::-1]
 
 
 class _FilteredContent:
     def __init__(
-        self, original: PageContent, change: Callable[[Project], Project], key: Hashable
+        self, original: PageContent, take_step: Callable[[Project], PageStep], key: Hashable
     ) -> None:
-        self._original = original
-        self._change = change
+        self.original = original
+        self._take_step = take_step
         self.version = (original.version, key)
 
     @cached_property
+    def step(self) -> PageStep:
+        step = self._take_step(self.original.project)
+        if log.isEnabledFor(logging.DEBUG):
+            _log_changes(step)
+        return step
+
+    @property
     def project(self) -> Project:
-        return self._change(self._original.project)
+        return self.step.after
 
     @property
     def response(self) -> PageResponse | None:
-        return self._original.response
+        return self.original.response
+
+
+def _log_changes(step: PageStep) -> None:
+    """Log one line for each reason, with the last few of its files: these are the newest."""
+    by_reason: dict[tuple[FileAction, StepReason], list[str]] = {}
+    for action, file, why in step.changes():
+        by_reason.setdefault((action, why), []).append(file.filename)
+    for (action, why), names in by_reason.items():
+        files = ", ".join(names[-3:]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+        log.debug("page of %s: %s %s (%s): %s", step.after.name, action, files, why.step, why.text)
 
 
 class PageFilter(Protocol):

@@ -133,7 +133,7 @@ async def test_the_rules_know_an_upload_by_the_name_of_its_project(office: Offic
     judge = await guard.judge()
     copy = Copy("demo", "1.0+acme1", "venv", ["py3-none-any"])
     assert not await asyncio.to_thread(judge.examine, [copy], {}, are_new=True)
-    [row] = guard.watch.explain(Subject("demo", "1.0+acme1"))["files"]
+    [row] = (await guard.queries["explain"]("demo==1.0+acme1"))["files"]
     assert (row["filename"], row["decision"]) == (PATCH.filename, "served")
 
     await office.rule(Action.BLOCK, PATCH.sha256)

@@ -15,7 +15,7 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until_async
 
 from dpip.compose import build
-from dpip.features.guard.rules import Action, Subject
+from dpip.features.guard.rules import Action
 from dpip.features.private.packages import ImportedFile, PrivatePackages
 from dpip.features.team.members import Contact, Members
 from dpip.features.team.stored_rules import Teams
@@ -279,7 +279,7 @@ async def test_an_unknown_age_is_said(office: Office) -> None:
     alarms = (await guarding.status())["alarms"]
     assert [(alarm.kind, alarm.project) for alarm in alarms] == [("age-unknown", "demo")]
     for name, reason in {"demo": "age unknown", "dated": "it is older than the cooldown"}.items():
-        assert guarding.watch.explain(Subject(name))["files"][0]["reason"].startswith(reason)
+        assert (await guarding.queries["explain"](name))["files"][0]["reason"].startswith(reason)
 
 
 @in_office(cooldown="7 days", cooldown_exceptions=("exempt",))

@@ -21,7 +21,7 @@ from msgspec import structs
 from dpip.simple.codecs import file_key, file_keys
 from dpip.simple.filenames import release_of
 from dpip.simple.model import version_in, with_files
-from dpip.simple.page import Freshness, Purpose
+from dpip.simple.page import Freshness, Purpose, StepReason
 from dpip.simple.repository import ProjectNotFound
 from dpip.store.catalog.file_records import to_record
 
@@ -35,6 +35,11 @@ if TYPE_CHECKING:
 
 MAX_SELECTIONS = 1000
 YANK_REASON = "not available offline"
+UNAVAILABLE = StepReason(
+    "outage",
+    "it is not stored, and its index cannot be reached",
+    "install or prefetch it once while you are connected",
+)
 
 
 class Selection(NamedTuple):
@@ -90,7 +95,9 @@ class AvailableFiles:
         # A complete page only gains metadata files, which `for_install` adds for any purpose.
         needs_yanks = request.purpose is Purpose.LOCK and not selection.is_complete
         change = for_lock if needs_yanks else for_install
-        return page.filtered(lambda project: change(project, selection), (change, selection))
+        return page.filtered(
+            lambda project: change(project, selection), (change, selection), UNAVAILABLE
+        )
 
     async def _select(self, page: Page, *, only_stored: bool) -> Selection:
         """Return what can be served of a page."""

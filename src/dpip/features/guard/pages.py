@@ -16,19 +16,19 @@ from cachetools import LRUCache
 from msgspec import structs
 
 from dpip.features.guard.rules import NoticeKind, Subject, listed_files, short_line, version_of
-from dpip.simple.page import WithheldRelease
+from dpip.simple.page import StepReason, WithheldRelease
 from dpip.simple.repository import UpstreamInvalid
 from dpip.store.catalog.page_values import offered
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
-    from collections.abc import Hashable, Sequence
+    from collections.abc import Callable, Hashable, Sequence
 
     from dpip.features.guard.catalogs import Guards
     from dpip.features.guard.policy import Guard
     from dpip.features.guard.rules import ListedFile, Notice, ProjectRules
     from dpip.simple.model import Project
-    from dpip.simple.page import Page, PageRequest
+    from dpip.simple.page import FileAction, Page, PageRequest
 
 MAX_NOTICES = 100_000
 """Notices in the decisions that are kept in memory."""
@@ -62,11 +62,12 @@ class WithheldFiles:
         self._decisions: LRUCache[Hashable, _Decision] = LRUCache(MAX_NOTICES, _size)
         """By the version of a page, so that it need not be decoded for each request."""
 
-    async def apply(self, page: Page, _request: PageRequest) -> Page:
+    async def apply(self, page: Page, request: PageRequest) -> Page:
         """Return a page under the rules. Raises UpstreamInvalid if it cannot be decoded."""
         guard = self._guards.of(page.index_url)
         await guard.policy.wait_for_feeds()
-        guard.activity.requests[page.name] += 1
+        if not request.is_for_explanation:
+            guard.activity.requests[page.name] += 1
         rules_version = guard.policy.version
         if not (rules := guard.rules(page.name)):
             return page
@@ -82,8 +83,25 @@ class WithheldFiles:
         if not (withheld.removed or withheld.pinned_only):
             # A decoded page in quarantine has no files, but the index's response may list them.
             # pip ignores the status, and would take them from its own cache.
-            return page.filtered(offered, QUARANTINED) if withheld.whole else page
-        return page.filtered(lambda project: without_withheld(project, withheld), withheld)
+            return page.filtered(offered, QUARANTINED, _why(withheld)) if withheld.whole else page
+        return page.filtered(
+            lambda project: without_withheld(project, withheld), withheld, _why(withheld)
+        )
+
+
+def _why(withheld: Withheld) -> Callable[[FileAction, str], StepReason]:
+    """Return a function that names the rule which has removed or yanked a file."""
+    by_file: dict[str, Notice] = {}
+
+    def why(_action: FileAction, filename: str) -> StepReason:
+        if not by_file:
+            # Not beforehand, because few requests ask why.
+            by_file.update((n.filename, n) for n in (*withheld.removed, *withheld.pinned_only))
+        notice = by_file.get(filename, withheld.whole)
+        assert notice is not None, "only a notice changes a file"
+        return StepReason(notice.kind, notice.message, notice.hint)
+
+    return why
 
 
 def _decide(guard: Guard, rules: ProjectRules, page: Page) -> tuple[Withheld, float]:

@@ -37,8 +37,9 @@ from dpip.features.guard.team_downloads import TeamDownloads
 from dpip.features.guard.uv_sweeper import UvSweeper
 from dpip.features.guard.watch import Holding, Watch
 from dpip.node.explainer import Explainer, Refusal
+from dpip.node.page_explanation import explain_page
 from dpip.node.service import Service
-from dpip.simple.page import Freshness, PageRequest
+from dpip.simple.page import PageRequest
 from dpip.simple.routing import TEAM, uploads_of
 from koinode.errors import UnreadableState
 
@@ -214,15 +215,15 @@ class GuardService(Service, Explainer):
     async def _explain(self, subject: str) -> dict[str, Any]:
         """Return the decisions and alarms about a subject, after asking its index."""
         wanted = Subject.parse(subject)
-        name = wanted.name
         await self.policy.wait_for_feeds()
-        with contextlib.suppress(DpipError):
-            if name and not await asyncio.to_thread(self.guards.is_only_on_extra_index, name):
-                await self._core.pages.update(PageRequest(name, Freshness.CONFIRMED))
+        pages = {
+            index_url: await explain_page(self._core, name, index_url)
+            for name, index_url in await asyncio.to_thread(self.watch.pages_of, wanted)
+        }
         with contextlib.suppress(DpipError):
             await self.review()
         await self._sweeper.sweep_for_quarantines()
-        return await asyncio.to_thread(self.watch.explain, wanted)
+        return await asyncio.to_thread(self.watch.explain, wanted, pages)
 
     async def _dismiss_alarms(self, subjects: list[str]) -> list[Notice]:
         """Dismiss the alarms about subjects, or all without any. Raises UsageError."""

@@ -18,9 +18,9 @@ from dpip.base.errors import UsageError
 from dpip.features.guard.alarms import age_unknown, malware_served
 from dpip.features.guard.environments import installations
 from dpip.features.guard.quarantines import describe_quarantine
-from dpip.features.guard.rules import DAY, NoticeKind, Subject, listed_files, version_of
+from dpip.features.guard.rules import DAY, WITHHELD, NoticeKind, Subject, listed_files, version_of
 from dpip.features.guard.store import GuardHistory
-from dpip.simple.routing import project_of, uploads_of
+from dpip.simple.routing import project_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.policy import ClientActivity, Guard
     from dpip.features.guard.rules import Notice
     from dpip.features.guard.team_downloads import TeamDownloads
+    from dpip.node.page_explanation import FileOutcome, PageExplanation
     from dpip.settings import Settings
     from dpip.store.quarantine import Quarantine
 
@@ -196,9 +197,26 @@ class Watch:
             for version, kind, where, since in copies
         ]
 
-    def explain(self, subject: Subject) -> dict[str, Any]:
-        """Return what decides about each file of a subject, and its alarms."""
-        report, *others = (self._explain(guard, subject) for guard in self._guards.all())
+    def pages_of(self, subject: Subject) -> list[tuple[str, str]]:
+        """Return (project, index) for each page that `explain` needs."""
+        pages = []
+        for guard in self._guards.all(subject.name or None):
+            name, _ = _files(guard, subject)
+            # Upstream must not learn a name that only a company's index has.
+            is_secret = guard is self._guard and self._guards.is_only_on_extra_index(name)
+            if name and not is_secret:
+                pages.append((name, guard.catalog.index_url))
+        return pages
+
+    def explain(self, subject: Subject, pages: Mapping[str, PageExplanation]) -> dict[str, Any]:
+        """Return what decides about each file of a subject, and its alarms.
+
+        `pages` has the explanations of `pages_of`, by index.
+        """
+        report, *others = (
+            self._explain(guard, subject, pages.get(guard.catalog.index_url))
+            for guard in self._guards.all()
+        )
         for other, part in product(others, ("files", "alarms")):
             report[part] += [row for row in other[part] if row not in report[part]]
         # A file may be known both from a page and without one.
@@ -209,14 +227,26 @@ class Watch:
             if row["decision"] != "unlisted" or row["sha256"] not in decided
         ]
         quarantines = self._guard.policy.quarantines.of_project(subject.name)
-        return report | {"quarantines": list(map(describe_quarantine, quarantines))}
+        return report | {
+            "quarantines": list(map(describe_quarantine, quarantines)),
+            "sources": [
+                {"source": page.source, "problem": page.problem} for page in pages.values()
+            ],
+        }
 
-    def _explain(self, guard: Guard, subject: Subject) -> dict[str, Any]:
+    def _explain(
+        self, guard: Guard, subject: Subject, page: PageExplanation | None
+    ) -> dict[str, Any]:
         name, known = _files(guard, subject)
         rules, listed = guard.rules(name), listed_files(guard.catalog.project(name))
         decided = {notice.filename: notice for notice in guard.decide(rules, listed)}
-        uploads = listed_files(guard.catalog.project(uploads_of(name)))
-        on_page = {file.key for file in (*listed, *uploads)}
+        outcomes = page.files if page else {}
+        # The catalog does not know a file that a layer has removed before the page was stored.
+        known += [
+            (key, key, filename)
+            for key, filename in sorted(outcomes.keys() - {(row[0], row[2]) for row in known})
+            if subject.sha256 in {"", key} and subject.covers(version_of(name, filename))
+        ]
         usual = "no rule applies"
         if guard.policy.longest_cooldown:
             usual = (
@@ -224,14 +254,9 @@ class Watch:
             )
         files, unknown = [], set(guard.of_unknown_age(name))
         for key, sha256, filename in known:
+            notice = guard.about_file(key, filename) or decided.get(filename)
             reason = age_unknown(name).message if filename in unknown else usual
-            if any(file.key == key for file in uploads):
-                reason = "it was uploaded, so no cooldown applies"
-            row = {"decision": "served", "reason": reason, "hint": ""}
-            if notice := guard.about_file(key, filename) or decided.get(filename):
-                row = {"decision": notice.kind, "reason": notice.message, "hint": notice.hint}
-            elif key not in on_page:
-                row |= {"decision": "unlisted", "reason": "the page no longer lists it"}
+            row = _decision(outcomes.get((key, filename)), notice, reason)
             files.append({"filename": filename, "sha256": sha256, **row})
         names = {"", *(row["filename"] for row in files)}
         block = rules.block(subject.version, "", subject.sha256)
@@ -283,6 +308,20 @@ class Watch:
                 block := rules.block(version, filenames.get(version, ""))
             ):
                 yield copy, msgspec.structs.replace(block, filename="")
+
+
+def _decision(outcome: FileOutcome | None, notice: Notice | None, usual: str) -> dict[str, str]:
+    """Return a row of `explain`. `usual` is why a file that nothing concerns is served."""
+    why = outcome and outcome.why
+    # A block also refuses the download of a file that is on no page. The other notices, such as
+    # an exception from the cooldown, matter only if no step has changed the file.
+    if notice and (notice.kind in WITHHELD or not why):
+        return {"decision": notice.kind, "step": "", "reason": notice.message, "hint": notice.hint}
+    if outcome is None:
+        reason = "the page no longer lists it"
+        return {"decision": "unlisted", "step": "", "reason": reason, "hint": ""}
+    step, reason, hint = why or ("", usual, "")
+    return {"decision": outcome.state, "step": step, "reason": reason, "hint": hint}
 
 
 def _files(guard: Guard, subject: Subject) -> tuple[str, list[tuple[str, str, str]]]:

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.features.mirror.mirror import LiveScope
-from dpip.features.mirror.mirrored_pages import MirroredPages
+from dpip.features.mirror.mirrored_pages import RULES_HINT, MirroredPages
 from dpip.node.explainer import Explainer, Refusal
 from dpip.node.index import UpstreamLayer
 from dpip.simple.repository import ProjectNotFound
+from dpip.store.rules_in_force import RulesInForce
 
 if TYPE_CHECKING:
     from dpip.cache.protocols import PageFetcher
@@ -31,6 +32,11 @@ class MirrorLayer(UpstreamLayer):
     def is_active(self) -> bool:
         """Whether the home has the rules of a mirror."""
         return self._stored.home.mirror_config.is_file()
+
+    @property
+    def rules(self) -> RulesInForce:
+        """MIRROR while it has them."""
+        return RulesInForce.MIRROR if self.is_active else RulesInForce.NONE
 
     @property
     def hides_files(self) -> bool:
@@ -64,6 +70,5 @@ class MirrorExplainer(Explainer):
                 return Refusal(name, error.slug, error.message, error.hint) if error.hint else None
         for reason, _ in left_out.most_common(1):
             message = f"the rules of this mirror exclude {left_out.total()} files of {name}"
-            hint = "see mirror.toml in the data directory of the node"
-            return Refusal(name, "excluded-by-rule", f"{message} ({reason})", hint)
+            return Refusal(name, "excluded-by-rule", f"{message} ({reason})", RULES_HINT)
         return None

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.simple.model import ProjectEntry
+from dpip.simple.page import PageStep, StepReason
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
 
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+RULES_HINT = "see mirror.toml in the data directory of the node"
 _MARK = "rules-"
 """Prefix of our validators; an ETag of a server starts with a quotation mark or W/."""
 
@@ -87,8 +89,9 @@ class MirroredPages:
         """Return the current rules. Raises ProjectNotFound if they exclude a project."""
         scope = self._scope()
         if scope is not None and (reason := scope.excludes(name)):
-            hint = "see mirror.toml in the data directory of the node"
-            raise ProjectNotFound(f"{name!r} is not mirrored: {reason}", hint=hint, project=name)
+            raise ProjectNotFound(
+                f"{name!r} is not mirrored: {reason}", hint=RULES_HINT, project=name
+            )
         return scope
 
 
@@ -111,7 +114,10 @@ def _filtered(scope: MirrorScope | None, name: str, fetched: Fetched) -> Fetched
     if fetched.project is None:
         return fetched
     project, left_out = scope.filter_page(replace(fetched.project, name=name))
-    return replace(fetched, project=project, left_out=left_out)
+    step = PageStep(
+        fetched.project, project, lambda _, file: StepReason("mirror", left_out[file], RULES_HINT)
+    )
+    return replace(fetched.after(step), left_out=left_out)
 
 
 def _fingerprint(scope: MirrorScope | None) -> str:

@@ -103,7 +103,7 @@ class Repositories(ExitStack):
 
     def _stored(self, source: GitSource) -> tuple[CandidateFile, Path]:
         """Return the first valid archive of a commit in the home, and a repository made from it."""
-        listed = self._snapshots(source.project) if self._snapshots else ()
+        listed = self._snapshots.files_of(source.project) if self._snapshots else ()
         with Databases(self._settings.home) as databases:
             catalog = databases.catalog
             files = archives_of_commit(catalog, source.project)

@@ -7,12 +7,11 @@ pages of --find-links belong to no index: `StoredUrls` has them.
 
 from __future__ import annotations
 
-import json
 import os
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import cache, cached_property, lru_cache
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 from urllib.parse import urljoin, urlsplit
 
 from msgspec.structs import replace
@@ -38,6 +37,8 @@ from dpip.features.prefetch.build_needs import BUILD_FILES, BuildNeeds, build_ne
 from dpip.home import Home
 from dpip.ipc.process import read_record
 from dpip.ipfs.errors import InvalidArchive
+from dpip.node.deleted_files import kept_files, restorable_files, with_deleted, yanked_entry
+from dpip.node.extended_pages import with_uploads
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.inputs import IndexRule
 from dpip.resolver.search.facts import (
@@ -59,10 +60,9 @@ from dpip.resolver.stored import (
 from dpip.resolver.without_builds import not_fetched
 from dpip.simple.archive_metadata import read_source
 from dpip.simple.codecs import render
-from dpip.simple.model import Project, with_files
+from dpip.simple.model import Project
 from dpip.simple.names import project_from_filename
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
-from dpip.store.catalog.deletions import deleted_files, former_entry
+from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
 from dpip.store.catalog.file_records import BY_URL, OWN_INDEX, OWNER_URLS, UNVERIFIED, FileRecord
 from dpip.store.catalog.url_contents import (
     LINKS,
@@ -90,15 +90,24 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import PageRecord
 
-    SnapshotFiles = Callable[[str], Sequence[File]]
-    """Returns the files that the snapshots in use have of a project."""
-
 MAX_PAGES = 300
 """Number of parsed pages that are kept in memory."""
 OWN = "http://node.invalid/simple/"
 """In place of a URL: the node's own index. All stored pages have their links below this host."""
 _STORED_FILES = urljoin(OWN, "/files/")
 _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
+
+
+class SnapshotFiles(Protocol):
+    """The snapshots that a home uses."""
+
+    def files_of(self, name: str) -> Sequence[File]:
+        """Return the files that they have of a project."""
+        ...
+
+    def offline_page(self, page: Project, catalog: Catalog) -> Project:
+        """Return a stored page with the files that an offline node adds to it."""
+        ...
 
 
 class IndexOrder(NamedTuple):
@@ -121,9 +130,9 @@ class IndexOrder(NamedTuple):
 class StoredIndex:
     """What a home has of one index. With a `guard`, what its rules withhold does not count.
 
-    `is_extended` says which projects have uploads beside their files. `kept` are the names of the
-    pinned and prefetched files, which install even if the index has deleted them. An offline node
-    answers with the files of `snapshots` in the place of any index.
+    `routes` are those of the node's own index. Given the names of the `prefetched` files, these and
+    the pinned ones count even if the index has deleted them. An offline node answers with the files
+    of `snapshots` in the place of any index.
     """
 
     def __init__(
@@ -132,15 +141,15 @@ class StoredIndex:
         catalog: Catalog,
         archives: Archives,
         guard: Guard | None = None,
-        is_extended: Callable[[str], bool] = lambda _: False,
+        routes: Routes | None = None,
         *,
-        kept: Collection[str] = (),
+        prefetched: Collection[str] | None = None,
         snapshots: SnapshotFiles | None = None,
     ) -> None:
         self._snapshots = snapshots
-        self._kept = kept
+        self._prefetched = prefetched
         self._index = index
-        self._is_extended = is_extended
+        self._routes = routes
         self._guard = guard
         self._catalog = catalog
         self._archives = archives
@@ -229,41 +238,34 @@ class StoredIndex:
             return UnavailableFact("offline", withheld[present[-1].filename])
         return _not_stored(name)
 
-    def _kept_after_deletion(self, name: str) -> list[File]:
-        """Return the files that a node puts back on a page; see `node/deleted_files.py`."""
-        record = self._catalog.page_record(name)
-        if record is None or record.source in {PRIVATE, TEAM}:
-            return []
-        return [
-            replace(former_entry(self._catalog, file), yanked="deleted from its index")
-            for file, was_listed in deleted_files(self._catalog, name)
-            if was_listed and file.filename in self._kept and file.url.startswith("http")
-        ]
-
     def in_snapshots(self, name: str) -> Sequence[File]:
         """Return the files that the snapshots in use have of a project."""
-        return self._snapshots(name) if self._snapshots else ()
-
-    def _with_snapshots(self, name: str, project: Project | None) -> Project | None:
-        listed = project.files if project else ()
-        hashes = {file.sha256 for file in listed}
-        added = [file for file in self.in_snapshots(name) if file.sha256 not in hashes]
-        if any(file.url.startswith("http") for file in listed):
-            # Beside the index's own files, they are only for whoever asks for their exact version.
-            added = [replace(file, yanked="it is from a snapshot") for file in added]
-        return with_files(project or Project(name), (*listed, *added)) if added else project
+        return self._snapshots.files_of(name) if self._snapshots else ()
 
     def _read_page(self, name: str) -> StoredProjectPage | None:
-        project = self._with_snapshots(name, self._catalog.project(name))
-        if deleted := self._kept_after_deletion(name):
-            project = project or Project(name)
-            project = with_files(project, (*deleted, *project.files))
-        stored = render(project) if project else None
-        if self._is_extended(name) and (uploads := self._catalog.page(uploads_of(name))):
-            page = json.loads(stored.json) if stored else {"name": name, "files": []}
-            page["files"] += json.loads(uploads.json)["files"]
-            return StoredProjectPage(json.dumps(page).encode(), name, OWN, self._index)
-        return StoredProjectPage(stored.json, name, OWN, self._index) if stored else None
+        """Return a page after the node's steps that add files, or None if there is no page."""
+        catalog, stored = self._catalog, self._catalog.project(name)
+        page = stored or Project(name)
+        if self._snapshots:
+            page = self._snapshots.offline_page(page, catalog)
+        page = with_deleted(page, self._kept_after_deletion(name))
+        if self._routes and self._routes.extends(name):
+            uploads = catalog.project(uploads_of(name))
+            page = with_uploads(page, uploads.files) if uploads else page
+        if stored is None and not page.files:
+            return None
+        return StoredProjectPage(render(page).json, name, OWN, self._index)
+
+    def _kept_after_deletion(self, name: str) -> list[File]:
+        if self._prefetched is None:
+            return []
+        catalog = self._catalog
+        source = self._routes.source_of(name) if self._routes else DEFAULT_SOURCE
+        deleted = restorable_files(catalog, name, source)
+        kept = kept_files(catalog, self._archives, deleted, self._prefetched)
+        # Other URLs are those of a followed index, which may be a closed one. The node then puts
+        # nothing back.
+        return [yanked_entry(catalog, file) for file in kept if file.url.startswith("http")]
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
@@ -434,11 +436,11 @@ class StoredPackages:
         upstream: Collection[str | None],
         *,
         guards: Guards | None = None,
-        kept: Collection[str] = (),
+        prefetched: Collection[str] | None = None,
         snapshots: SnapshotFiles | None = None,
     ) -> None:
         self._snapshots = snapshots
-        self._kept = kept
+        self._prefetched = prefetched
         self._catalog = catalog
         self._archives = archives
         self._guards = guards
@@ -447,7 +449,7 @@ class StoredPackages:
         self.upstream = upstream
         main, of_urls = (guards.main, guards.of(OWNER_URLS)) if guards else (None, None)
         self.own = StoredIndex(
-            OWN, catalog, archives, main, routes.extends, kept=kept, snapshots=snapshots
+            OWN, catalog, archives, main, routes, prefetched=prefetched, snapshots=snapshots
         )
         self.urls = StoredUrls(catalog, archives, of_urls, snapshots)
         self._open = {OWN: self.own}
@@ -461,7 +463,7 @@ class StoredPackages:
                 self._catalog.for_index(key),
                 self._archives,
                 guard,
-                kept=self._kept,
+                prefetched=self._prefetched,
                 snapshots=self._snapshots,
             )
         return self._open[key]
@@ -624,7 +626,6 @@ def offline_packages(
             tasks, lambda url: url in known or not (url in upstream or is_node(url))
         )
         guards = Guards(Guard(policy, catalog, routes.source_of, lambda: settings.index_url or ""))
-        kept = archives.pinned_names() | prefetched_names(databases.state)
         yield StoredPackages(
             catalog,
             archives,
@@ -632,7 +633,7 @@ def offline_packages(
             extra,
             upstream,
             guards=guards,
-            kept=kept,
+            prefetched=prefetched_names(databases.state),
             snapshots=snapshots,
         )
 

@@ -28,10 +28,12 @@ from dpip.ipfs.remote import GatewayClient, Remote, in_thread
 from dpip.node.explainer import Explainer, Refusal
 from dpip.node.index import UpstreamLayer
 from dpip.simple.model import is_valid_name
+from dpip.simple.page import StepReason
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import PRIVATE, TEAM
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.content_store import splits_archives
+from dpip.store.rules_in_force import RulesInForce
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -156,6 +158,16 @@ class FollowedLayer(UpstreamLayer, Explainer):
         return bool(self.indexes)
 
     @property
+    def rules(self) -> RulesInForce:
+        """The kinds of the followed indexes."""
+        rules = RulesInForce.NONE
+        for index in self.indexes:
+            rules |= (
+                RulesInForce.CLOSED_INDEX if index.subscription.only else RulesInForce.OPEN_INDEX
+            )
+        return rules
+
+    @property
     def has_own_pages(self) -> bool:
         """Whether any index is followed: its blocks may be in the home."""
         return self.is_active
@@ -189,7 +201,8 @@ class FollowedLayer(UpstreamLayer, Explainer):
         if not (files and await is_listed_elsewhere()):
             return page
         yanked = for_exact_version(files)
-        return page.filtered(lambda project: with_added(project, yanked), for_exact_version)
+        why = StepReason("snapshot", "it is from a snapshot, and an extra index has the project")
+        return page.filtered(lambda project: with_added(project, yanked), for_exact_version, why)
 
     def with_files(self, files: FileFetcher) -> FileFetcher:
         """Return files with those of the followed indexes in front of them."""

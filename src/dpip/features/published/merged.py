@@ -38,13 +38,14 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import filename_in
 from dpip.base.system.files import write_atomically
 from dpip.cache.files.fetchers import FilesByUrl
+from dpip.cache.pages.available import UNAVAILABLE
 from dpip.cache.protocols import ONLY_FILES_AT, is_filtering
 from dpip.features.published.project_page import SCHEME
 from dpip.features.published.subscribed import NoHead
 from dpip.simple.client import Fetched
 from dpip.simple.model import Project, versions_of
 from dpip.simple.names import project_from_filename
-from dpip.simple.page import Validators
+from dpip.simple.page import FileAction, PageStep, StepReason, Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.tombstones import QUARANTINED
@@ -67,6 +68,7 @@ CONFLICT = "hash mismatch: "
 """The start of the reason for a file that has different hashes on the two pages."""
 OUTAGE = "upstream is unavailable"
 """Without a reason, a file that is left out would count as deleted upstream."""
+_STEP, _HINT = "followed index", "see `dpip index list`"
 _MERGED = '"merged/'
 """The start of the ETag of a merged page."""
 
@@ -220,7 +222,10 @@ class ClosedPages:
         if fetched.project is None and (missing := await self._index.missing_file(name)):
             async with self._timeout():
                 await self._index.check_reachable(missing)
-        return fetched
+        if fetched.project is None:
+            return fetched
+        why = StepReason(_STEP, "it is in an index that you follow with --only", _HINT)
+        return fetched.after(PageStep(Project(name), fetched.project, why))
 
     async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
         """Return a peer's copy of upstream's page, filtered as upstream's own are.
@@ -353,7 +358,15 @@ class MergedPages:
             for filename, reason in refused.items():
                 log.error("%s is refused: %s", filename, reason)
             await asyncio.to_thread(self._saved.put, name, replace(listing, refused=refused))
-        return replace(fetched, project=page, validators=validators, left_out=left_out)
+
+        def why(action: FileAction, filename: str) -> StepReason:
+            if action is not FileAction.REMOVED:
+                verb = "lists" if action is FileAction.ADDED else "has yanked"
+                return StepReason(_STEP, f"an index that you follow {verb} it", _HINT)
+            return StepReason(_STEP, left_out[filename], _HINT)
+
+        step = PageStep(fetched.project, page, why)
+        return replace(fetched.after(step), validators=validators, left_out=left_out)
 
     def _available(self, name: str, listing: IndexListing) -> Fetched:
         """Return upstream's files on the stored page that this node or the publisher has."""
@@ -372,8 +385,9 @@ class MergedPages:
         )
         hidden = {file.filename for file in page.files} - {file.filename for file in files}
         left_out = dict.fromkeys(hidden, OUTAGE) | listing.refused
-        page = replace(page, files=files, versions=(), last_serial=record.serial)
-        return Fetched(page, Validators(sender=record.sender), left_out, stale=True)
+        available = replace(page, files=files, versions=(), last_serial=record.serial)
+        fetched = Fetched(page, Validators(sender=record.sender), left_out, stale=True)
+        return fetched.after(PageStep(page, available, UNAVAILABLE))
 
 
 def _upstream_validators(

@@ -33,7 +33,7 @@ from dpip.features.published.merged import OUTAGE, upstream_etag
 from dpip.features.published.project_page import SCHEME
 from dpip.simple.client import Fetched
 from dpip.simple.model import Project, with_files
-from dpip.simple.page import Validators
+from dpip.simple.page import PageStep, Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.file_records import to_record
@@ -51,8 +51,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 _CONFIRMED = '"snapshots/'
-_LEFT_OUT = "it is from a snapshot, and the index has this release itself"
-"""Without a reason, a file that leaves a page would count as deleted upstream."""
 
 
 @dataclass(slots=True)
@@ -170,7 +168,7 @@ class SnapshotPages:
         if not added:
             return page
         key = tuple((file.url, file.yanked) for file in added)
-        return page.filtered(lambda project: rules.with_added(project, added), key)
+        return page.filtered(lambda project: rules.with_added(project, added), key, rules.why)
 
     async def offered_on(self, page: Page) -> list[File]:
         """Return the files on a page that only snapshots have, and that are not yanked."""
@@ -186,11 +184,10 @@ class SnapshotPages:
         if project.status == QUARANTINED:
             return []
         listed = {file.sha256 for file in project.files if file.sha256}
-        added = rules.for_lock(project, files, locked)
-        if with_local:
-            added += rules.local_versions(project, files)
-        if page.is_outage:
-            added += rules.for_outage(project, files, self._catalog.stored_keys(listed))
+        stored = self._catalog.stored_keys(listed) if page.is_outage else None
+        added = rules.for_request(
+            project, files, locked=locked, with_local=with_local, stored_in_outage=stored
+        )
         for file in (*added, *(file for file in files if file.sha256 in locked)):
             record = to_record(page.name, file)
             if self._catalog.file(record.key, record.filename) is None:
@@ -247,7 +244,8 @@ def _combine(offer: _Offer, fetched: Fetched, *, has_project: bool = True) -> Fe
         etag = offer.unconfirmed_etag
     elif has_project:
         added = rules.for_exact_version(added)
-    page = rules.with_added(page, added)
+    step = PageStep(page, rules.with_added(page, added), rules.why, offer.files)
+    page = step.after
     hashes = {file.filename: file.sha256 for file in page.files}
     yanks = {file.filename: file.yanked for file in page.files}
     for snapshot, files in offer.by_snapshot.items():
@@ -257,7 +255,8 @@ def _combine(offer: _Offer, fetched: Fetched, *, has_project: bool = True) -> Fe
             if file.sha256 and file.sha256 == hashes.get(file.filename)
         ]
         snapshot.note_copies(page.name, copies, is_confirmed=not fetched.stale)
-    reasons = {file.filename: _LEFT_OUT for file in offer.files} | dict(fetched.left_out)
+    # Without a reason, a file that leaves a page would count as deleted upstream.
+    reasons = {file.filename: rules.LEFT_OUT for file in offer.files} | dict(fetched.left_out)
     left_out = {filename: why for filename, why in reasons.items() if filename not in hashes}
     validators = replace(fetched.validators, etag=etag)
-    return replace(fetched, project=page, validators=validators, left_out=left_out)
+    return replace(fetched.after(step), validators=validators, left_out=left_out)

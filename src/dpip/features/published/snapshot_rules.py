@@ -25,6 +25,7 @@ from packaging.version import Version
 
 from dpip.simple.filenames import parse_version, release_of
 from dpip.simple.model import version_in, versions_of
+from dpip.simple.page import FileAction, StepReason
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Sequence
@@ -32,6 +33,13 @@ if TYPE_CHECKING:
     from dpip.simple.model import File, Project
 
 YANK_REASON = "it comes from a snapshot, and the index does not have it"
+LEFT_OUT = "it is from a snapshot, and the index has this release itself"
+
+
+def why(action: FileAction, _filename: str) -> StepReason:
+    """Return why a file of a snapshot is on a page, or is not."""
+    text = LEFT_OUT if action is FileAction.REMOVED else YANK_REASON
+    return StepReason("snapshot", text, "see `dpip snapshot list`")
 
 
 def of_other_releases(name: str, files: Iterable[File], filenames: Iterable[str]) -> list[File]:
@@ -94,6 +102,26 @@ def for_outage(page: Project, files: Iterable[File], stored: Collection[str]) ->
         *(file for file in needed if file.filename in hashes and hashes[file.filename] is None),
         *for_exact_version(file for file in needed if file.filename not in hashes),
     ]
+
+
+def for_request(
+    page: Project,
+    files: Sequence[File],
+    *,
+    locked: Collection[str] = (),
+    with_local: bool,
+    stored_in_outage: Collection[str] | None,
+) -> list[File]:
+    """Return the files that are left out of a stored page, but that one request may have.
+
+    `stored_in_outage` has the stored hashes of the page; it is None while the index answers.
+    """
+    added = for_lock(page, files, locked)
+    if with_local:
+        added += local_versions(page, files)
+    if stored_in_outage is not None:
+        added += for_outage(page, files, stored_in_outage)
+    return added
 
 
 def with_added(page: Project, added: Sequence[File]) -> Project:

@@ -7,12 +7,14 @@ files with which it would answer (`fallback_files.py`).
 from __future__ import annotations
 
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from functools import cache
 from typing import TYPE_CHECKING
 
 from dpip.features.prefetch.stored_packages import team_snapshots
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content
+from dpip.features.published import snapshot_rules as rules
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import find_project, read_page
 from dpip.ipfs import CID
@@ -22,16 +24,31 @@ from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator, Sequence
 
-    from dpip.features.prefetch.stored_packages import SnapshotFiles
     from dpip.settings import Settings
-    from dpip.simple.model import File
+    from dpip.simple.model import File, Project
+    from dpip.store.catalog.catalog import Catalog
+
+
+@dataclass(frozen=True, slots=True)
+class StoredSnapshots:
+    """The `SnapshotFiles` of a home. `files_of` returns the files that they have of a project."""
+
+    files_of: Callable[[str], Sequence[File]]
+
+    def offline_page(self, page: Project, catalog: Catalog) -> Project:
+        """Return a stored page with the files that `SnapshotPages` adds to it during an outage."""
+        files, listed = self.files_of(page.name), [file.filename for file in page.files]
+        page = rules.with_added(page, rules.of_other_releases(page.name, files, listed))
+        stored = catalog.stored_keys({file.sha256 for file in page.files if file.sha256})
+        added = rules.for_request(page, files, with_local=True, stored_in_outage=stored)
+        return rules.with_added(page, added)
 
 
 @contextmanager
-def open_snapshots(settings: Settings) -> Iterator[SnapshotFiles | None]:
-    """Yield a function that returns the files of a project; None if no snapshot is used."""
+def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots | None]:
+    """Yield the snapshots that a home uses; None if there are none."""
     snapshots = [each for each in map(Subscription.parse, settings.followed_indexes) if each.root]
     snapshots += [Subscription("", root=root) for root in team_snapshots(settings)]
     if not snapshots:
@@ -60,4 +77,4 @@ def open_snapshots(settings: Settings) -> Iterator[SnapshotFiles | None]:
                         break
             return files
 
-        yield files_of
+        yield StoredSnapshots(files_of)

@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.simple.page import StepReason
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -54,4 +55,5 @@ def renamed_page(page: Page, name: str) -> Page:
     """Return a decoy's page under a name. Some indexes have an empty page for any name."""
     if page.name == name:
         return page
-    return replace(page.filtered(lambda project: replace(project, name=name), name), name=name)
+    why = StepReason("decoy", "the page stands in for that of a private name")
+    return replace(page.filtered(lambda project: replace(project, name=name), name, why), name=name)

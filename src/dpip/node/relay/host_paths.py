@@ -31,7 +31,7 @@ from dpip.node.relay.responses import with_notes
 from dpip.simple.codecs import render
 from dpip.simple.model import with_files
 from dpip.simple.names import project_from_filename
-from dpip.simple.page import Freshness, PageRequest
+from dpip.simple.page import Freshness, PageRequest, StepReason
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 from dpip.simple.routing import uploads_of
 from dpip.simple.server import (
@@ -156,7 +156,8 @@ class HostPaths:
         """Return a page with the links that the caller needs."""
         http, location, fallback = request.http, request.location, request.fallback
         if fallback is not None:
-            page = page.filtered(lambda project: _with_only(project, fallback), fallback)
+            why = StepReason("snapshot", "the host cannot be reached, and no snapshot has the file")
+            page = page.filtered(lambda project: _with_only(project, fallback), fallback, why)
         links = await self._links_of(request, page)
         rendered = await asyncio.to_thread(self._render, request, page, links)
         # The proxy would tell the user of an outage. `with_notes` says what has happened instead.

@@ -17,11 +17,11 @@ from starlette.responses import Response
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root
-from dpip.cache.pages.available import YANK_REASON
+from dpip.cache.pages.available import UNAVAILABLE, YANK_REASON
 from dpip.simple.codecs import encode_html_page
 from dpip.simple.filenames import release_of
 from dpip.simple.model import File, Project, with_files
-from dpip.simple.page import Purpose
+from dpip.simple.page import Purpose, StepReason
 from dpip.store.catalog.url_contents import (
     LINKS,
     last_content,
@@ -82,11 +82,14 @@ class LinkPages:
         if response is not None and not is_storable(response):
             return page  # it is left to its host
         if self._rules.has_any and (blocked := await self._blocked(await page.decode())):
-            page = page.filtered(lambda project: _without(project, blocked), object())
+            why = StepReason("blocked", "its release is blocked", "see `dpip rules`")
+            page = page.filtered(lambda project: _without(project, blocked), object(), why)
             page = replace(page, withheld=tuple(f"{name} (blocked)" for name in sorted(blocked)))
         if not page.is_outage:
             return page
-        return page.filtered(lambda project: self._available(project, request.purpose), object())
+        return page.filtered(
+            lambda project: self._available(project, request.purpose), object(), UNAVAILABLE
+        )
 
     async def _blocked(self, project: Project) -> set[str]:
         """Return the names of the files of blocked releases.

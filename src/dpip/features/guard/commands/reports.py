@@ -60,7 +60,8 @@ def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
     explanation = Admin(loaded.home, control.ensure_running(loaded)).get("explain", subject=subject)
     groups: dict[tuple[str, str, str], list[str]] = {}
     for file in explanation["files"]:
-        group = groups.setdefault((file["decision"], file["reason"], file["hint"]), [])
+        decision = f"{file['decision']} ({file['step']})" if file["step"] else file["decision"]
+        group = groups.setdefault((decision, file["reason"], file["hint"]), [])
         group.append(f"  {file['filename']}")
     lines = [f"blocked: {explanation['blocked']}"] if explanation["blocked"] and not groups else []
     for (decision, reason, hint), files in groups.items():
@@ -71,9 +72,14 @@ def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
             lines.append(f"  hint: {hint}")
     lines += explanation.get("quarantines", ())
     lines += [f"alarm ({alarm['kind']}): {alarm['message']}" for alarm in explanation["alarms"]]
+    sources = [
+        f"source: {each['source']}" + (f"; {each['problem']}" if each["problem"] else "")
+        for each in explanation["sources"]
+    ]
     if not lines:
-        raise FileNotFound(f"no file of {subject} is known", hint="check the name and the version")
-    return explanation, lines
+        message = "\n".join([f"no file of {subject} is known", *sources])
+        raise FileNotFound(message, hint="check the name and the version")
+    return explanation, [*lines, *sources]
 
 
 def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
