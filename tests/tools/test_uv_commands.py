@@ -12,7 +12,7 @@ import pytest
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.tools import user_agent
+from dpip.tools import command_line, user_agent
 from dpip.tools.uv_commands import OPTIONS_WITH_VALUES, SUBCOMMANDS, parse
 
 
@@ -114,3 +114,16 @@ def test_an_unknown_subcommand_may_write_a_lock_file(subcommand: str) -> None:
 def test_a_command_line_is_taken_apart(command: str, subcommand: str, target: str) -> None:
     call = parse(command.split())
     assert (call.subcommand, call.target) == (subcommand, target)
+
+
+@pytest.mark.parametrize(
+    ("command", "uses_project"),
+    [
+        ("uv run pip list", True),
+        ("uv pip install lamp", False),
+        ("uv --option-of-tomorrow value sync", True),
+        ("uv --option-of-tomorrow value pip install lamp", False),
+    ],
+)
+def test_which_commands_use_the_project(tmp_path: Path, command: str, uses_project: bool) -> None:
+    assert command_line(command.split(), tmp_path, {}).uses_project is uses_project

@@ -80,7 +80,10 @@ class _Uv(Tool):
         )
 
     def uses_project(self, command: CommandLine) -> bool:
-        return parse(command.argv).group not in {"pip", "tool"}
+        # After an option of a newer uv, the subcommand is not known. A stranger's lock file must
+        # not choose the files for `uv pip install` then.
+        group = parse(command.argv).group
+        return {"pip", "tool"}.isdisjoint([group] if group else command.argv)
 
     def lock_files(self, command: CommandLine) -> list[Path] | None:
         call = parse(command.argv)
