@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.features.published.project_page import SCHEME
-from dpip.features.published.snapshot import FILE_LIST
+from dpip.features.published.tree import FILE_LIST
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:

@@ -23,8 +23,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
 from dpip.features.published.project_page import find_project, read_page, resolve_url
-from dpip.features.published.snapshot import FILE_LIST
-from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE, put_file
+from dpip.features.published.tree import FILE_LIST, JSON_PAGE, MAX_PAGE, PAGE, put_file
 from dpip.ipfs import CID, DAG_PB, Block, MemoryBlockstore, ObservedBlockstore, inline, unixfs
 from dpip.ipfs.disk import PARTIAL, Batch
 from dpip.ipfs.errors import InvalidPath, IpfsError, NoLink, Unavailable, Unwritable

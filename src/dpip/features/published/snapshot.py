@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 
 from dpip.features.published import tree
 from dpip.features.published.publish import tsize
+from dpip.features.published.tree import FILE_LIST
 from dpip.ipfs import RAW, BufferedBlockstore, FailoverBlockstore, MemoryBlockstore, car, unixfs
 from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.ipfs.errors import NotFound
@@ -40,8 +41,6 @@ if TYPE_CHECKING:
     ShowProgress = Callable[[int, int], object]
     """Gets the total and the finished part, in bytes."""
 
-FILE_LIST = "_snapshot.sha256"
-"""No project can have this name."""
 PIN = "snapshot"
 
 

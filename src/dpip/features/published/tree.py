@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 
 PAGE = "index.html"
 JSON_PAGE = "index.json"
+FILE_LIST = "_snapshot.sha256"
+"""The list of files in the root of a snapshot. No project can have this name."""
 MAX_PAGE = 64 * 2**20
 HEAD = b"""<!DOCTYPE html>
 <html>
