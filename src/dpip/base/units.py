@@ -1,6 +1,7 @@
 """Sizes, durations and counts as people read them. `quantities.py` parses the first two."""
 
 import time
+from datetime import UTC, datetime
 
 
 def format_size(count: float) -> str:
@@ -42,3 +43,9 @@ def format_ago(moment: float) -> str:
 def counted(count: int, noun: str) -> str:
     """Return a number with its noun, as in "1,024 files"."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+def moment(seconds: float) -> str:
+    """Format a time since the epoch."""
+    # Times come from indexes and other nodes, and `datetime` raises for those out of its range.
+    return f"{datetime.fromtimestamp(min(max(seconds, 0), 2**35), UTC):%Y-%m-%d %H:%M} UTC"

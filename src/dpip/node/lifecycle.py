@@ -18,7 +18,7 @@ from dpip.node.losses import HOME_CHECK_INTERVAL
 from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL
 from dpip.node.monitoring.logs import write_repeats
 from dpip.node.readiness import BUCKET_INTERVAL, CHECK_INTERVAL
-from dpip.node.team_database import FOLLOW_INTERVAL, WATERMARK_INTERVAL
+from dpip.node.team_database import COPY_CHECK_INTERVAL, FOLLOW_INTERVAL, WATERMARK_INTERVAL
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.content_store import ipfs_errors
 from dpip.store.kept_pages import KeptPages
@@ -90,6 +90,8 @@ class Node:
         if self._http.follower is not None:
             start("changes of other servers", self._http.follower.follow, every=FOLLOW_INTERVAL)
             start("watermark", self._http.follower.confirm_changes, every=WATERMARK_INTERVAL)
+            start("check of the copy", self._http.follower.check_copy, every=COPY_CHECK_INTERVAL)
+            start("marker", self._http.follower.update_marker, every=BUCKET_INTERVAL)
         if self.settings.archive_url:
             start("check of the bucket", self.core.readiness.check_bucket, every=BUCKET_INTERVAL)
         if not self.settings.offline:

@@ -22,6 +22,7 @@ from dpip.base.http.urls import without_urls
 from dpip.base.units import format_duration
 from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
 from dpip.node.forgotten_database import ForgottenDatabase
+from dpip.store.postgres.model import DatabaseIncomplete
 from dpip.store.uploads import ObjectStoreUnavailable
 
 if TYPE_CHECKING:
@@ -117,6 +118,7 @@ class Readiness:
         problems = (
             self._database(),
             self._bucket,
+            self._marker(),
             self._upstream(),
             self._disk,
             self._routes(),
@@ -149,6 +151,13 @@ class Readiness:
             self._bucket = None
             await asyncio.to_thread(self.forgotten_database.check)
 
+    def _marker(self) -> Problem | None:
+        if self._team_database is None or not (failure := self._team_database.witness.failure):
+            return None
+        message = "Without the bucket, a restore of the database could make private names public."
+        hint = ObjectStoreUnavailable.default_hint
+        return Problem("bucket", message, hint, failure, is_degraded=True)
+
     def _database(self) -> Problem | None:
         if error := self.forgotten_database.error():
             message = "This server lacks the team's database, and serves no packages."
@@ -159,6 +168,8 @@ class Readiness:
         detail = f"({failure.message})"
         if database.confirmed_at is None:
             message = "This server has not reached the team's database yet, and serves nothing."
+            if isinstance(failure, DatabaseIncomplete):
+                message = "This server serves nothing until the team's database is restored."
             return Problem("database", message, failure.hint, detail)
         age = format_duration(max(0.0, time.time() - database.confirmed_at))
         message = f"Without the database, changes are refused. The rules in force are {age} old."

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.settings import OF_THE_TEAM, Settings
-from dpip.store.postgres.model import LEASE, DatabaseUnavailable, Position
+from dpip.store.postgres.model import LEASE, DatabaseBehind, DatabaseUnavailable, Position
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
@@ -35,6 +35,8 @@ FOLLOW_INTERVAL = 0.5
 """Seconds between looks at the database without a request, for the members that wait for news."""
 WATERMARK_INTERVAL = LEASE
 """Seconds between fetches for the watermark. A writer waits this long in any case."""
+COPY_CHECK_INTERVAL = 300.0
+"""Seconds between comparisons of all rows with the database."""
 QUICK_ATTEMPTS = 5
 """After this many failures to write the same watermark, the database counts as read-only."""
 SLOW_ATTEMPT_ROUNDS = 50
@@ -127,6 +129,19 @@ class DatabaseFollower:
                 )
         else:
             self._unconfirmed_rounds = 0
+
+    async def check_copy(self) -> None:
+        """Compare the cache with the database, and apply a repair. An outage raises nothing."""
+        with contextlib.suppress(DatabaseUnavailable):  # The next look reports it.
+            await asyncio.to_thread(self._state.check_copy)
+        await self.follow()
+
+    async def update_marker(self) -> None:
+        """Do what a crash or an outage of the bucket has left undone. An outage raises nothing."""
+        failure = self._database.failure
+        if failure is None or isinstance(failure, DatabaseBehind):
+            with contextlib.suppress(DatabaseUnavailable):
+                await asyncio.to_thread(self._database.witness.update)
 
     async def aclose(self) -> None:
         """Wait for the last watermark and the last look."""

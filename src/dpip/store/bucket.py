@@ -212,7 +212,7 @@ class BucketArchives:
             self._bucket.list("check").collect()
         except (BaseError, FileNotFoundError) as error:
             self._backoff_until = time.monotonic() + BACKOFF
-            self._outage = f"{self._url}: {_explained(error)}"
+            self._outage = f"{self._url}: {explained(error)}"
             raise RemoteStoreError(errno.EIO, self._outage) from None
         self._backoff_until = 0.0
         self._outage = ""
@@ -417,7 +417,7 @@ class BucketArchives:
             if may_be_missing and isinstance(error, FileNotFoundError):
                 raise FileNotFoundError(errno.ENOENT, f"{self._url}: not found") from None
             self._backoff_until = time.monotonic() + BACKOFF
-            raise RemoteStoreError(errno.EIO, f"{self._url}: {_explained(error)}") from None
+            raise RemoteStoreError(errno.EIO, f"{self._url}: {explained(error)}") from None
 
 
 def connect(url: str, timeout: float = READ_TIMEOUT) -> ObjectStore:
@@ -451,7 +451,7 @@ def _summary(error: Exception) -> str:
     return str(error).partition("\n")[0].partition("<")[0].rstrip(": ")
 
 
-def _explained(error: Exception) -> str:
+def explained(error: Exception) -> str:
     """Return the summary of a failed request; for a common mistake, after its likely cause."""
     summary = _summary(error)
     causes = {

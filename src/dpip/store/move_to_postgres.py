@@ -4,14 +4,14 @@ The uploads are copied first, and then one transaction fills the database. If an
 its commit, the home is as it was. Just before the commit, `state.db` is marked as a cache, so that
 no crash leaves two places in which the state can be changed. A cache is complete, and can be moved
 to an empty database again: after such a crash, and after the loss of the database. It may be old,
-though, so a server that has later changes refuses the new database.
+though, so a server that has later changes keeps them, and the bucket gives back later names.
 """
 
 from __future__ import annotations
 
 import secrets
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal
 
@@ -25,15 +25,21 @@ from dpip.store import team_config
 from dpip.store.content_store import ipfs_errors, open_team_bucket, open_uploads_at
 from dpip.store.home_check import check_home
 from dpip.store.postgres import schema, watermarks
+from dpip.store.postgres.checks import BATCH
 from dpip.store.postgres.connections import Connections
 from dpip.store.postgres.database import (
-    BATCH,
     WRITE,
+    TeamDatabase,
     read_cached_position,
     read_position,
     write_cached_position,
 )
-from dpip.store.postgres.model import WrongDatabase, bucket_location, team_id_of
+from dpip.store.postgres.model import (
+    DatabaseUnavailable,
+    WrongDatabase,
+    bucket_location,
+    team_id_of,
+)
 from dpip.store.sql import insert_into
 from dpip.store.state import LostUpload, State, StateLost
 from dpip.store.state_schema import FORMAT
@@ -95,6 +101,8 @@ def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
                 "this server has lost its copy of the team's state",
                 hint="run this on another server, or run `dpip node restore FILE`",
             )
+        if state.is_shared:
+            _check_copy(state, settings)
         is_new_team = not (state.is_shared or state.has_decisions())
         key = team_config.read_file(state, Home.node_key) or _key_of(home)
         team_id = team_id_of(key)
@@ -109,11 +117,28 @@ def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
         lost = _copy_uploads(state, settings, bucket, database_id, progress)
         _fill(state, settings, database_id, key)
         _finish(settings, bucket, team_id)
+        # The bucket may know of later names. If this fails, the first server does the same.
+        with closing(_open(state, settings)) as database, suppress(DatabaseUnavailable):
+            database.check_copy()
         # The bucket has these now, and a damaged copy here would hide the intact one.
         on_disk = LocalArchives(home.uploads)
         for sha256 in state.listed_upload_hashes() - {loss.sha256 for loss in lost}:
             on_disk.delete(sha256)
         return Migrated(is_new_team, len(state.listed_uploads()), len(state.valid_tokens()), lost)
+
+
+def _open(state: State, settings: Settings) -> TeamDatabase:
+    return TeamDatabase(settings, Home(settings.home), state.connection, for_node=False)
+
+
+def _check_copy(state: State, settings: Settings) -> None:
+    """Compare a cache with its database if that is still there, and with the bucket's marker."""
+    # A variable may name the new database, while `config.toml` has the one that was used so far.
+    earlier_url = saved(settings.home).database_url or settings.database_url
+    with closing(_open(state, settings._replace(database_url=earlier_url))) as earlier:
+        with suppress(DatabaseUnavailable):
+            earlier.check_copy()
+        earlier.require_whole_copy()
 
 
 def finish_if_migrated(settings: Settings) -> Literal["unchanged", "finished"] | None:

@@ -32,6 +32,8 @@ class Step(enum.StrEnum):
     """The subject of these three is "team"."""
     RECOVER = "recover"
     """`dpip node recover` has made this database. The subject is its name."""
+    RESTORE = "restore"
+    """A team's database was found to lack a change. The subject is the ID of that change."""
 
 
 MAKING_PUBLIC = (Step.UNROUTE, Step.EXTEND, Step.GIVE_BACK)

@@ -35,11 +35,11 @@ from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.system.databases import check_integrity, is_damage, rename_damaged
 from dpip.home import Home, disk_errors, prepare, protect
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, add_team_routes, project_of, uploads_of
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, add_team_routes, project_of
 from dpip.store import disk_reserve, owner_log, shared_state
 from dpip.store.owner_log import Step
 from dpip.store.postgres.model import DatabaseUnavailable, WrongDatabase
-from dpip.store.sql import upsert_into
+from dpip.store.route_rows import write_route
 from dpip.store.sqlite import DatabaseDamaged, from_sqlite, open_database
 from dpip.store.state_schema import FORMAT
 
@@ -52,9 +52,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
-SET_ROUTE = upsert_into("routes", "pattern", "source")
 LISTED_UPLOADS = "SELECT filename, sha256, size, project FROM uploads WHERE deleted=0"
 """The query for each `UploadRecord`."""
+_COPY_ID = "database_id || COALESCE((SELECT body FROM notes WHERE kind='copy'), '')"
 _MARK = "This home has a state.db. dpip refuses to run without it, as it lists the private names.\n"
 
 
@@ -106,7 +106,7 @@ class State:
     Opening and all methods raise StateLost, HomeNotWritable, DiskFull, DatabaseBusy, HomeTooOld and
     DatabaseTooNew. With PostgreSQL, opening and changes also raise DatabaseUnavailable.
 
-    `for_node` refuses a wrong database, but not one that is down, which a node waits for.
+    `for_node` refuses a wrong database, but not one that is down or being restored.
     `without_database` ignores the setting `database_url`, for a home that is being put together.
     """
 
@@ -186,8 +186,12 @@ class State:
     @property
     def version(self) -> object:
         """A value that changes when this file gets new rules from PostgreSQL; None without that."""
-        rows = self.read("SELECT database_id, rules_number FROM cached_database")
+        rows = self.read(f"SELECT {_COPY_ID}, rules_number FROM cached_database")
         return rows[0] if rows else None
+
+    def copy_id(self) -> str:
+        """Return a value that changes when rows from PostgreSQL are replaced, not just added."""
+        return "".join(row[0] for row in self.read(f"SELECT {_COPY_ID} FROM cached_database"))
 
     def database_id(self) -> str:
         """Return the ID of the database that this file is a cache of; "" if it is none."""
@@ -197,6 +201,24 @@ class State:
         """Catch up with PostgreSQL. Raises DatabaseUnavailable, at once if it is known to hang."""
         self._configured_database().require_response()
         self.catch_up()
+
+    def check_copy(self) -> list[str]:
+        """Compare this file with PostgreSQL, and fetch and return the tables that differ.
+
+        Returns none without PostgreSQL. Raises DatabaseUnavailable.
+        """
+        return self.even_if_full(self._configured_database().check_copy) if self.is_shared else []
+
+    def require_good_copy(self) -> None:
+        """Like `check_copy`, before the state is written elsewhere, which an outage must not stop.
+
+        Raises WrongDatabase if the database cannot be asked, and the bucket knows of more rows.
+        """
+        try:
+            self.check_copy()
+        except DatabaseUnavailable as error:
+            self._configured_database().require_whole_copy()
+            _warn_of_outage(error.message)
 
     def _configured_database(self) -> TeamDatabase:
         if self.database is None:
@@ -249,13 +271,14 @@ class State:
                 raise from_sqlite(error, self._path) from None
 
     @contextlib.contextmanager
-    def transaction(self) -> Iterator[SqlConnection]:
+    def transaction(self, *, even_if_behind: bool = False) -> Iterator[SqlConnection]:
         """Yield a transaction, beside which no other one runs. It is durable when the context ends.
 
         With PostgreSQL, `read` may be used inside, and shows the state from before.
+        `even_if_behind` is that of `TeamDatabase.transaction`.
         """
         if self.is_shared:
-            with self._configured_database().transaction() as database:
+            with self._configured_database().transaction(even_if_behind=even_if_behind) as database:
                 yield database
             self.catch_up()
         else:
@@ -342,16 +365,7 @@ class State:
         An extended project that becomes private ceases to be extended, and keeps its uploads.
         """
         with self.transaction() as database:
-            if source == PRIVATE:
-                page = uploads_of(pattern)
-                if database.execute("DELETE FROM routes WHERE pattern=?", (page,)).rowcount:
-                    statement = "UPDATE uploads SET project=? WHERE project=?"
-                    database.execute(statement, (pattern, page))
-            database.execute(SET_ROUTE, (pattern, source))
-            step = Step.UNROUTE if source == DEFAULT_SOURCE else Step.ROUTE
-            # The URL of an index may hold a token, and the log outlives the route.
-            shown = "another index" if "://" in source else source
-            owner_log.add(database, step, pattern, user, f"routed to {shown}")
+            write_route(database, pattern, source, user)
 
     def remove_route(self, pattern: str, user: str = "") -> None:
         """Remove a route, and log that."""
@@ -499,17 +513,18 @@ def _discard_if_damaged(home: Home) -> None:
 
 
 def require_postgres(loaded: settings.Settings) -> None:
-    """Raise UsageError unless `database_url` comes with a bucket, and psycopg is installed."""
+    """Raise UsageError unless `database_url` comes with a bucket, and its extra is installed."""
     if not loaded.archive_url:
         raise UsageError(
             "the setting database_url needs a bucket, in which all servers find the uploads",
             hint="set archive_url too, for example to s3://bucket/prefix",
         )
-    if find_spec("psycopg") is None:
-        raise UsageError(
-            "the setting database_url needs a package that is not installed: psycopg",
-            hint="install dpip with the extra postgres, or run `pip install 'psycopg[binary]'`",
-        )
+    for module, requirement in (("psycopg", "'psycopg[binary]'"), ("obstore", "obstore")):
+        if find_spec(module) is None:
+            raise UsageError(
+                f"the setting database_url needs a package that is not installed: {module}",
+                hint=f"install dpip with the extra postgres, or run `pip install {requirement}`",
+            )
 
 
 @contextlib.contextmanager

@@ -143,6 +143,10 @@ class TeamUploadStore(UploadStore):
                 if not self._bucket.look_up(file.sha256, file.filename):
                     self._store(state, file)
             state.forget_loss(file.sha256)
+        # Other changes succeed without a marker, but a restore must not make this name public.
+        database = state.database
+        if database is not None and not database.witness.update():
+            raise ObjectStoreUnavailable(database.witness.failure, retry_after=1)
 
     def _store(self, state: State, file: NewFile) -> None:
         with self._bucket_errors():

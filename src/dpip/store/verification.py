@@ -8,6 +8,7 @@ from dpip.ipfs.disk import INDEX, FileFinding
 from dpip.store.content_store import open_blocks, open_uploads, opened
 from dpip.store.databases import Databases
 from dpip.store.home_check import check_home
+from dpip.store.postgres.model import DatabaseUnavailable
 from dpip.store.scan import Report, Scan, archives_of
 
 if TYPE_CHECKING:
@@ -43,6 +44,7 @@ def verify(
                 notify(databases, sha256)
 
         report = Report()
+        _check_copy(databases, report)
         reported = _check_uploads(databases, names, report, block_progress, quick=quick)
         catalog = databases.catalog
         total = catalog.totals()["archives"]
@@ -66,6 +68,18 @@ def verify(
             else:
                 scan.everything(block_progress)
     return report
+
+
+def _check_copy(databases: Databases, report: Report) -> None:
+    """Compare the copy of a team's database with that. It is repaired even without `repair`."""
+    try:
+        differing = databases.state.check_copy()
+    except DatabaseUnavailable as error:
+        report.problems.append(f"state.db was not compared with the database: {error.message}")
+        return
+    for table in differing:
+        detail = f"the table {table} differed from the team's database"
+        report.findings.append(FileFinding("damaged-copy", "state.db", detail, repaired=True))
 
 
 def _check_uploads(

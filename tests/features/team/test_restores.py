@@ -34,10 +34,11 @@ from dpip.features.team.protocol import (
     ReturnReceipt,
     RulesAnswer,
 )
-from dpip.features.team.receipts import Receipt, lost_routes
+from dpip.features.team.receipts import Receipt
 from dpip.home import Home
 from dpip.settings import Settings
 from dpip.store.databases import Databases
+from dpip.store.lost_names import lost_routes
 from dpip.store.quarantine import Quarantine, QuarantinedFile
 from dpip.store.restores import is_waiting, note_restore
 from koinode.signing import PrivateKey

@@ -17,6 +17,7 @@ import msgspec
 
 from dpip.base.errors import DpipError
 from dpip.base.quantities import parse_duration
+from dpip.base.units import moment
 from dpip.features.guard import alarms
 from dpip.features.guard.advisories import Advisories
 from dpip.features.guard.first_seen import first_seen
@@ -33,7 +34,6 @@ from dpip.features.guard.rules import (
     RuleEntry,
     issuer_name,
     listed_files,
-    moment,
     short_line,
     version_of,
 )
@@ -163,7 +163,7 @@ class GuardPolicy:
             position = self.log.position()
             serial = team_serial(self._stored)
             # In a restored database, the same position may stand for other entries.
-            log_state = (self._stored.database_id(), position)
+            log_state = (self._stored.copy_id(), position)
             state = (log_state, self.advisories.version, self.locked, serial, settings)
             if state == self._state:
                 return

@@ -24,7 +24,8 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, origin
-from dpip.features.guard.rules import moment, short_line
+from dpip.base.units import moment
+from dpip.features.guard.rules import short_line
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.file_records import BY_URL, OWN_INDEX, UNVERIFIED
 from dpip.store.catalog.quarantine_keys import location_digest, source_key

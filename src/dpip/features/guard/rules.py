@@ -33,6 +33,7 @@ from packaging.utils import canonicalize_version
 from packaging.version import InvalidVersion, Version
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.units import moment
 from dpip.simple.codecs import file_keys
 from dpip.simple.model import is_valid_name, version_in
 from dpip.simple.names import normalize
@@ -338,12 +339,6 @@ def issuer_name(entry: RuleEntry) -> str:
     # An RID is "orn:koi-net.node:NAME+HASH", with the hash of the node's key.
     name, _, key = entry.issuer.removeprefix("orn:koi-net.node:").rpartition("+")
     return f"the trusted node {name} ({key[:8]})" if entry.issuer else "the owner of this node"
-
-
-def moment(seconds: float) -> str:
-    """Format a time since the epoch."""
-    # Times come from indexes and other nodes, and `datetime` raises for those out of its range.
-    return f"{datetime.fromtimestamp(min(max(seconds, 0), 2**35), UTC):%Y-%m-%d %H:%M} UTC"
 
 
 def short_line(text: str) -> str:

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.units import counted, format_days
+from dpip.base.units import counted, format_days, moment
 from dpip.features.guard.policy import describe
-from dpip.features.guard.rules import RuleEntry, moment, short_line
+from dpip.features.guard.rules import RuleEntry, short_line
 from dpip.simple.routing import DEFAULT_SOURCE, EXTENDED, PRIVATE, TEAM, shown_routes
 
 if TYPE_CHECKING:

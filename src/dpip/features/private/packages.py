@@ -34,8 +34,8 @@ from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, Routes, project_of, upl
 from dpip.simple.upload import FileExists, TokenPermissions, Upload
 from dpip.store import owner_log
 from dpip.store.owner_log import Step
+from dpip.store.route_rows import SET_ROUTE
 from dpip.store.sql import SqlConnection, insert_into, upsert_into
-from dpip.store.state import SET_ROUTE
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Sequence

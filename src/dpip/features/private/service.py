@@ -100,9 +100,9 @@ class PrivateService(Service):
     async def reload(self) -> None:
         """Update the pages of the projects whose uploads or source have changed."""
         routes = self._core.index.routes()
-        database_id = await asyncio.to_thread(self._core.stored.state.database_id)
+        copy_id = await asyncio.to_thread(self._core.stored.state.copy_id)
         for page, of_files in (await asyncio.to_thread(self.packages.page_versions)).items():
-            version = (database_id, of_files, routes.source_of(page))
+            version = (copy_id, of_files, routes.source_of(page))
             if self._page_versions.get(page) != version:
                 await self.uploads.refresh(page)
                 self._page_versions[page] = version

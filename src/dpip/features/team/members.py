@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import DpipError
-from dpip.features.guard.rules import DAY, moment
+from dpip.base.units import moment
+from dpip.features.guard.rules import DAY
 from dpip.features.team.membership import INTERVAL
 from dpip.features.team.protocol import HOLD, MemberReport
 from dpip.store.restores import MEMBERS_MARK

@@ -26,20 +26,13 @@ import msgspec
 
 from dpip.features.guard.rules import Action, RuleEntry
 from dpip.features.guard.team_rules import SignedReceipt
-from dpip.simple.routing import (
-    DEFAULT_SOURCE,
-    PRIVATE,
-    TEAM,
-    Routes,
-    project_of,
-    source_of_pattern,
-    uploads_of,
-)
+from dpip.simple.routing import PRIVATE, project_of
+from dpip.store.lost_names import lost_routes
 from dpip.store.quarantine import Quarantine  # noqa: TC001 - msgspec needs it to decode
 from koinode.signing import verifies
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable
 
     from dpip.features.guard.team_rules import TeamRules
     from koinode.signing import PrivateKey
@@ -105,40 +98,6 @@ def _unpack(signed: SignedReceipt) -> Receipt | None:
         return None
 
 
-def lost_routes(returned: Receipt, own: Receipt) -> dict[str, str]:
-    """Return the routes that a server needs so that the private names of a receipt stay private.
-
-    Their source is PRIVATE, or DEFAULT_SOURCE for a pattern that both sides regard as public, such
-    as the exception `acme-open` from a lost `acme-*`.
-    """
-
-    def was_made_public_since(pattern: str) -> bool:
-        name = project_of(pattern)
-        # A step that the receipt knows came before it, whatever the clock said at the time.
-        known_until = max(returned.issued_at, returned.made_public.get(name, 0.0))
-        return own.made_public.get(name, 0.0) > known_until
-
-    theirs = {p: source for p, source in returned.routes.items() if not was_made_public_since(p)}
-    their_routes = Routes.from_patterns(theirs)
-    own_routes = Routes.from_patterns(own.routes)
-    lost = {}
-    # The server's patterns count too: one may be an exception that the owner removed later.
-    for pattern in sorted({*theirs, *own.routes}):
-        if own.routes.get(pattern) == TEAM or was_made_public_since(pattern):
-            continue
-        is_public_here = source_of_pattern(own_routes, project_of(pattern)) == DEFAULT_SOURCE
-        if pattern != project_of(pattern):
-            # This is the route of the uploads of an extended project. Only a public project can be
-            # extended, so it is not needed if the name itself is private here.
-            if is_public_here:
-                lost[pattern] = PRIVATE
-        elif source_of_pattern(their_routes, pattern) == TEAM:
-            lost[pattern] = PRIVATE
-        elif is_public_here and pattern not in own.routes:
-            lost[pattern] = DEFAULT_SOURCE
-    return lost
-
-
 def newer_rule_entries(returned: Iterable[RuleEntry], own: Iterable[RuleEntry]) -> list[RuleEntry]:
     """Return the `returned` entries that are later than all `own` ones about the same subject."""
     latest = {_topic(entry): entry.at for entry in sorted(own, key=lambda entry: entry.at)}
@@ -147,17 +106,6 @@ def newer_rule_entries(returned: Iterable[RuleEntry], own: Iterable[RuleEntry]) 
 
 def _topic(entry: RuleEntry) -> tuple[str, bool, str]:
     return entry.issuer, entry.action is Action.ALLOW, entry.subject.key
-
-
-def is_more_private(pattern: str, own: Receipt, returned: Receipt) -> bool:
-    """Return whether a pattern is private or extended on the server, but not in a receipt."""
-
-    def privacy(routes: Mapping[str, str]) -> tuple[bool, bool]:
-        is_private = source_of_pattern(Routes.from_patterns(routes), pattern) == TEAM
-        return is_private, uploads_of(pattern) in routes
-
-    # As tuples, private is greater than extended, and extended is greater than public.
-    return privacy(own.routes) > privacy(returned.routes)
 
 
 def dropped(stored: TeamRules, serial: int, new: TeamRules) -> list[str]:

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from dpip.base.units import format_days
-from dpip.features.guard.rules import Action, moment
+from dpip.base.units import format_days, moment
+from dpip.features.guard.rules import Action
 from dpip.features.team import receipts
 from dpip.features.team.stored_rules import Teams
-from dpip.simple.routing import PRIVATE, TEAM, project_of
-from dpip.store import owner_log
+from dpip.simple.routing import TEAM
+from dpip.store import lost_changes, owner_log
 from dpip.store.owner_log import LoggedStep, Step
 from dpip.store.restores import RESUME_HINT, WAITING
 
@@ -83,7 +83,7 @@ def attention(state: State, settings: Settings) -> dict[str, Any]:
 def resume_team(databases: Databases, seen: dict[str, Any], user: str) -> None:
     """End the wait. `seen` is the `Recovery` that the owner is shown; what came since is kept."""
     shown = msgspec.convert(seen, Recovery)
-    with databases.state.transaction() as database:
+    with databases.state.transaction(even_if_behind=True) as database:
         database.execute(
             "UPDATE team_recovery SET is_waiting=0, backup_created=NULL, resumed_at=?",
             (time.time(),),
@@ -101,47 +101,16 @@ def take_back(state: State, policy: GuardPolicy, returned: Receipt, own: Receipt
 
     The caller then has the node apply the routes and rules.
     """
-    # Rules from before the last `resume` belong to a loss that the owner knows of already.
-    if state.write("UPDATE team_recovery SET is_waiting=1 WHERE resumed_at<?", returned.issued_at):
-        log.warning("%s: %s", WAITING, RESUME_HINT)
-    _take_names(state, returned, own)
+    with state.transaction() as database:
+        if lost_changes.start_waiting(database, returned.issued_at):
+            log.warning("%s: %s", WAITING, RESUME_HINT)
+        lost_changes.take_back_names(database, returned, own, _AUTHOR)
     _take_rule_entries(state, policy, returned)
     _take_quarantines(state, policy, returned)
     _take_revocations(state, returned, own)
     _note_settings(state, returned, own)
     # This comes last: after a crash, the receipt is asked for again, and the rest is merged.
     Teams(state).add_known_serial(returned.serial)
-
-
-def _take_names(state: State, returned: Receipt, own: Receipt) -> None:
-    lost = receipts.lost_routes(returned, own)
-    # Exceptions come first: once their prefix is private, a second attempt would not add them.
-    for pattern, source in sorted(lost.items(), key=lambda route: route[1] == PRIVATE):
-        name = project_of(pattern)
-        if source == PRIVATE:
-            kind = "private name" if name == pattern else "extended project"
-            _note(state, f"the {kind} {name}", is_taken_back=True)
-            _note(state, f"the uploads of {name} (or its route, if it came from another index)")
-        if source == PRIVATE and name == pattern:
-            state.set_route(pattern, source, _AUTHOR)
-        else:
-            # The name is public already. In the log, this would pass for a new step of the owner.
-            statement = "INSERT INTO routes (pattern, source) VALUES (?,?) ON CONFLICT DO NOTHING"
-            state.write(statement, pattern, source)
-    for pattern, at in returned.made_public.items():
-        if at <= own.made_public.get(pattern, 0.0):
-            continue
-        if receipts.is_more_private(pattern, own, returned):
-            _note(state, f"{pattern} was made public at {moment(at)}, and is private again")
-        # With this entry, an earlier receipt of another member does not bring the name back.
-        with state.transaction() as database:
-            detail = "made public before a restore; not repeated here"
-            owner_log.add_entry(
-                database,
-                LoggedStep(
-                    at=at, step=Step.UNROUTE, subject=pattern, author=_AUTHOR, detail=detail
-                ),
-            )
 
 
 def _take_rule_entries(state: State, policy: GuardPolicy, returned: Receipt) -> None:
@@ -197,10 +166,5 @@ def _note_settings(state: State, returned: Receipt, own: Receipt) -> None:
 
 
 def _note(state: State, *descriptions: str, is_taken_back: bool = False) -> None:
-    """Add lost changes to the list that `dpip team` shows."""
     with state.transaction() as database:
-        database.executemany(
-            "INSERT INTO lost_changes (description, is_taken_back) VALUES (?,?)"
-            " ON CONFLICT DO NOTHING",
-            [(description, int(is_taken_back)) for description in descriptions],
-        )
+        lost_changes.note(database, *descriptions, is_taken_back=is_taken_back)

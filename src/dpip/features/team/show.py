@@ -96,6 +96,11 @@ def _remove(home: Path, name: str, *, as_json: bool) -> None:
         )
 
 
+def _set_cooldown_again(loaded: settings.Settings, seconds: float) -> None:
+    if seconds > parse_duration(config.in_force(loaded).cooldown):
+        config.update(loaded.home, "cooldown", f"{seconds:.0f}s")
+
+
 def _resume(loaded: settings.Settings, *, as_json: bool) -> None:
     """Show what was lost, and end the wait. It needs neither a running node nor a member."""
     home = loaded.home
@@ -109,9 +114,10 @@ def _resume(loaded: settings.Settings, *, as_json: bool) -> None:
     else:
         Home(home).require_primary("this change")
         # Before the wait ends, so that no member gets rules without the cooldown.
-        if recovery.lost_cooldown > parse_duration(config.in_force(loaded).cooldown):
-            config.update(home, "cooldown", f"{recovery.lost_cooldown:.0f}s")
+        _set_cooldown_again(loaded, recovery.lost_cooldown)
         changes.change(home, resume_team, seen=seen, user=changes.user_name())
+        # A server that had kept its later copy of the database has given up its cooldown only now.
+        _set_cooldown_again(loaded, recovery.lost_cooldown)
         lines = [
             *recovery.details(),
             "Resumed: this node sends rules to its members again.",

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dpip.base.units import counted, format_ago, format_size
+from dpip.base.units import counted, format_ago, format_size, moment
 from dpip.cache.files.traffic import HOUR
-from dpip.features.guard.rules import issuer_name, moment
+from dpip.features.guard.rules import issuer_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping

@@ -137,7 +137,9 @@ def backup(
     An earlier file is unchanged then.
     """
     if has_database(home):
-        State(home).close()  # A nightly job may have an empty home, which this fills.
+        # A nightly job may have an empty home, which this fills.
+        with closing(State(home)) as state:
+            state.require_good_copy()
     elif Home(home).cache_mark.exists():
         raise database_url_missing(home)  # The cache may be months old.
     if not home.is_dir():

@@ -27,6 +27,32 @@ class WrongDatabase(DatabaseUnavailable):
     default_hint = "check the settings database_url and archive_url"
 
 
+class DatabaseIncomplete(DatabaseUnavailable):
+    """The team's database lacks tables, triggers or rows, as it does during a restore."""
+
+    slug = "database-incomplete"
+    default_hint = (
+        "wait for the restore. If it has ended, check its errors, and repeat it into an empty"
+        " database"
+    )
+
+
+class DatabaseBehind(DatabaseUnavailable):
+    """The team's database has gone back in time, and this server keeps its later copy."""
+
+    slug = "database-behind"
+    default_hint = (
+        "to keep these changes, create an empty database and run `dpip node migrate` on this"
+        " server. To give them up, see them with `dpip team`, and run `dpip team resume`"
+    )
+
+
+def incomplete(reason: str) -> DatabaseIncomplete:
+    """Return the error for a database that is only partly there."""
+    message = f"the team's database is incomplete, and may still be being restored: {reason}"
+    return DatabaseIncomplete(message, retry_after=1)
+
+
 class Position(NamedTuple):
     """A database, and the last change in it. The default is that of a home without any."""
 

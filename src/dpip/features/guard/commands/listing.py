@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip import settings
+from dpip.base.units import moment
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.features.guard.policy import GuardPolicy, describe
 from dpip.features.guard.quarantines import describe_quarantine, quarantine_as_json
-from dpip.features.guard.rules import moment
 from dpip.features.guard.summary import RuleSummary
 from dpip.store.databases import Databases
 

@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import UsageError
+from dpip.base.units import moment
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
 from dpip.features.guard.environments import remember_environments, used_environments, uv_tools
-from dpip.features.guard.rules import Subject, moment, short_line
+from dpip.features.guard.rules import Subject, short_line
 from dpip.installer.places import cache as launcher_cache
 from dpip.ipc.admin import Admin
 from dpip.simple.repository import FileNotFound
