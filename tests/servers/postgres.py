@@ -106,6 +106,38 @@ def sql(url: str, statement: str) -> None:
         connection.execute(statement)
 
 
+def client(name: str, url: str, *options: str) -> list[str]:
+    """Return the command line of one of PostgreSQL's own tools, such as pg_dump."""
+    return [str(postgres_program().with_name(name)), "--dbname", url, *options]
+
+
+def run_client(name: str, url: str, *options: str) -> str:
+    done = subprocess.run(client(name, url, *options), capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def dump(url: str, path: Path) -> Path:
+    run_client("pg_dump", url, "--format=custom", f"--file={path}")
+    return path
+
+
+def restore(url: str, path: Path, *options: str) -> None:
+    run_client("pg_restore", url, *options, str(path))
+
+
+def entries_of(url: str, path: Path, *options: str) -> list[str]:
+    """Return the steps that pg_restore takes for a dump, in their order."""
+    listing = run_client("pg_restore", url, "--list", *options, str(path))
+    return [line for line in listing.splitlines() if not line.startswith(";")]
+
+
+def restore_entries(url: str, path: Path, entries: list[str], *options: str) -> None:
+    chosen = path.with_suffix(".list")
+    chosen.write_text("\n".join(entries))
+    restore(url, path, f"--use-list={chosen}", *options)
+
+
 @contextlib.contextmanager
 def postgres_server() -> Iterator[Postgres]:
     # Not below pytest's folder, which another user cannot enter.
