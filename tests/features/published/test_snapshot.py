@@ -28,7 +28,6 @@ from dpip.features.published.fallback_files import fallback_files
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.own_index import publish
 from dpip.features.published.snapshot import (
-    FILE_LIST,
     Snapshot,
     SnapshotFile,
     blocks_of,
@@ -36,6 +35,7 @@ from dpip.features.published.snapshot import (
     write_car,
 )
 from dpip.features.published.subscribed import PublishedIndex
+from dpip.features.published.tree import FILE_LIST
 from dpip.home import Home
 from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
