@@ -219,6 +219,25 @@ def test_options_come_before_uv_toml_and_that_before_pyproject(checkout: Checkou
     assert lock["environments"] == ["os_name == 'nt'"]
 
 
+@pytest.mark.parametrize(
+    ("other", "path"),
+    [
+        ({"uv.toml": "offline = false"}, "pyproject.toml"),
+        ({"pyproject.toml": WORKSPACE}, "packages/web/pyproject.toml"),
+    ],
+    ids=["beside uv.toml", "in a member"],
+)
+def test_an_index_that_is_no_setting_of_uv_is_only_for_sources(
+    checkout: Checkout, other: dict[str, str], path: str
+) -> None:
+    tables = OWN.replace("explicit = true", "") + uv('{index = "own"}')
+    checkout.write({**other, path: project("web", "inhouse", "lamp<1", more=tables)})
+    assert "lamp" in checkout.error(f"-r {path}", 1)
+    checkout.write({path: project("web", "inhouse", "lamp", more=tables)})
+    assert checkout.pins(f"-r {path}") == ["inhouse==1.0", "lamp==2.0"]
+    assert "is used only for the sources that name it" in checkout.stderr
+
+
 def test_other_settings_are_named_in_warnings(checkout: Checkout) -> None:
     tables = '[tool.uv]\nlink-mode = "copy"\nfork-strategy = "fewest"\nfuture = 1\n'
     tables += '[tool.pdm.resolution]\nexcludes = ["lamp"]'

@@ -136,10 +136,11 @@ def apply_settings(project: ProjectFolder, inputs: Inputs, environ: Mapping[str,
         for key in document.get(dict, *keys):
             settings.apply((*keys, key))
     if project is not root:
-        _Settings(project.folder, project.document, inputs, environ).add_indexes("pyproject.toml")
+        member = _Settings(project.folder, project.document, inputs, environ)
+        member.add_indexes("pyproject.toml", has_uv_settings=False)
     if document is not root.document:
         settings.add_indexes("uv.toml")
-    own.add_indexes("pyproject.toml")
+    own.add_indexes("pyproject.toml", has_uv_settings=document is root.document)
     for key in root.document.get(dict, "tool", "pdm", "resolution"):
         if key != "respect-source-order":
             own.warn(("tool", "pdm", "resolution", key))
@@ -218,7 +219,8 @@ class _Settings(msgspec.Struct):
                     self.warn(keys)
 
     def warn(self, keys: Keys, effect: str = "is ignored") -> None:
-        is_index_rule = keys[-1] in {"priority", "exclude_packages"}
+        # The last key of a whole index is its position.
+        is_index_rule = keys[-1] in {"priority", "exclude_packages"} or isinstance(keys[-1], int)
         warnings = self.inputs.index_warnings if is_index_rule else self.inputs.warnings
         warnings.append(f"{self.document.origin(keys)}: {dotted(keys)} {effect}")
 
@@ -258,7 +260,8 @@ class _Settings(msgspec.Struct):
 
     # -- indexes
 
-    def add_indexes(self, kind: str) -> None:
+    def add_indexes(self, kind: str, *, has_uv_settings: bool = True) -> None:
+        """Add the document's indexes. Unless it `has_uv_settings`, uv's are only for sources."""
         indexes = list(declared_indexes(self.document, kind))
         ranked = [each for each in indexes if each.tool.index_choice is IndexChoice.BY_PRIORITY]
         primary = [each for each in ranked if each.row.get("priority", "primary") == "primary"]
@@ -271,7 +274,11 @@ class _Settings(msgspec.Struct):
                     self.warn((*index.keys, key))
             if index.row.get("priority") in {"supplemental", "secondary"} and index.url:
                 self.warn((*index.keys, "priority"), "is ignored: this index is asked first")
-            if index.url:
+            if index.tool.reads_uv_settings and not (has_uv_settings or index.is_explicit):
+                why = "uv takes its settings from another file"
+                self.warn(index.keys, f"is used only for the sources that name it: {why}")
+                self._add_index(index._replace(is_explicit=True), is_default=False)
+            elif index.url:
                 self._add_index(index, is_default=index.is_default or index is last)
 
     def _add_index(self, index: DeclaredIndex, *, is_default: bool) -> None:
