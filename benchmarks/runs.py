@@ -25,7 +25,7 @@ from benchmarks.solver import PEERS
 from tests.features.install.sides import whole_python
 
 from dpip.base.http.pip_config import pip_indexes
-from dpip.client.setup import uv_values, uv_variables
+from dpip.client.setup.setup import uv_values, uv_variables
 from dpip.ipc.certificates import certificate_for, trusted
 from dpip.settings import load
 

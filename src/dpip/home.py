@@ -83,7 +83,7 @@ class Home:
     setup_record = _SharedEntry("setup.json")
     """What `dpip setup` has changed."""
     no_rules_mark = _SharedEntry("setup.no-rules")
-    """Exists while a home that is set up has no rules, see `dpip.client.shell_check`."""
+    """Exists while a home that is set up has no rules, see `dpip.client.setup.shell_check`."""
     keys = _Entry("keys")
     """Private keys of IPNS names."""
     state = _Entry("state.db")
@@ -145,7 +145,7 @@ class Home:
     resolver_cache = _Entry("resolve")
     """Used to find the dependencies of what `dpip install` installs, and a mirror selects."""
     lock_summaries = _Entry("lock-summaries")
-    """What commands have read from lock files, see `dpip.client.lock_files`."""
+    """What commands have read from lock files, see `dpip.client.command.lock_files`."""
     repositories = _Entry("repositories")
     """Git repositories that commands have unpacked, see `dpip.client.git.from_node`."""
     tools = _Entry("tools")

@@ -13,7 +13,7 @@ from tests.node import nodes
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.base.http.credentials import Credentials, basic
-from dpip.client.uv_caches import KnownCache
+from dpip.client.command.uv_caches import KnownCache
 from dpip.features.guard.copies import Copy, Fault, Judgement
 from dpip.features.guard.uv_cache import UvCache
 

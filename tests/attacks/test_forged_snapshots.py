@@ -25,7 +25,7 @@ from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.timeouts import expiring
 
-from dpip.client.shell_files import script_path
+from dpip.client.setup.shell_files import script_path
 from dpip.features.published.followed import FollowedIndex
 from dpip.features.published.snapshot_rules import YANK_REASON, of_other_releases
 from dpip.settings import find_home

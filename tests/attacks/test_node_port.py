@@ -22,9 +22,9 @@ from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.base.http.transport import Transport, get
 from dpip.client import control
-from dpip.client.proxy import NodeAccess, Proxy
-from dpip.client.proxy_process import in_threads
-from dpip.client.tool_settings import ToolSettings
+from dpip.client.command.tool_settings import ToolSettings
+from dpip.client.proxy.process import in_threads
+from dpip.client.proxy.proxy import NodeAccess, Proxy
 from dpip.ipc.admin import Admin
 from dpip.ipc.certificates import ProxyCertificates
 from dpip.ipc.owner import Owner

@@ -25,9 +25,9 @@ from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.base.system.files import is_private, user_id
 from dpip.base.system.sockets import ClientSocket
-from dpip.client.proxy import NodeAccess, Proxy
-from dpip.client.proxy_process import in_threads
-from dpip.client.tool_settings import ToolSettings
+from dpip.client.command.tool_settings import ToolSettings
+from dpip.client.proxy.process import in_threads
+from dpip.client.proxy.proxy import NodeAccess, Proxy
 from dpip.ipc.certificates import ProxyCertificates, certificate_for, trusted
 
 if sys.platform != "win32":
@@ -114,7 +114,7 @@ def test_a_slow_client_without_the_password_loses_its_connection(tmp_path: Path)
 def test_no_tool_waits_for_a_proxy_that_cannot_load_its_libraries(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setitem(sys.modules, "dpip.client.proxy_server", None)
+    monkeypatch.setitem(sys.modules, "dpip.client.proxy.server", None)
     certificate, node = (
         ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
         NodeAccess(INDEX, "token"),
@@ -127,13 +127,13 @@ def test_no_tool_waits_for_a_proxy_that_cannot_load_its_libraries(
     ):
         assert client.recv(1) == b""
     (line,) = proxy.report.lines()
-    assert line.startswith("the proxy could not start: import of dpip.client.proxy_server")
+    assert line.startswith("the proxy could not start: import of dpip.client.proxy.server")
 
 
 def test_clients_without_the_password_cannot_keep_all_connections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dpip.client.proxy_server.MAX_CONNECTIONS", 4)
+    monkeypatch.setattr("dpip.client.proxy.server.MAX_CONNECTIONS", 4)
     certificate, node = (
         ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
         NodeAccess(INDEX, "token"),
@@ -283,7 +283,7 @@ def test_only_package_tools_reach_the_node(  # noqa: PLR0917
 ) -> None:
     """`process` is empty where the system does not tell whose connection it is."""
     found = [process.split()] if process else []
-    monkeypatch.setattr("dpip.client.proxy_connections.client_commands", lambda *_: iter(found))
+    monkeypatch.setattr("dpip.client.proxy.connections.client_commands", lambda *_: iter(found))
     certificate, node = (
         ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
         NodeAccess(NODE, "token"),

@@ -16,7 +16,7 @@ from dpip.__main__ import main
 from dpip.cli.arguments import subcommands
 from dpip.cli.command_tree import all_parsers, hint_for
 from dpip.cli.main import usage
-from dpip.client import pip_commands
+from dpip.client.command import pip_commands
 from dpip.command_table import OTHER_NAMES
 
 PIP = pip_commands.LOCAL | pip_commands.REMOTE

@@ -15,8 +15,8 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.base.errors import UsageError
 from dpip.client import control
-from dpip.client.failure import failure_reason
-from dpip.client.proxy_report import OWN_NODE, ProxyReport
+from dpip.client.proxy.report import OWN_NODE, ProxyReport
+from dpip.client.run.failure import failure_reason
 
 pytestmark = pytest.mark.process
 

@@ -22,8 +22,8 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
-from dpip.client.command_files import ToolCommand
-from dpip.client.project_indexes import extra_indexes
+from dpip.client.command.command_files import ToolCommand
+from dpip.client.command.project_indexes import extra_indexes
 
 pytestmark = pytest.mark.process
 PROJECT = """\

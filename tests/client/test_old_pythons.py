@@ -14,7 +14,7 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.base.http.pip_config import PipMissing, pip_of
-from dpip.client.target_environment import NoEnvironment, pip_command
+from dpip.client.environments.target_environment import NoEnvironment, pip_command
 
 pytestmark = pytest.mark.process
 

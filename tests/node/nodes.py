@@ -29,7 +29,8 @@ from tests.node.in_process import NodeThread
 
 from dpip import settings
 from dpip.__main__ import main
-from dpip.client import control, pip_commands
+from dpip.client import control
+from dpip.client.command import pip_commands
 
 Done = subprocess.CompletedProcess[str]
 

@@ -19,7 +19,7 @@ from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 from tests.simple.public_index import PublicIndex
 
-from dpip.client.setup import uv_values
+from dpip.client.setup.setup import uv_values
 from dpip.store.catalog.catalog import Catalog
 
 pytestmark = pytest.mark.process

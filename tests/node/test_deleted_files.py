@@ -31,7 +31,7 @@ from tests.waiting import until
 from dpip.base.timeouts import VARIABLE
 from dpip.cache.pages.writes import PageWrites
 from dpip.client import control
-from dpip.client.locked_hashes import LockedHashes
+from dpip.client.command.locked_hashes import LockedHashes
 from dpip.node.deleted_files import WHY_DELETED, YANK_REASON
 from dpip.store.catalog.deletions import put_never_listed
 from dpip.store.catalog.file_records import FileRecord

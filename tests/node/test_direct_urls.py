@@ -12,7 +12,7 @@ from tests.parity.indexes import Index
 from tests.parity.network import COMPANY, STORE, Request, Response
 
 from dpip.base.http.credentials import basic
-from dpip.client.failure import failure_reason
+from dpip.client.run.failure import failure_reason
 
 __all__ = ["world"]
 pytestmark = pytest.mark.process

@@ -20,8 +20,8 @@ from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import index_root
-from dpip.client.command_files import ToolCommand
-from dpip.client.project_indexes import extra_indexes
+from dpip.client.command.command_files import ToolCommand
+from dpip.client.command.project_indexes import extra_indexes
 from dpip.home import Home
 from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.simple.client import IndexClient

@@ -22,10 +22,10 @@ from dpip.base.errors import NotRunning
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.client import control
-from dpip.client.named_files import NamedFiles
-from dpip.client.proxy import NodeAccess, Proxy
-from dpip.client.proxy_process import in_threads
-from dpip.client.tool_settings import ToolSettings
+from dpip.client.command.named_files import NamedFiles
+from dpip.client.command.tool_settings import ToolSettings
+from dpip.client.proxy.process import in_threads
+from dpip.client.proxy.proxy import NodeAccess, Proxy
 from dpip.ipc.certificates import ProxyCertificates, trusted
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import plan_headers

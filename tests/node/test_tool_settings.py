@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from dpip.client.command_files import ToolCommand
-from dpip.client.proxy_report import ProxyReport
-from dpip.client.tool_settings import (
+from dpip.client.command.command_files import ToolCommand
+from dpip.client.command.tool_settings import (
     ToolSettings,
     has_own_certificates,
     own_proxy,
     tool_settings,
 )
+from dpip.client.proxy.report import ProxyReport
 from dpip.tools import package_tool
 from dpip.tools.pip import without_cert_option
 from dpip.tools.uv import fewer_downloads

@@ -19,9 +19,9 @@ FOR_ONE_TOOL = {
     # The fast path, which takes the place of pip.
     "features/install/": {"pip"},
     # Each has a part about the settings that `dpip setup` writes for that tool.
-    "client/setup.py": {"uv"},
+    "client/setup/setup.py": {"uv"},
     "cli/commands/setup.py": {"uv"},
-    "client/team_credentials.py": {"poetry"},
+    "client/setup/team_credentials.py": {"poetry"},
     "features/team/commands.py": {"pip"},
 }
 OTHER_MEANINGS = {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from dpip.client.tool_additions import ToolAdditions
+from dpip.client.run.tool_additions import ToolAdditions
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -145,7 +145,7 @@ def _dispatch(argv: list[str], table: CommandTable) -> int:
         return 0
     if argv[0] not in table.COMMANDS or _is_for_pip(argv):
         from dpip.cli.commands import pip
-        from dpip.client import pip_commands
+        from dpip.client.command import pip_commands
 
         if pip_commands.is_command(argv):
             return pip.run_raw(argv, table)
@@ -206,7 +206,7 @@ def _run(name: str, argv: list[str], table: CommandTable) -> int:
             return int(args.run(args))
         finally:
             if table.CHANGE_RULES & names:
-                from dpip.client.without_node import update_no_rules_mark
+                from dpip.client.run.without_node import update_no_rules_mark
                 from dpip.settings import find_home
 
                 update_no_rules_mark(find_home(), table)

@@ -53,7 +53,8 @@ class RelayContext(NamedTuple):
     write lock files, they get names with another source from any index that they ask, because they
     write down the true source.
 
-    `are_hashes_public`: peers may be asked for the `LOCKED_HASHES`, see `client/locked_hashes.py`.
+    `are_hashes_public`: peers may be asked for the `LOCKED_HASHES`, see
+    `client/command/locked_hashes.py`.
 
     `extra_indexes` are those on any host that the command asks for every project.
     """

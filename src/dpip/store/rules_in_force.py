@@ -4,7 +4,7 @@ A command reads them from the home (`features/guard/in_force.py`), and a running
 (`Index.rules_in_force`). Callers ask the result for a property, and do not list kinds themselves.
 
 A new shell has to know the answer even after dpip was uninstalled, so `mark_for_shells` keeps it in
-a file, which `client/shell_check.py` reads (decision 60).
+a file, which `client/setup/shell_check.py` reads (decision 60).
 """
 
 from __future__ import annotations

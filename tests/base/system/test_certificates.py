@@ -23,9 +23,9 @@ from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.base.system import roots
 from dpip.base.system.keychain import trusted_in_keychains
-from dpip.client.proxy import NodeAccess, Proxy
-from dpip.client.proxy_process import in_threads
-from dpip.client.tool_settings import ToolSettings
+from dpip.client.command.tool_settings import ToolSettings
+from dpip.client.proxy.process import in_threads
+from dpip.client.proxy.proxy import NodeAccess, Proxy
 from dpip.ipc.certificates import Authority, ProxyCertificates, certificate_for, trusted
 
 HOST = "index.invalid"

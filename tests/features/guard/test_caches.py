@@ -19,8 +19,8 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
-from dpip.client.command_files import ToolCommand
-from dpip.client.uv_caches import KnownCache, caches_of_command, remember_caches
+from dpip.client.command.command_files import ToolCommand
+from dpip.client.command.uv_caches import KnownCache, caches_of_command, remember_caches
 from dpip.features.guard.copies import Copy, Fault, Judgement, installed_copy
 from dpip.features.guard.environments import used_environments
 from dpip.features.guard.installs import Installs, reused_environments

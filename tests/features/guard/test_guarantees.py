@@ -26,7 +26,7 @@ from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
-from dpip.client.shell_files import script_path
+from dpip.client.setup.shell_files import script_path
 from dpip.features.guard.guarantees import (
     GUARANTEES,
     Cell,

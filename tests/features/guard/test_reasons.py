@@ -17,7 +17,7 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
-from dpip.client.setup import uv_values
+from dpip.client.setup.setup import uv_values
 from dpip.settings import find_home
 
 pytestmark = pytest.mark.process

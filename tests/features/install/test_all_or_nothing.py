@@ -21,7 +21,7 @@ from tests.features.install.sides import Sides, mounted
 from tests.node.nodes import dpip
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.client.target_environment import STAGING_FOLDER
+from dpip.client.environments.target_environment import STAGING_FOLDER
 from dpip.features.install import staging
 from dpip.features.install.workers import Workers
 from dpip.resolver.errors import CannotWrite

@@ -23,7 +23,7 @@ from tests.simple.fixture_index import Archive
 
 from dpip.base.git import RepositoryUnusable, git
 from dpip.base.git_sources import GitSource
-from dpip.client.command_files import ToolCommand
+from dpip.client.command.command_files import ToolCommand
 from dpip.client.git.archives import add_archive, create_repository, make_archive
 from dpip.client.git.named import git_sources
 from dpip.client.git.redirects import configuration

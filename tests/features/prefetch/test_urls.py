@@ -17,8 +17,8 @@ from tests.node import installers
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, IndexHandler, _tar_bytes, wheel
 
-from dpip.client.command_files import ToolCommand
-from dpip.client.named_files import named_files
+from dpip.client.command.command_files import ToolCommand
+from dpip.client.command.named_files import named_files
 
 pytestmark = pytest.mark.process
 

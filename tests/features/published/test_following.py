@@ -23,8 +23,8 @@ from dpip import command_table, settings
 from dpip.__main__ import main
 from dpip.base.errors import DpipError, UsageError
 from dpip.client import control
-from dpip.client.proxy_report import ProxyReport
-from dpip.client.tool_environment import environment_through_node
+from dpip.client.proxy.report import ProxyReport
+from dpip.client.run.tool_environment import environment_through_node
 from dpip.features.published.comparison import IndexComparison
 from dpip.ipc.relay_protocol import RELAY
 from dpip.simple.model import File

@@ -9,8 +9,8 @@ import pytest
 
 from dpip.base.config_lines import add, restore
 from dpip.base.invitation import Invitation
-from dpip.client.setup import ConfigChange
-from dpip.client.team_credentials import credentials_url, with_credentials
+from dpip.client.setup.setup import ConfigChange
+from dpip.client.setup.team_credentials import credentials_url, with_credentials
 from dpip.features.team.projects import problems_in
 from dpip.simple.routing import TEAM, Routes
 

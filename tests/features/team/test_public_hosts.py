@@ -25,7 +25,7 @@ from dpip.base.http.credentials import basic
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import location_of
 from dpip.cache.files.downloads import MAX_ATTEMPTS
-from dpip.client.setup import uv_values
+from dpip.client.setup.setup import uv_values
 from dpip.features.guard.rules import Action
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION
 from dpip.ipfs.disk import Pins

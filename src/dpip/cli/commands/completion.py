@@ -16,9 +16,9 @@ from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.cli.arguments import subcommands
 from dpip.cli.command_tree import parser_of, top_level
-from dpip.client import pip_commands
-from dpip.client.target_environment import target_python
-from dpip.client.without_node import NO_NODE
+from dpip.client.command import pip_commands
+from dpip.client.environments.target_environment import target_python
+from dpip.client.run.without_node import NO_NODE
 
 if TYPE_CHECKING:
     from dpip.cli.additions import CommandTable

@@ -19,7 +19,8 @@ from dpip.base.output import OutputFile
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
-from dpip.client import changes, control, service
+from dpip.client import changes, control
+from dpip.client.setup import service
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipc.admin import Admin
 from dpip.store import team_config

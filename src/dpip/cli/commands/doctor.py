@@ -15,10 +15,11 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands.setup import SetupRecord, port_problem
 from dpip.cli.output import print_result
 from dpip.cli.text import printable_lines
-from dpip.client import control, service
+from dpip.client import control
+from dpip.client.environments.target_environment import NoEnvironment, target_python
 from dpip.client.losses import as_problems, find_losses
-from dpip.client.setup import plain_tools
-from dpip.client.target_environment import NoEnvironment, target_python
+from dpip.client.setup import service
+from dpip.client.setup.setup import plain_tools
 from dpip.home import check_format
 from dpip.ipc.process import read_record
 from dpip.tools import TOOLS

@@ -2,7 +2,7 @@
 
 The arguments and the exit code are pip's own, also where a feature installs in pip's place
 (`run_install` in `command_table.py`). dpip adds two options, `--no-node` and `--use-pip`. A command
-that uses an index is run by `client/tool_run.py`.
+that uses an index is run by `client/run/tool_run.py`.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ import sys
 from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
-from dpip.client.environment import run
-from dpip.client.pip_commands import INSTALLS, LOCAL, command_name
-from dpip.client.target_environment import pip_command, pip_process
-from dpip.client.temporary_home import without_new_home
-from dpip.client.tool_run import run_through_node
-from dpip.client.without_node import NO_NODE
+from dpip.client.command.pip_commands import INSTALLS, LOCAL, command_name
+from dpip.client.environments.target_environment import pip_command, pip_process
+from dpip.client.proxy.environment import run
+from dpip.client.run.temporary_home import without_new_home
+from dpip.client.run.tool_run import run_through_node
+from dpip.client.run.without_node import NO_NODE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

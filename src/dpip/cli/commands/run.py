@@ -7,10 +7,10 @@ import sys
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.client.environment import run
-from dpip.client.target_environment import users_path
-from dpip.client.tool_run import run_through_node
-from dpip.client.without_node import NO_NODE
+from dpip.client.environments.target_environment import users_path
+from dpip.client.proxy.environment import run
+from dpip.client.run.tool_run import run_through_node
+from dpip.client.run.without_node import NO_NODE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

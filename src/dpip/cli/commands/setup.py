@@ -32,9 +32,11 @@ from dpip.base.system.programs import find_program
 from dpip.cli.arguments import add_json
 from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
-from dpip.client import control, service, setup, shell_files, team_credentials, uv_caches
-from dpip.client.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
-from dpip.client.setup import FILE_STOPS, UvWay, read, write
+from dpip.client import control
+from dpip.client.command import uv_caches
+from dpip.client.setup import service, setup, shell_files, team_credentials
+from dpip.client.setup.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
+from dpip.client.setup.setup import FILE_STOPS, UvWay, read, write
 from dpip.home import Home, prepare
 from dpip.ipc.admin import RESTART_HINT
 from dpip.ipc.owner import Owner, with_token

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.base.git_sources import GitSource, sources_in
-from dpip.client.command_files import read_text
-from dpip.client.lock_files import LockText, packages_in, repositories_of
-from dpip.client.named_files import lock_texts, project_texts
+from dpip.client.command.command_files import read_text
+from dpip.client.command.lock_files import LockText, packages_in, repositories_of
+from dpip.client.command.named_files import lock_texts, project_texts
 from dpip.tools import TOOLS
 
 if TYPE_CHECKING:
-    from dpip.client.command_files import ToolCommand
+    from dpip.client.command.command_files import ToolCommand
 
 
 def git_sources(command: ToolCommand) -> list[GitSource]:

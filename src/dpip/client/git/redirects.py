@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from dpip.base.git_sources import GitSource
     from dpip.client.node_link import NodeLink
-    from dpip.client.proxy_report import ProxyReport
+    from dpip.client.proxy.report import ProxyReport
 
 ANSWER_SECONDS = 10.0
 MAX_REQUESTS = 16

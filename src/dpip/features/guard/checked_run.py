@@ -23,7 +23,7 @@ from dpip.features.guard.uv_cache import UvCache, urls_in
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
 
-    from dpip.client.uv_caches import KnownCache
+    from dpip.client.command.uv_caches import KnownCache
     from dpip.features.guard.copies import Judgement
     from dpip.ipc.admin import Admin
 

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.base.errors import DpipError
 from dpip.cli.additions import DoctorReport
 from dpip.client import control
-from dpip.client.command_files import ToolCommand
-from dpip.client.uv_caches import caches_of_command, known_caches, remember_caches
+from dpip.client.command.command_files import ToolCommand
+from dpip.client.command.uv_caches import caches_of_command, known_caches, remember_caches
 from dpip.features.guard.copies import Fault, NodeJudge
 from dpip.features.guard.environments import remember_environments, used_environments
 from dpip.features.guard.guarantees import GAPS_HINT, gap_lines, gaps

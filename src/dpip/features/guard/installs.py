@@ -18,8 +18,8 @@ import platformdirs
 
 from dpip.base.http.pip_config import settings_on
 from dpip.base.system.programs import find_program
-from dpip.client.command_files import read_files
-from dpip.client.lock_files import packages_in
+from dpip.client.command.command_files import read_files
+from dpip.client.command.lock_files import packages_in
 from dpip.features.guard.copies import archive_copy, beginning, installed_copy
 from dpip.features.guard.environments import installed, used_environments
 from dpip.simple.names import normalize, project_from_filename

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.client import control
-from dpip.client.locked_hashes import hashes_in_files
-from dpip.client.uv_caches import caches_of_command, remember_caches
+from dpip.client.command.locked_hashes import hashes_in_files
+from dpip.client.command.uv_caches import caches_of_command, remember_caches
 from dpip.features.guard import environments
 from dpip.ipc.admin import Admin
 from dpip.store.rules_in_force import RulesInForce
@@ -27,7 +27,7 @@ from dpip.store.rules_in_force import RulesInForce
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-    from dpip.client.tool_additions import ToolRun
+    from dpip.client.run.tool_additions import ToolRun
     from dpip.settings import Settings
 
 

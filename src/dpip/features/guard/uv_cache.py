@@ -47,7 +47,7 @@ from dpip.simple.routing import DEFAULT_SOURCE, Routes
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence
 
-    from dpip.client.uv_caches import KnownCache
+    from dpip.client.command.uv_caches import KnownCache
     from dpip.features.guard.copies import Judge
 
 MAX_DEPTH = 8

@@ -9,13 +9,13 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.client.uv_caches import known_caches
+from dpip.client.command.uv_caches import known_caches
 from dpip.features.guard.judge import RulesJudge
 from dpip.features.guard.uv_cache import UvCache
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from dpip.client.uv_caches import KnownCache
+    from dpip.client.command.uv_caches import KnownCache
     from dpip.features.guard.catalogs import Guards
     from dpip.features.guard.copies import Judge
     from dpip.node.core import NodeCore
@@ -26,7 +26,7 @@ REPEAT = 600.0
 
 
 class UvSweeper:
-    """Sweeps the caches that the home knows (`client/uv_caches.py`)."""
+    """Sweeps the caches that the home knows (`client/command/uv_caches.py`)."""
 
     def __init__(self, guards: Guards, core: NodeCore) -> None:
         self._guards = guards

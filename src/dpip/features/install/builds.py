@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.http.urls import without_credentials
-from dpip.client.environment import Children
+from dpip.client.proxy.environment import Children
 from dpip.features.install.distributions import PackageMetadata
 from dpip.features.install.fetching import progress
 from dpip.features.install.options import FOR_BUILDS, FallbackToPip, GivenOption

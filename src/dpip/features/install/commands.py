@@ -1,7 +1,7 @@
 """`dpip install` and `dpip download`: the choice between the fast path and pip.
 
 It runs where pip would: behind the command's proxy, and inside the steps of the other features
-(`client/tool_run.py`). So the node, its rules and its warnings are the same for both ways.
+(`client/run/tool_run.py`). So the node, its rules and its warnings are the same for both ways.
 
 The cheap questions come first, so that a command for pip waits for little.
 """
@@ -13,7 +13,7 @@ from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
 from dpip.base.quantities import OFF
-from dpip.client.environment import OUTSIDE
+from dpip.client.proxy.environment import OUTSIDE
 from dpip.features.install import decision, known_pips
 from dpip.features.install.environment import (
     ExaminedCommand,

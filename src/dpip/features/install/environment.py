@@ -15,7 +15,7 @@ import msgspec
 
 from dpip.base.http.pip_config import in_file, in_variables, pip_of
 from dpip.base.safe_path import with_safe_path
-from dpip.client.target_environment import named_python
+from dpip.client.environments.target_environment import named_python
 from dpip.features.install.options import FallbackToPip
 
 if TYPE_CHECKING:

@@ -42,7 +42,7 @@ from dpip.base.errors import DpipError
 from dpip.base.system.files import inherited_ownership
 from dpip.base.system.locks import is_held, writing
 from dpip.base.system.places import environment_of
-from dpip.client.target_environment import STAGING_FOLDER, is_ours, is_tracked
+from dpip.client.environments.target_environment import STAGING_FOLDER, is_ours, is_tracked
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.signals import Stopped
 from dpip.simple.names import normalize

@@ -13,7 +13,7 @@ import os
 from functools import cache
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.client.target_environment import STAGING_FOLDER
+from dpip.client.environments.target_environment import STAGING_FOLDER
 from dpip.installer import wheel_install
 
 if TYPE_CHECKING:

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.safe_path import with_safe_path
-from dpip.client.environment import run
-from dpip.client.target_environment import pip_process
+from dpip.client.environments.target_environment import pip_process
+from dpip.client.proxy.environment import run
 from dpip.features.install.bytecode import LEGACY_RECORD, RECORD, Compiler, InstalledFiles
 from dpip.features.install.options import ELSEWHERE
 from dpip.features.install.workers import Workers

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterator
 
-    from dpip.client.tool_additions import ToolAdditions
+    from dpip.client.run.tool_additions import ToolAdditions
     from dpip.features.prefetch.projects import InstallTask
     from dpip.settings import Settings
 

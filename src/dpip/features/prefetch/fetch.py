@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.urls import index_root, split_credentials
 from dpip.client import control
-from dpip.client.own_proxy import HomeNode, own_proxy
+from dpip.client.proxy.own_proxy import HomeNode, own_proxy
 from dpip.features.prefetch.node_client import PrefetchClient
 from dpip.features.prefetch.planner import Planner, by_filename
 from dpip.features.prefetch.repositories import Repositories

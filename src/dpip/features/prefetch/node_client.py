@@ -1,7 +1,8 @@
 """The requests of `dpip prefetch` to the home's node: for pages, metadata and files.
 
 The node downloads the files, so that its peers, routes and rules apply as always. It is asked as
-the tools will ask it (`client/own_proxy.py`), so it stores each page where they will look for it.
+the tools will ask it (`client/proxy/own_proxy.py`), so it stores each page where they will look for
+it.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.transport import Request, get
 from dpip.base.threads import in_parallel
 from dpip.cli.output import Progress
-from dpip.client.failure import withheld_reason
+from dpip.client.run.failure import withheld_reason
 from dpip.features.prefetch.stored_packages import (
     OWN,
 )
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
 
     from dpip.base.http.transport import Response
-    from dpip.client.own_proxy import HomeNode, OwnProxy
+    from dpip.client.proxy.own_proxy import HomeNode, OwnProxy
 
 MAX_ERROR = 2**16
 """Maximum size of an error response in bytes."""

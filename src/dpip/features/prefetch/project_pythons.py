@@ -21,7 +21,7 @@ from packaging.version import Version
 from dpip.base.errors import UsageError
 from dpip.base.system.places import PYTHON, uv_data
 from dpip.base.system.programs import find_program
-from dpip.client.target_environment import users_path
+from dpip.client.environments.target_environment import users_path
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers.environment import current_target
 from dpip.resolver.project_files import ProjectFiles, repository_of

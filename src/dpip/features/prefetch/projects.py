@@ -21,7 +21,7 @@ from packaging.specifiers import SpecifierSet
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.pip_config import extra_index_urls
 from dpip.base.http.urls import index_root, split_credentials, without_credentials
-from dpip.client.project_indexes import (
+from dpip.client.command.project_indexes import (
     MAX_INDEXES,
     PROXIED_INDEX,
     credentials_in_variables,

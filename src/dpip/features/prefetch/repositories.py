@@ -21,7 +21,7 @@ from dpip.base.git import RepositoryUnusable
 from dpip.base.git_sources import PUBLIC_FORGES, GitSource, sources_in
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root
-from dpip.client.command_files import read_text
+from dpip.client.command.command_files import read_text
 from dpip.client.git.archives import add_archive, check_out, create_repository, make_archive
 from dpip.client.git.from_node import MAX_ARCHIVES, NodeRepositories
 from dpip.features.prefetch.build_needs import BUILD_FILES, build_needs

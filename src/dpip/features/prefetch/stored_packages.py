@@ -28,8 +28,8 @@ from dpip.base.http.pip_config import (
 from dpip.base.http.urls import index_root, location_of, origin
 from dpip.base.invitation import Invitation
 from dpip.client import control
-from dpip.client.named_files import as_requested
-from dpip.client.project_indexes import MAX_INDEXES
+from dpip.client.command.named_files import as_requested
+from dpip.client.command.project_indexes import MAX_INDEXES
 from dpip.features.guard.catalogs import Guards
 from dpip.features.guard.policy import Guard, GuardPolicy
 from dpip.features.guard.rules import NoticeKind

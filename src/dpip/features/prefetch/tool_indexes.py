@@ -16,7 +16,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.http.urls import index_root
-from dpip.client.project_indexes import MAX_INDEXES
+from dpip.client.command.project_indexes import MAX_INDEXES
 from dpip.resolver.inputs import INDEX_STRATEGIES, PROJECT_FILE, IndexRule
 from dpip.simple.names import normalize
 from dpip.tools.files import read_toml, rows, table

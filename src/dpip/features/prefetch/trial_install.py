@@ -25,8 +25,8 @@ from dpip.base.http.pip_config import environment_python
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.places import PYTHON
 from dpip.base.system.programs import find_program
-from dpip.client.proxy_report import ProxyReport
-from dpip.client.tool_environment import environment_through_node
+from dpip.client.proxy.report import ProxyReport
+from dpip.client.run.tool_environment import environment_through_node
 from dpip.features.prefetch.project_pythons import ENVIRONMENT
 from dpip.features.prefetch.project_tools import install_commands, working_directory
 from dpip.resolver.inputs import ProjectFolder
@@ -36,7 +36,7 @@ from dpip.tools import package_tool
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
-    from dpip.client.tool_additions import ToolAdditions
+    from dpip.client.run.tool_additions import ToolAdditions
     from dpip.features.prefetch.projects import InstallTask
 
 MAX_COPY = 2 * 2**30

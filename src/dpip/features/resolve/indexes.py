@@ -29,7 +29,7 @@ from dpip.base.http.pip_config import (
 )
 from dpip.base.http.urls import index_root, local_path, without_credentials
 from dpip.cache.upstream_index import upstream_of
-from dpip.client.target_environment import target_python
+from dpip.client.environments.target_environment import target_python
 from dpip.features.guard.in_force import rules_in_force
 from dpip.home import Home
 from dpip.ipc.process import read_record
@@ -38,7 +38,7 @@ from dpip.resolver.inputs import IndexRule
 
 if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
-    from dpip.client.own_proxy import HomeNode
+    from dpip.client.proxy.own_proxy import HomeNode
     from dpip.features.resolve.options import ResolveOptions
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.settings import Settings
@@ -221,7 +221,7 @@ def _optional_node(
     may_have_packages = for_store and Home(loaded.home).shared.catalog.is_file()
     if not (is_needed or may_have_packages):
         return None
-    from dpip.client.own_proxy import HomeNode  # noqa: PLC0415 - slow, and a resolve may need none
+    from dpip.client.proxy.own_proxy import HomeNode  # noqa: PLC0415 - slow, and a resolve may need none
     from dpip.features.team.status import ensure_current  # noqa: PLC0415 - the same
 
     try:

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from dpip.base.http.connection_settings import ConnectionSettings
-    from dpip.client.own_proxy import HomeNode
+    from dpip.client.proxy.own_proxy import HomeNode
     from dpip.features.resolve.indexes import DefaultIndex
     from dpip.features.resolve.options import ResolveOptions
     from dpip.resolver import IndexConfig, ResolveRequest, UserRequirement

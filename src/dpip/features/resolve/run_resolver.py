@@ -18,7 +18,11 @@ from msgspec.structs import replace
 from dpip.base.cache_directory import FILE_NAME, default_directory
 from dpip.base.http.errors import HttpFailure
 from dpip.base.system import machines
-from dpip.client.target_environment import is_free_threaded, target_python, target_version
+from dpip.client.environments.target_environment import (
+    is_free_threaded,
+    target_python,
+    target_version,
+)
 from dpip.resolver import ResolveCache, Resolver
 
 if TYPE_CHECKING:
@@ -81,7 +85,7 @@ def open_resolver(
     proxy = None
     with ExitStack() as stack:
         if given.node is not None:
-            from dpip.client.own_proxy import own_proxy  # noqa: PLC0415 - slow
+            from dpip.client.proxy.own_proxy import own_proxy  # noqa: PLC0415 - slow
 
             assert config.connection is not None, "`read_inputs` has set it"
             indexes = [*config.indexes, *(source.index for source in given.inputs.sources)]
@@ -103,7 +107,7 @@ def open_resolver(
             yield stack.enter_context(closing(resolver))
         except HttpFailure as error:
             if given.node is not None:
-                from dpip.client.failure import failure_reason  # noqa: PLC0415 - rarely needed
+                from dpip.client.run.failure import failure_reason  # noqa: PLC0415 - rarely needed
 
                 error.hint = failure_reason(began) or error.hint
             raise
@@ -116,7 +120,7 @@ def _stored_repository(given: CommandInputs, source: GitSource) -> Path | None:
     if given.node is None:
         return None
     from dpip.client.git.redirects import Redirects  # noqa: PLC0415 - rarely needed
-    from dpip.client.proxy_report import ProxyReport  # noqa: PLC0415 - the same
+    from dpip.client.proxy.report import ProxyReport  # noqa: PLC0415 - the same
 
     node = given.node
     report = ProxyReport()
@@ -160,6 +164,6 @@ def reason_of_node(explanation: Explanation, resolver: Resolver, given: CommandI
     """Return why the home's node lacks or withholds what a failed resolve needs; may be empty."""
     if given.node is None:
         return ""
-    from dpip.client.failure import no_solution_reason  # noqa: PLC0415 - rarely needed
+    from dpip.client.run.failure import no_solution_reason  # noqa: PLC0415 - rarely needed
 
     return no_solution_reason(explanation.text(), resolver.now)

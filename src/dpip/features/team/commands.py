@@ -32,7 +32,7 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
 from dpip.client import changes, control
-from dpip.client.setup import SHELLS, current_uv_way, plain_tools, read, write
+from dpip.client.setup.setup import SHELLS, current_uv_way, plain_tools, read, write
 from dpip.features.guard.guarantees import GAPS_HINT
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.private.commands import add_token, period

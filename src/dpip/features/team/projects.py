@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.http.urls import index_root
 from dpip.base.invitation import Invitation
 from dpip.cli.additions import DoctorReport
-from dpip.client.command_files import read_text
-from dpip.client.lock_files import LockText, packages_in
-from dpip.client.project_indexes import project_indexes
-from dpip.client.team_credentials import credentials_url
+from dpip.client.command.command_files import read_text
+from dpip.client.command.lock_files import LockText, packages_in
+from dpip.client.command.project_indexes import project_indexes
+from dpip.client.setup.team_credentials import credentials_url
 from dpip.simple.names import normalize
 from dpip.simple.routing import TEAM
 from dpip.store.routing_table import routes_at

@@ -14,9 +14,9 @@ from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import PipMissing
-from dpip.client.plain_tools import FIRST_UV_TEXT
-from dpip.client.setup import uv_values, uv_variables
-from dpip.client.shell_files import script_lines
+from dpip.client.setup.plain_tools import FIRST_UV_TEXT
+from dpip.client.setup.setup import uv_values, uv_variables
+from dpip.client.setup.shell_files import script_lines
 from dpip.features.guard.rules import WITHHELD
 from dpip.features.mirror.sync import queue
 from dpip.features.private.packages import PrivatePackages

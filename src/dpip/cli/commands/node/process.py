@@ -15,7 +15,8 @@ from dpip.cache.upstream_index import is_of_one_command, is_upstream
 from dpip.cli.arguments import add_json
 from dpip.cli.commands.node.logs import print_log
 from dpip.cli.output import print_result
-from dpip.client import control, service
+from dpip.client import control
+from dpip.client.setup import service
 from dpip.home import Home
 from dpip.ipc.admin import Admin, NodeUnreachable
 from dpip.ipc.process import RunningNode, is_locked, read_record
@@ -123,7 +124,7 @@ def _start(config: settings.Settings, flags: dict[str, object]) -> RunningNode:
 
 
 def _start_for_shell(home: Path) -> None:
-    """Bring back the node of `dpip setup`, for `client/shell_check.py`. Raises DpipError."""
+    """Bring back the node of `dpip setup`, for `client/setup/shell_check.py`. Raises DpipError."""
     if not control.needs_port(home):
         # A new home would have another port, and none of the rules.
         raise NotRunning(

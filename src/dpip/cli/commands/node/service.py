@@ -7,7 +7,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.client import service
+from dpip.client.setup import service
 
 if TYPE_CHECKING:
     import argparse

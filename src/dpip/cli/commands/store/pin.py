@@ -13,7 +13,7 @@ from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
-from dpip.client.installed_archives import archives_of, matching_archives
+from dpip.client.environments.installed_archives import archives_of, matching_archives
 from dpip.ipfs import CID
 from dpip.ipfs.archive import is_sha256
 from dpip.ipfs.disk import PIN, Pins
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     import argparse
 
     from dpip.cli.additions import CommandTable
-    from dpip.client.installed_archives import InstalledArchives
+    from dpip.client.environments.installed_archives import InstalledArchives
     from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
 

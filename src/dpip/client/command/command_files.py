@@ -1,0 +1,170 @@
+"""A command of pip, uv or another tool, and the files it names: requirements, scripts, locks."""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from functools import cached_property
+from itertools import pairwise
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import UsageError
+from dpip.client.command.lock_files import LockSummary, LockText, summary_of
+from dpip.resolver.project_files import (
+    ProjectFiles,
+    TomlDocument,
+    script_metadata,
+)
+from dpip.tools import TOOLS, CommandLine, command_line, format_of, package_tool
+from dpip.tools.files import nearest
+from dpip.tools.pdm import PDM, named_locks
+from dpip.tools.uv import UV
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from dpip.resolver import UserRequirement
+
+MAX_FILES = 64
+_LONG_OPTION = r"--(?:(?:with-)?requirem[\w-]*|(?:build-)?constr\w*|overrides?|script)"
+_SHORT_OPTION = r"-[UIqv]*[rcb]"
+_OPTION = re.compile(f"{_LONG_OPTION}|{_SHORT_OPTION}")
+_OPTION_WITH_VALUE = re.compile(f"(?:{_LONG_OPTION}=|{_SHORT_OPTION}=?)(.+)")
+_VARIABLES = (
+    *("PIP_REQUIREMENT", "PIP_CONSTRAINT", "PIP_BUILD_CONSTRAINT"),
+    *("UV_CONSTRAINT", "UV_BUILD_CONSTRAINT", "UV_OVERRIDE"),
+)
+
+
+class CommandFiles:
+    """What the files of a command contain."""
+
+    def __init__(self) -> None:
+        self.texts: list[str] = []
+        """The contents of requirements files, and of all files that they include."""
+        self.requirements: list[UserRequirement] = []
+        """The requirements and constraints in those files."""
+        self.locks: list[LockText] = []
+        self.index_urls: list[str] = []
+        """The indexes in requirements files, which are asked for all names."""
+        self.find_links: list[str] = []
+        self.trusted_hosts: list[str] = []
+        self.scripts: list[Path] = []
+
+
+class ToolCommand(CommandLine):
+    """A command line with the files that it names.
+
+    `lock_cache` is the folder for the summaries of its lock files; with None they are not stored.
+    """
+
+    def __init__(
+        self,
+        argv: Sequence[str],
+        folder: Path,
+        environ: Mapping[str, str],
+        lock_cache: Path | None = None,
+    ) -> None:
+        super().__init__(argv, folder, environ, package_tool(argv))
+        self._lock_cache = lock_cache
+
+    @cached_property
+    def files(self) -> CommandFiles:
+        """Its files, as they were when this was first used."""
+        return read_files(self.argv, self.folder, self.environ)
+
+    def scripts(self) -> dict[Path, TomlDocument]:
+        """Return the inline metadata of its scripts, as far as that is valid."""
+        documents = {}
+        for path in self.files.scripts:
+            with suppress(UsageError):
+                documents[path] = script_metadata(read_text(path), path.name)
+        return documents
+
+    def summaries(self, locks: Iterable[LockText]) -> list[LockSummary]:
+        """Return what some lock files contain. Missing ones, whose text is empty, are skipped."""
+        return [summary_of(lock, self._lock_cache) for lock in locks if lock.text]
+
+    def uv_lock(self) -> LockText:
+        """Return the uv.lock of its project or workspace; the text is empty if there is none."""
+        return LockText(UV.lock_name, self.project_text(UV.lock_name))
+
+    def project_text(self, name: str) -> str:
+        """Return the text of the nearest file of a name in or above its project, or ""."""
+        return read_text(path) if (path := nearest(name, self.project)) else ""
+
+
+def valid_hashes(requirement: UserRequirement) -> list[str]:
+    """Return the SHA-256 hashes of a requirement that are well-formed, and so fit for a header."""
+    return [each for each in requirement.sha256_hashes if re.fullmatch("[0-9a-f]{64}", each)]
+
+
+def read_text(path: Path) -> str:
+    """Return the text of a regular file; empty if it cannot be read, which its tool reports."""
+    with suppress(UsageError):
+        return ProjectFiles().text(path) if os.path.lexists(path) else ""
+    return ""
+
+
+def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> CommandFiles:
+    """Read the files of a command. The tool reports those that are invalid, so this does not."""
+    contents, line = CommandFiles(), command_line(command, folder, environ)
+    folders = dict.fromkeys((folder, line.project))
+    paths = dict.fromkeys(each / name for name in _names(line) for each in folders)
+    # Whatever is read from a pipe or from standard input would be missing for the tool.
+    regular = [path for path in paths if os.path.isfile(path) and not _is_device(path)]  # noqa: PTH113
+    pdm_locks = {Path(name).name for name in named_locks(line)}
+    for path in regular[:MAX_FILES]:
+        files = ProjectFiles()
+        with suppress(UsageError):
+            if format_of(path.name):
+                contents.locks.append(LockText(path.name, files.text(path)))
+            elif path.suffix == ".lock" and path.name in pdm_locks:
+                contents.locks.append(LockText(PDM.lock_name, files.text(path)))
+            elif path.suffix == ".py":
+                contents.scripts.append(path)
+            elif path.suffix != ".toml":
+                _add_requirements(contents, path, files, folder, environ)
+    return contents
+
+
+def _is_device(path: Path) -> bool:
+    return path.parts[:2] in {("/", "dev"), ("/", "proc")}
+
+
+def _names(command: CommandLine) -> Iterator[str]:
+    """Yield the arguments that may be files. An argument may be a command too, for `sh -c`."""
+    for argv in (command.argv, " ".join(command.argv).split()):
+        for before, arg in pairwise(("", *argv)):
+            if attached := _OPTION_WITH_VALUE.fullmatch(arg):
+                yield attached[1]
+            elif _OPTION.fullmatch(before) or arg.endswith(
+                (".txt", ".in", ".toml", ".lock", ".py")
+            ):
+                yield arg
+    for tool in TOOLS:
+        if tool.always_reads_lock and command.begins_with(*tool.programs):
+            yield tool.lock_name
+    for variable in _VARIABLES:
+        yield from command.environ.get(variable, "").split()
+
+
+def _add_requirements(
+    contents: CommandFiles,
+    path: Path,
+    files: ProjectFiles,
+    folder: Path,
+    environ: Mapping[str, str],
+) -> None:
+    # Imported on demand: it takes 50 ms, and most commands name no such file.
+    from dpip.resolver.formats.requirements_txt import RequirementsReader
+
+    reader = RequirementsReader(files.includes(), str(folder), environ, keep_going=True)
+    inputs = reader.read(str(path))
+    contents.texts += files.texts.values()
+    contents.requirements += [*inputs.requirements, *inputs.constraints]
+    contents.index_urls += [*filter(None, [inputs.index_url]), *inputs.extra_index_urls]
+    contents.find_links += inputs.find_links
+    contents.trusted_hosts += inputs.trusted_hosts

@@ -1,0 +1,68 @@
+"""The hashes that a command allows for each project, in its lock files or with `--hash`.
+
+pip looks such a file up on the page of its project. The proxy adds the hashes to that request, so
+that the node can put the file back if the index has deleted it (`node/deleted_files.py`).
+
+The hashes are collected at the first request, because a tool with nothing to do makes none.
+"""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING
+
+from dpip.client.command.command_files import ToolCommand, read_files, valid_hashes
+from dpip.client.command.named_files import lock_texts
+from dpip.simple.names import normalize
+from dpip.tools import tool_of_lock
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    Pins = Iterable[tuple[str, Iterable[str]]]
+    """Names of projects, each with some SHA-256 hashes."""
+
+
+class LockedHashes:
+    """The hashes that `read` returns, by project. Thread-safe.
+
+    `are_public`: besides upstream, the command uses only indexes and links on public hosts. If not,
+    any of the hashes may be that of a company's file, and peers must not be asked for it.
+    """
+
+    def __init__(self, read: Callable[[], Pins] = tuple, *, are_public: bool = False) -> None:
+        self.are_public = are_public
+        self._read = read
+        self._reading = threading.Lock()
+        self._hashes: dict[str, set[str]] | None = None
+
+    def of(self, project: str) -> set[str]:
+        """Return the hashes for a normalized name."""
+        with self._reading:
+            if self._hashes is None:
+                self._hashes = {}
+                for name, hashes in self._read():
+                    self._hashes.setdefault(normalize(name), set()).update(hashes)
+            return self._hashes.get(project, set())
+
+
+def pins_of_command(command: ToolCommand) -> Pins:
+    """Yield the pins in the requirements and the lock files of a command."""
+    # Not `command.files`: the command is running, and a script may have written them meanwhile.
+    files = read_files(command.argv, command.folder, command.environ)
+    # `are_public` says nothing of the hashes in a lock file whose indexes are not known.
+    locks = lock_texts(command, files)
+    locks = [lock for lock in locks if tool_of_lock(lock.filename).are_lock_indexes_known]
+    for summary in command.summaries(locks):
+        yield from summary.index_hashes.items()
+    for given in files.requirements:
+        if given.requirement.specifier.startswith("=="):
+            yield given.requirement.name, valid_hashes(given)
+
+
+def hashes_in_files(command: ToolCommand) -> set[str]:
+    """Return every SHA-256 in the requirements files and lock files that a command names."""
+    hashes = set[str]().union(*map(valid_hashes, command.files.requirements))
+    for summary in command.summaries(command.files.locks):
+        hashes.update(*summary.hashes.values())
+    return hashes

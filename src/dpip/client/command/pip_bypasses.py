@@ -1,0 +1,270 @@
+"""Whether the options of pip may take it past the proxy, and so past the node and its rules.
+
+pip gains options, so those are listed that are known to be safe. They count wherever pip reads
+them: on its command line, in variables, in its configuration and in requirements files.
+
+pip is not always the command itself. It may be a part of it, as in `uv run pip install six` or
+`sh -c 'pip install six'`, or be started by a program that dpip cannot see into, such as `make`.
+Arguments are checked for each pip that can be found, and settings for any command that may run one.
+
+This is no parser of pip's command line: it does not know which options take a value. So where a
+argument can be read in two ways, it takes the one that reports an option. The caller decides what
+follows (`without_node.py`).
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from contextlib import suppress
+from itertools import groupby, pairwise
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from dpip.base.http.pip_config import (
+    configuration,
+    environment_python,
+    in_file,
+    option_names,
+    option_of,
+    settings_on,
+)
+from dpip.base.system.places import PIP_FILE, environment_of, environment_program
+from dpip.base.system.programs import find_program
+from dpip.tools import option_values, package_tool
+from dpip.tools.pip import PIP
+from dpip.tools.uv import mentions_uv, mentions_uv_run
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
+    from dpip.client.command.command_files import ToolCommand
+
+_SAFE_NAMES = """
+    abi all-releases break-system-packages build-constraint build-option cache-dir cert
+    check-build-dependencies client-cert compile config-settings constraint debug default-timeout
+    dest destination-dir destination-directory disable-pip-version-check dry-run editable exclude
+    exclude-editable exists-action extra-index-url find-links force-reinstall format global-option
+    group hash help ignore-installed ignore-requires-python implementation include-editable index
+    index-url install-option isolated json keyring-provider local local-log log log-file no-binary
+    no-build-isolation no-cache-dir no-clean no-color no-compile no-dependencies no-deps no-index
+    no-input no-python-version-warning no-require-hashes no-use-pep517 no-user no-verify
+    no-warn-conflicts no-warn-script-location not-required only-binary only-dependencies only-deps
+    only-final outdated output path platform pre prefer-binary prefix progress-bar pypi-url python
+    python-version quiet refresh-package report require-hashes require-venv require-virtualenv
+    requirement requirements-from-script resume-retries retries root root-user-action source
+    source-dir source-directory src target timeout trusted-host upgrade upgrade-strategy
+    uploaded-prior-to uptodate use-deprecated use-feature use-pep517 user verbose version wheel-dir
+"""
+SAFE = frozenset(_SAFE_NAMES.split())
+"""The options of pip 23.0 to 26.3 with which it still uses the proxy in its variables."""
+BYPASSES = {
+    "proxy": "use the variable HTTPS_PROXY instead",
+    "no-proxy-env": "use the variable NO_PROXY instead",
+}
+"""The others, with their hints."""
+_SAFE_LETTERS = re.compile(r"-[hIlqUuVv]*(?:[Ccdefiortw].*)?", re.DOTALL)
+"""Short options such as `-qUr FILE`: flags, then perhaps one that takes the rest as its value."""
+_FOR_BUILDS = frozenset(
+    {"-C", "--config-settings", "--build-option", "--global-option", "--install-option"}
+)
+"""Options whose values look like options."""
+_FOR_PIP = frozenset({"--pip-args", "--extra-pip-args"})
+"""Options of pip-tools, pipx and pipenv."""
+_COMMANDS = frozenset({"download", "index", "install", "list", "lock", "search", "wheel"})
+_LOCAL_COMMANDS = frozenset(
+    {"cache", "check", "completion", "config", "freeze", "hash", "inspect", "show", "uninstall"}
+)
+"""These ask no index, whatever their options are."""
+_SUBSTITUTION = r"\$\(([^()]*)\)|`([^`]*)`"
+_HANDLED = frozenset({"PIP_PROXY", "PIP_CONFIG_FILE"})
+"""dpip replaces the first, and reads the file of the second."""
+_FALSE = frozenset({"0", "n", "no", "f", "false", "off"})
+
+
+class PipOption(NamedTuple):
+    """An option by its long name without dashes, and how to tell the user where it is."""
+
+    name: str
+    shown: str
+    is_argument: bool = False
+
+
+def unsafe_options(command: ToolCommand) -> list[PipOption]:
+    """Return the options that a pip of this command would get, except those known to be safe."""
+    pips = list(_pip_commands(command.argv))
+    if command.tool.reads_uv_settings and not command.may_start(PIP) and not pips:
+        # uv reads nothing of this.
+        return []
+    options = [
+        option
+        for arguments in pips
+        if not _is_local(arguments)
+        for option in _in_arguments(arguments)
+    ]
+    options += _in_settings(pips, command)
+    # These files include those that others name with -r. Options are on lines that begin with a
+    # dash, up to any comment.
+    for text in command.files.texts if pips else ():
+        for line in re.findall(r"(?m)^[ \t]*(-[^#\n]*)", text):
+            names = re.findall(r"(?<!\S)--([\w-]+)", line)
+            options += [PipOption(name, f"--{name} in a requirements file") for name in names]
+    return [option for option in options if option.name not in SAFE]
+
+
+def first_unknown(options: Sequence[PipOption], command: ToolCommand) -> PipOption | None:
+    """Return the first of these options that pip may obey. Raises PipMissing."""
+    # An argument is certainly meant for pip.
+    if argument := next((option for option in options if option.is_argument), None):
+        return argument
+    # Other programs have variables such as PIP_VERSION, so only pip can tell which are its own.
+    pips, environ = _pip_commands(command.argv), command.environ
+    pythons = (python for arguments in pips for python in _pythons(arguments, environ))
+    python = next(filter(Path.is_file, pythons), None) or environment_python(environ)
+    names = option_names(python, environ)
+    return next((option for option in options if option.name in names), None)
+
+
+def _pip_commands(command: Sequence[str]) -> Iterator[Sequence[str]]:
+    """Yield the commands that start pip: also in `sh -c`, `uv run pip` and `--pip-args`."""
+    if package_tool(command).takes_pip_options:
+        yield command
+        return
+    # An argument with spaces may be a script, as in `sh -c 'cd app && pip install six'`.
+    scripts = [arg for arg in command if len(arg.split()) > 1]
+    for arguments in (command, *(each for script in scripts for each in _shell_commands(script))):
+        if pip := _pip_among(arguments):
+            yield pip
+        for before, arg in pairwise(("", *arguments)):
+            name, _, value = arg.partition("=")
+            if before in _FOR_PIP:
+                # pip-compile --pip-args '--retries 1'
+                yield ["pip", *arg.split()]
+            elif name in _FOR_PIP:
+                # pipenv sync --extra-pip-args=--pre
+                yield ["pip", *value.split()]
+
+
+def _pip_among(arguments: Sequence[str]) -> Sequence[str]:
+    """Return the command of pip at the end of another, as in `timeout 60 pip install six`."""
+    starts = (at for at in range(len(arguments)) if package_tool(arguments[at:]).takes_pip_options)
+    # In `uv run --with pip pip install six`, the first `pip` is a package.
+    start = next(
+        (at for at in starts if arguments[at - 1] not in {"--with", "--from"}), len(arguments)
+    )
+    before, pip = arguments[:start], arguments[start:]
+    if mentions_uv(before) and not mentions_uv_run(before):
+        return ()  # `uv pip install` is a command of uv, with options of its own
+    if _COMMANDS.isdisjoint(pip):
+        return ()  # `npm install pip --save` runs no pip, and `pip show` asks no index
+    return pip
+
+
+def _shell_commands(text: str) -> list[list[str]]:
+    """Return the commands that an argument has for a shell."""
+    if inner := re.search(_SUBSTITUTION, text):
+        # In `pip install $(find . -name x) --upgrade`, pip gets the last option but not the first.
+        outer = f"{text[: inner.start()]}VALUE{text[inner.end() :]}"
+        return _shell_commands(outer) + _shell_commands(inner[1] or inner[2] or "")
+    # A newline ends a command like `;`, unless a backslash continues the line. `#` starts no
+    # comment here, because it also occurs in URLs.
+    lexer = shlex.shlex(text.replace("\\\n", ""), posix=True, punctuation_chars=";&|()\n")
+    lexer.whitespace, lexer.whitespace_split, lexer.commenters = " \t\r", True, ""
+    try:
+        arguments = list(lexer)
+    except ValueError:
+        # A quote is not closed. The argument may be no script, but a string such as "it's done".
+        arguments = text.split()
+    # The lexer joins adjacent punctuation, so `(a); b` has the token `);`.
+    groups = groupby(arguments, lambda arg: bool(re.fullmatch(r"[;&|\n]+", arg.strip("()"))))
+    return [list(group) for is_separator, group in groups if not is_separator]
+
+
+def _is_local(arguments: Sequence[str]) -> bool:
+    """Return whether a command of pip certainly asks no index."""
+    # Either argument may be a value, as in `pip --log show install six`.
+    return _COMMANDS.isdisjoint(arguments) and not _LOCAL_COMMANDS.isdisjoint(arguments)
+
+
+def _in_arguments(arguments: Sequence[str]) -> Iterator[PipOption]:
+    # The options before the argument that names pip are Python's.
+    start = next(
+        (at for at in range(len(arguments)) if package_tool(arguments[: at + 1]).takes_pip_options),
+        0,
+    )
+    for before, arg in pairwise(arguments[start:]):
+        if not arg.startswith("-") or _SAFE_LETTERS.fullmatch(arg):
+            continue
+        # In `-C --build-option=x`, the second argument is for the build backend. But `before` may
+        # be a value itself, as in `--log -C --proxy=URL`, so what looks like a bypass counts.
+        looks_like_bypass = arg.startswith(("--pro", "--no-pro"))
+        if before in _FOR_BUILDS and not looks_like_bypass:
+            continue
+        shown = arg.partition("=")[0]
+        name = shown.removeprefix("--")
+        if name and name not in SAFE:
+            # pip takes the beginning of a name. `--pro` is a bypass for some of its commands.
+            name = next((each for each in (*BYPASSES, *SAFE) if each.startswith(name)), name)
+            yield PipOption(name, shown, is_argument=True)
+
+
+def _in_settings(pips: Sequence[Sequence[str]], command: ToolCommand) -> list[PipOption]:
+    """Return the options in pip's configuration files and variables."""
+    environ = command.environ
+    pythons = [python for arguments in pips for python in _pythons(arguments, environ)]
+    # Any other command may start the pip of the project.
+    environments = [*map(environment_of, pythons)] or [command.folder / ".venv"]
+    own_files = [environment / PIP_FILE for environment in environments]
+    # With this option pip ignores its variables, including the PIP_PROXY that dpip sets.
+    is_isolated = any("--isolated" in arguments for arguments in pips)
+
+    def is_proxy_replaced(path: Path) -> bool:
+        """Return whether dpip overrides the `proxy` in a file, which is then no bypass."""
+        if is_isolated:
+            return False
+        # dpip sets PIP_PROXY only if it has found a proxy in pip's settings. It may miss that of
+        # an environment which is not active, as with `pip --python env install six`.
+        return path not in own_files or _has_proxy(environ)
+
+    configured: dict[str, tuple[str, str]] = {}
+    if environ.get("PIP_CONFIG_FILE") != os.devnull:  # that turns all files off
+        for path in (*configuration(None, environ), *own_files):
+            for name, value in _in_file(path):
+                if name == "proxy" and is_proxy_replaced(path):
+                    continue
+                configured.setdefault(name, (value, f"{name} in {path}"))
+    if not is_isolated:
+        # Variables override files: PIP_NO_PROXY_ENV=0 turns off what pip.conf has turned on.
+        for variable, value in environ.items():
+            if variable.startswith("PIP_") and value and variable not in _HANDLED:
+                configured[option_of(variable.removeprefix("PIP_"))] = value, variable
+    return [
+        PipOption(name, shown) for name, (value, shown) in configured.items() if _is_on(name, value)
+    ]
+
+
+def _has_proxy(environ: Mapping[str, str]) -> bool:
+    return bool(environ.get("PIP_PROXY") or settings_on(["proxy"], environ).get("proxy"))
+
+
+def _in_file(path: Path) -> Iterator[tuple[str, str]]:
+    # pip reports invalid files itself.
+    with suppress(ValueError):
+        for section in in_file(path).values():
+            yield from ((key, text) for key, text in section.items() if text and _is_on(key, text))
+
+
+def _is_on(name: str, value: str) -> bool:
+    """For an option that dpip does not know, "false" may be just what turns the proxy off."""
+    return name != "no-proxy-env" or value.lower() not in _FALSE
+
+
+def _pythons(arguments: Sequence[str], environ: Mapping[str, str]) -> Iterator[Path]:
+    """Yield the Python that a command of pip starts with, and the one that it is told to use."""
+    if program := find_program(arguments[0]):
+        yield environment_program(environment_of(Path(program).absolute()))
+    for named in filter(None, (*option_values(arguments, "--python"), environ.get("PIP_PYTHON"))):
+        path = Path(named).absolute()
+        # `--python` takes the folder of an environment as well as a program.
+        yield environment_program(path) if path.is_dir() else path

@@ -1,0 +1,1 @@
+"""The proxy through which package tools reach the node. Start with `proxy.py`."""

@@ -1,0 +1,454 @@
+"""What the proxy does with a connection, once `server.py` has chosen its way.
+
+Each connection has a thread that waits in system calls, so that a large file costs little Python.
+Bodies of responses are not parsed: a client sends nothing before it has the whole response, so data
+from the client means that the response is complete.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import selectors
+import socket
+import ssl
+import threading
+from typing import TYPE_CHECKING, Any
+from urllib.parse import unquote, urlsplit
+
+from dpip.base.errors import DpipError
+from dpip.base.http.urls import ONLY_CACHED, REDIRECTS, origin
+from dpip.base.system.sockets import client_commands, send_together
+from dpip.client.proxy.messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
+from dpip.client.proxy.report import OWN_NODE, ProxyReport
+from dpip.ipc.relay_protocol import (
+    FOLLOWED_PROJECT,
+    INDEX_AUTHORIZATION,
+    LOCKED_HASHES,
+    OLDER_PAGE,
+    PASS_THROUGH,
+    RELAY,
+    ROUTED,
+    WITHHELD_RELEASES,
+    RelayContext,
+)
+from dpip.tools import package_tool, user_agent
+
+if TYPE_CHECKING:
+    from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.client.proxy.proxy import Origin, Proxy
+
+HASHES_IN_HEADER = 100
+"""The node refuses a much longer header."""
+CONNECT_TIMEOUT = 30.0
+PIECE = 2**18
+"""Bytes that are copied at once."""
+_FAILURES = (OSError, DpipError)
+_ARCHIVES = (".whl", ".zip", ".tar.gz", ".tgz", ".tar.bz2")
+_Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
+
+
+def is_tool(proxy: Proxy, client: socket.socket, request: ProxiedRequest) -> bool:
+    """Return whether a request comes from a Python package tool."""
+    agent = request.header(b"user-agent")
+    if proxy.node.is_own_command or user_agent(agent.decode("latin-1")).tool.is_known:
+        return True
+    if request.is_from_git:
+        # Not by its process: poetry has a git client of its own.
+        return False
+    # Python's HTTP clients send no User-Agent with a CONNECT.
+    if commands := list(client_commands(client.getpeername(), client.getsockname(), proxy.url)):
+        return any(package_tool(command).is_known for command in commands)
+    # The process cannot be found, as on a system without a list of processes. A client that has
+    # named itself, such as curl, is still known to be no package tool.
+    return proxy.expects_tools and not agent
+
+
+def serve_plain(proxy: Proxy, client: socket.socket, request: ProxiedRequest) -> None:
+    """Answer plain HTTP, as in `GET http://host/simple/flask/`. Each request names its host."""
+    _Requests(proxy, client, None).serve(request)
+
+
+def serve_index(
+    proxy: Proxy, client: socket.socket, place: Origin, context: ssl.SSLContext
+) -> None:
+    """Answer in place of a host, with a certificate of the proxy's own."""
+    client.sendall(CONNECTED)
+    with context.wrap_socket(client, True, do_handshake_on_connect=False) as secure:
+        try:
+            secure.do_handshake()
+        except ssl.SSLError as error:
+            # The tool itself has ended the handshake, as with TLSV1_ALERT_UNKNOWN_CA. It has
+            # certificates of its own, as poetry has with `certificates.NAME.cert`.
+            if "ALERT" in str(error.reason):
+                proxy.note_rejection(place)
+            raise
+        request = None
+        try:
+            request = ProxiedRequest.read(secure)
+        finally:
+            proxy.note_use(place, has_request=request is not None)
+        _Requests(proxy, secure, place).serve(request)
+
+
+def serve_tunnel(
+    proxy: Proxy, client: socket.socket, place: Origin, request: ProxiedRequest
+) -> None:
+    """Copy the bytes between a client and a host, in both directions."""
+    try:
+        host = _through_tunnel(proxy.settings.common, place)
+    except _FAILURES as error:
+        client.sendall(own_response(502, f"cannot connect to {place[1]}: {error}"))
+        return
+    with host:
+        (proxy.report.repositories if request.is_from_git else proxy.report.unseen).add(place[1])
+        client.sendall(CONNECTED)
+        # A thread for each direction, because both sides may send at the same time.
+        threading.Thread(target=_copy, args=(host, client), daemon=True).start()
+        _copy(client, host)
+
+
+class _Requests:
+    """The requests of one client, one after the other.
+
+    `place` is the origin that the client is connected to; None if each request names its own.
+    """
+
+    def __init__(self, proxy: Proxy, client: socket.socket, place: Origin | None) -> None:
+        self._proxy = proxy
+        self._client = client
+        self._place = place
+        # With a `place`, TLS has ended here, which it does only for package tools.
+        self._is_tool = True if place else None
+        """None until it matters, because it takes a search of all processes."""
+        self._server: socket.socket | None = None
+        self._server_host: tuple[Origin, ConnectionSettings] | None = None
+        """Where `_server` leads, and how; None is the node."""
+
+    def serve(self, request: ProxiedRequest | None) -> None:
+        """Answer requests until the client or a server ends the connection."""
+        try:
+            while request and self._answer(request):
+                request = ProxiedRequest.read(self._client)
+        except _FAILURES as error:
+            self._client.sendall(own_response(502, f"no response: {error}"))
+        finally:
+            self._close()
+
+    def _answer(self, request: ProxiedRequest) -> bool:
+        """Answer one request; return whether another one may follow."""
+        proxy = self._proxy
+        if self._place:
+            place, path = self._place, request.target
+        else:
+            place, path = _split(request.target)
+        # pip and uv can have different proxies and certificates, even within one command.
+        settings = proxy.settings.of(request.header(b"user-agent").decode("latin-1"))
+
+        is_for_node = self._is_for_node(place, request)
+        # The node only reads. An upload, as by `uv publish`, goes to the host itself.
+        if is_for_node and request.only_reads:
+            response = self._ask(None, _for_node(proxy, place, path, request, settings))
+            if not (response.status or response.data):
+                # The node was killed before it could answer. Connecting again starts a new one.
+                response = self._ask(None, _for_node(proxy, place, path, request, settings))
+            if response.status != PASS_THROUGH:
+                self._note_answer_of_node(place, path, request, response)
+                return self._relay(request, response.data)
+            # The rest of the node's response is not read, so the connection cannot be used again.
+            self._close()
+
+        if proxy.node.is_own_command and request.header(b"cache-control") == ONLY_CACHED.encode():
+            # With --offline, no host may be asked.
+            self._client.sendall(own_response(504, "not stored"))
+            return False
+        sent = _for_host(place, path, request, settings)
+        try:
+            response = self._ask((place, settings), sent, only_reads=request.only_reads)
+        except ssl.SSLCertVerificationError:
+            # The tool may trust the host by a setting that dpip has not found. A redirect to the
+            # same URL makes it connect again, and this time it gets a tunnel.
+            if not proxy.leave_to_tools(place):
+                raise
+            self._client.sendall(
+                own_response(307, "connect again", f"Location: {_url(place)}{path}")
+            )
+            return False
+        # Only content is worth telling the user about: nobody expects a 404 to be cached.
+        if request.method == "GET" and response.status in {200, 206}:
+            if request.is_from_git:
+                proxy.report.repositories.add(place[1])
+            elif is_for_node:
+                proxy.report.passed_through.add(place[1])
+            else:
+                proxy.report.unseen.add(place[1])
+        return self._relay(request, response.data)
+
+    def _note_answer_of_node(
+        self, place: Origin, path: str, request: ProxiedRequest, response: ResponseStart
+    ) -> None:
+        """Note which archives and indexes the command uses, and what the user must be told."""
+        proxy = self._proxy
+        host = OWN_NODE if proxy.node.is_at(place) else place[1]
+        _note(proxy.report, host, response)
+        name = unquote(path.partition("?")[0].rpartition("/")[2])
+        if (request.method, response.status) == ("GET", 200) and name.endswith(_ARCHIVES):
+            proxy.report.archives.add(name)
+        elif not name and response.status in {200, 304}:
+            # The path ends with a slash, as that of a project's page does.
+            proxy.note_page(_url(place) + path)
+        elif response.status in REDIRECTS:
+            location = response.headers.get(b"location", b"").decode("latin-1")
+            proxy.note_redirect(_url(place) + path, location)
+
+    def _is_for_node(self, place: Origin, request: ProxiedRequest) -> bool:
+        proxy = self._proxy
+        if proxy.node.is_at(place):
+            # Any program that names the node gets its answer, with private packages.
+            return True
+        if not proxy.guards(place):
+            return False
+        if self._is_tool is None:
+            self._is_tool = is_tool(proxy, self._client, request)
+        return self._is_tool
+
+    def _ask(
+        self,
+        host: tuple[Origin, ConnectionSettings] | None,
+        request: bytes,
+        *,
+        only_reads: bool = True,
+    ) -> ResponseStart:
+        """Send a request to a host, or with None to the node.
+
+        If it `only_reads`, wait for the beginning of the response. Otherwise the result is empty:
+        the client may still have to send the body of an upload, which `_relay` passes on.
+        """
+        # The server may have closed an idle connection. So it is used again only for a request
+        # that can be repeated on a new one.
+        if self._server is not None and self._server_host == host and only_reads:
+            with contextlib.suppress(OSError):
+                self._server.sendall(request)
+                if (response := ResponseStart.read(self._server, PIECE)).data:
+                    return response
+        self._close()
+
+        if host and not self._proxy.node.is_at(host[0]):
+            self._server = _connect(*host)
+        else:
+            # Also if the tool names the node as its host: whoever listens on that port must
+            # prove to be the node.
+            self._server = self._proxy.connect_to_node()
+        if self._server is None:
+            if host:
+                raise ConnectionRefusedError("the node does not run")
+            # The command goes on without a node, as if the node had left the request to the host.
+            return ResponseStart(PASS_THROUGH, {}, b"")
+        self._server_host = host
+
+        try:
+            self._server.sendall(request)
+            if only_reads:
+                return ResponseStart.read(self._server, PIECE)
+        except ConnectionError:
+            # After an empty response of the node, `_answer` asks once more.
+            if host:
+                raise
+        return ResponseStart(0, {}, b"")
+
+    def _relay(self, request: ProxiedRequest, piece: bytes) -> bool:
+        """Pass on the rest of a request, and the response that begins with `piece`.
+
+        Returns whether another request may follow.
+        """
+        assert self._server is not None, "a request was sent"
+        client, server = self._client, self._server
+        # An error must not add anything to a response that has begun.
+        with contextlib.suppress(OSError):
+            if not piece and request.only_reads:
+                # The server has closed the connection without a response, so the proxy does too.
+                return False
+            client.sendall(piece)
+            while True:
+                if server in _wait(client, server):
+                    # During an upload the proxy must not wait for the server, which waits for
+                    # the rest of the body. With TLS 1.3, it sends session tickets meanwhile.
+                    received = server.recv(PIECE) if request.is_complete else _available(server)
+                    if received == b"":
+                        return False
+                    send_together(client, received or b"")
+                elif request.is_complete:
+                    # The client sends its next request, or leaves. So it has the whole response.
+                    return True
+                elif sent := client.recv(PIECE):
+                    # More of an upload. Its end must be found, or the next request would reach
+                    # this server too, with the password of the proxy.
+                    request.note_body(sent)
+                    server.sendall(sent)
+                else:
+                    return False
+        return False
+
+    def _close(self) -> None:
+        if self._server is not None:
+            self._server.close()
+            self._server = None
+
+
+def _split(target: str) -> tuple[Origin, str]:
+    """Return the origin and the path of a request's target."""
+    url = urlsplit(target)
+    if url.scheme != "http" or not url.hostname:
+        raise ValueError("a proxy is asked with whole http URLs")
+    return origin(target), url._replace(scheme="", netloc="").geturl() or "/"
+
+
+def _note(report: ProxyReport, host: str, response: ResponseStart) -> None:
+    """Add what the node says in a response."""
+    if b"x-dpip-stale" in response.headers:
+        report.stale.add(host)
+    notes = {
+        WITHHELD_RELEASES: report.withheld,
+        ROUTED: report.routed,
+        OLDER_PAGE: report.older_pages,
+        FOLLOWED_PROJECT: report.followed,
+    }
+    for name, noted in notes.items():
+        values = response.headers.get(name.encode(), b"").decode("latin-1")
+        noted.update(map(unquote, values.split()))
+
+
+def _for_node(
+    proxy: Proxy,
+    place: Origin,
+    path: str,
+    request: ProxiedRequest,
+    settings: ConnectionSettings,
+) -> bytes:
+    """Return a request for an index, or for the node itself, as the node gets it."""
+    node = proxy.node
+    # The node has another name and other passwords than the index.
+    added = {"host": urlsplit(node.url).netloc, "authorization": f"Bearer {node.token}"}
+    locked: list[str] = []
+    if not node.is_at(place):
+        # As in /upstream/index.example/simple/flask/. What the node needs to ask that host as the
+        # tool would have done travels in headers.
+        read_from, named = proxy.expected(_url(place) + path)
+        locked = proxy.locked_for(path, named.sha256)
+        path = f"/upstream/{urlsplit(_url(place)).netloc}{path}"
+        urls = proxy.extra.get(place, {})
+        explicit = tuple(url for url, for_all_names in urls.items() if not for_all_names)
+        context = RelayContext(
+            scheme=place[0],
+            connection=settings,
+            indexes=tuple(urls),
+            explicit=explicit,
+            started=node.started,
+            timeout=proxy.settings.timeout,
+            read_from=read_from,
+            is_own_command=node.is_own_command,
+            sha256=named.sha256,
+            is_direct=named.is_direct,
+            link_pages=proxy.named_files.link_pages,
+            are_hashes_public=proxy.locked.are_public,
+            extra_indexes=proxy.indexes_for_all_names(),
+        )
+        added[RELAY] = json.dumps(context)
+        if credentials := request.header(b"authorization"):
+            added[INDEX_AUTHORIZATION] = credentials.decode("latin-1")
+    headers = [*added.items()]
+    for start in range(0, len(locked), HASHES_IN_HEADER):
+        hashes = locked[start : start + HASHES_IN_HEADER]
+        headers.append((LOCKED_HASHES, " ".join(hashes)))
+    # Headers that begin with "dpip-" are instructions to the node, which no client may give.
+    return request.encode(
+        path,
+        lambda name: name in {b"host", b"authorization"} or name.startswith((b"proxy-", b"dpip-")),
+        headers,
+    )
+
+
+def _for_host(
+    place: Origin, path: str, request: ProxiedRequest, settings: ConnectionSettings
+) -> bytes:
+    """Return a request as its host gets it, or the user's proxy if there is one."""
+    # Only over plain HTTP does the user's proxy read the request, and need the whole URL and its
+    # own password in it. For HTTPS, `_through_tunnel` has dealt with that proxy.
+    proxy, added = settings.proxy_for(_url(place)) if place[0] == "http" else ("", {})
+    target = _url(place) + path if proxy else path
+    return request.encode(target, lambda name: name.startswith(b"proxy-"), added.items())
+
+
+def _connect(place: Origin, settings: ConnectionSettings) -> socket.socket:
+    if place[0] == "https":
+        tunnel = _through_tunnel(settings, place)
+        return settings.tls_context(_url(place)).wrap_socket(tunnel, server_hostname=place[1])
+    proxy, _ = settings.proxy_for(_url(place))
+    return _open(origin(proxy) if proxy else place)
+
+
+def _url(place: Origin) -> str:
+    """Return the URL of an origin, without a path."""
+    scheme, host, port = place
+    name = f"[{host}]" if ":" in host else host  # an IPv6 address
+    without_port = f"{scheme}://{name}"
+    has_default_port = origin(without_port) == place
+    return without_port if has_default_port else f"{without_port}:{port}"
+
+
+def _open(place: Origin) -> socket.socket:
+    sock = socket.create_connection(place[1:], timeout=CONNECT_TIMEOUT)
+    # Once connected, the tool decides how long to wait, as it would without the proxy.
+    sock.settimeout(None)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return sock
+
+
+def _through_tunnel(settings: ConnectionSettings, place: Origin) -> socket.socket:
+    """Connect to a host, by way of the user's proxy if there is one. Raises OSError."""
+    proxy, headers = settings.proxy_for(_url(place))
+    if not proxy:
+        return _open(place)
+    way = http.client.HTTPConnection(*origin(proxy)[1:], timeout=CONNECT_TIMEOUT)
+    way.set_tunnel(place[1], place[2], headers)
+    try:
+        way.connect()
+    except (OSError, http.client.HTTPException) as error:
+        way.close()
+        raise OSError(str(error)) from None
+    sock: socket.socket = way.sock
+    sock.settimeout(None)
+    return sock
+
+
+def _wait(*sockets: socket.socket) -> list[Any]:
+    """Wait until one of the sockets has data, and return those that have."""
+    # TLS may have decrypted more than was read, which the system knows nothing of.
+    ready = [each for each in sockets if isinstance(each, ssl.SSLSocket) and each.pending()]
+    if ready:
+        return ready
+    with _Selector() as selector:
+        for each in sockets:
+            selector.register(each, selectors.EVENT_READ)
+        return [key.fileobj for key, _ in selector.select()]
+
+
+def _available(server: socket.socket) -> bytes | None:
+    """Receive without waiting; None if TLS has only had a message of its own, such as a ticket."""
+    server.setblocking(False)
+    try:
+        return server.recv(PIECE)
+    except (ssl.SSLWantReadError, BlockingIOError):
+        return None
+    finally:
+        server.setblocking(True)
+
+
+def _copy(source: socket.socket, target: socket.socket) -> None:
+    """Copy one direction of a connection until it ends."""
+    with contextlib.suppress(OSError):
+        while piece := source.recv(PIECE):
+            target.sendall(piece)
+    with contextlib.suppress(OSError):
+        target.shutdown(socket.SHUT_WR)

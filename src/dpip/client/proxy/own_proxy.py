@@ -1,0 +1,186 @@
+"""How dpip's own commands reach indexes through the home's node: as any tool does.
+
+`dpip resolve`, `dpip pack`, `dpip prefetch` and the Python API ask each index at its own URL, with
+a proxy in between (`proxy.py`). So lock files name no node, and the node connects as the command
+would have: with its proxy, its certificates and its credentials.
+
+Unlike that of a tool, this proxy runs in threads of the command, and all hosts are behind it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.base.http.public_hosts import PublicHosts
+from dpip.base.http.urls import index_root, origin, without_credentials
+from dpip.base.invitation import Invitation
+from dpip.cache.upstream_index import is_upstream
+from dpip.client import control
+from dpip.client.command.locked_hashes import LockedHashes
+from dpip.client.command.tool_settings import ToolSettings
+from dpip.client.node_link import NodeLink
+from dpip.client.proxy.environment import in_new_folder, with_file_hosts
+from dpip.client.proxy.process import in_threads
+from dpip.client.proxy.proxy import NodeAccess, Proxy
+from dpip.client.proxy.report import ProxyReport
+from dpip.home import Home
+from dpip.ipc.admin import Admin
+from dpip.ipc.certificates import ProxyCertificates
+from dpip.ipc.relay_protocol import plan_headers
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
+from dpip.store.routing_table import routes_at
+from dpip.tools import NamedIndex
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from pathlib import Path
+
+    from dpip.client.command.locked_hashes import Pins
+    from dpip.client.proxy.proxy import Origin
+    from dpip.ipc.process import RunningNode
+    from dpip.resolver.search.facts import CandidateFile
+    from dpip.settings import Settings
+
+_CERTIFICATE_HOST = "localhost"
+"""The proxy needs one certificate to start with. Those of the real hosts are made when needed."""
+
+
+class HomeNode:
+    """The running node of a home. Raises the errors of `NodeLink`."""
+
+    def __init__(self, settings: Settings, node: RunningNode) -> None:
+        self.settings = settings
+        # A command that has begun with the node's answers must not end with others.
+        self.link = NodeLink(settings, node, may_go_without=lambda _error: False)
+        self.url = self.link.node.url
+        self.index_url = f"{self.url}/simple/"
+        """The node's own index."""
+        self.routes = routes_at(settings.home)
+        self._upstream: dict[str, Any] = Admin(settings.home, self.link.node).get("upstream")
+        self.upstream_url = str(self._upstream["url"])
+        """The node's upstream, with its credentials; empty if the node has found none."""
+
+    def has_default_index(self) -> bool:
+        """Return whether upstream is the index of a command that names none."""
+        return is_upstream(self.settings, self.url, self._upstream)
+
+    def answers_for(self) -> set[str | None]:
+        """Return the indexes that are not extra indexes for this node, each as its `index_root`."""
+        urls = control.indexes(self.settings.home, self.url)["urls"]
+        return set(map(index_root, (*urls, self.index_url)))
+
+    def index_of(self, name: str, file: CandidateFile) -> str:
+        """Return the index that a listed file is from.
+
+        Whichever index is asked for a name with another source, the node answers from that source.
+        A lock file must not name the index that was asked: there, a stranger may own the name.
+        """
+        if file.url.startswith(f"{self.url}/"):
+            return self.index_url
+        source = self.routes.source_of(name)
+        if self.routes.extends(name):
+            # A lock file has one index for all files of a package, and some may be uploads.
+            source = self.routes.source_of(uploads_of(name))
+            if source == PRIVATE:
+                return self.index_url
+        if source == TEAM:
+            if not self.settings.team:
+                return self.index_url  # the setting is lost, and the node serves what it has stored
+            team = Invitation.parse(self.settings.team)
+            return (
+                team.private_url if index_root(file.index) == team.private_url else team.index_url
+            )
+        return file.index if source in {DEFAULT_SOURCE, PRIVATE} else without_credentials(source)
+
+
+class OwnProxy:
+    """A running proxy. With `connection`, a client reaches all hosts through it."""
+
+    def __init__(self, node: HomeNode, proxy: Proxy, certificate: Path) -> None:
+        self._node = node
+        self._proxy = proxy
+        self.named_files = proxy.named_files
+        """Tells the node which URLs are requirements, and the values of `--find-links`."""
+        self._upstream_hosts: set[Origin] = set()
+        self.connection = ConnectionSettings(
+            http_proxy=proxy.url, https_proxy=proxy.url, certificates=(str(certificate),)
+        )
+
+    def add_indexes(self, urls: Iterable[str], *, offline: bool) -> None:
+        """Tell the node which extra indexes are used. It believes only those about their files."""
+        roots = set(map(index_root, urls)) - {index_root(self._node.upstream_url)}
+        named = [NamedIndex(root, for_all_names=True) for root in roots if root]
+        # To answer this query, the node may ask its upstream.
+        if not offline:
+            plan = self._ask_for_plan(index.url for index in named)
+            self._upstream_hosts = set(map(origin, plan["origins"]))
+            named = with_file_hosts(named, plan["file_origins"])
+        self._proxy.add_extra(named, self._upstream_hosts)
+
+    def set_locked(self, pins: Pins, links: Iterable[str]) -> None:
+        """Tell the node which hashes the command allows. `links` are its pages with links."""
+        sources = [*links, *(url for urls in self._proxy.extra.values() for url in urls)]
+        are_public = all(map(PublicHosts(self._node.settings.public_hosts).lists, sources))
+        self._proxy.locked = LockedHashes(lambda: pins, are_public=are_public)
+
+    def add_file_hosts(self, files: Iterable[CandidateFile]) -> None:
+        """Tell the node where indexes have these files, as the lock file of a tool would."""
+        # One file for each index and host is enough.
+        samples = {(file.index, origin(file.url)): file.url for file in files}
+        named = (
+            NamedIndex(root, for_all_names=True, file_origin=url)
+            for (index, host), url in samples.items()
+            if (root := index_root(index)) and host not in self._upstream_hosts
+        )
+        self._proxy.add_extra(named, self._upstream_hosts)
+
+    def warnings(self, *, offline: bool) -> list[str]:
+        """Return a line for each way in which the node's pages were not those of the indexes."""
+        report = self._proxy.report
+        # Who asks for stored pages needs no warning of them. A lock names the index of a route.
+        noted = ProxyReport()
+        noted.stale = set() if offline else report.stale.copy()
+        noted.older_pages, noted.withheld = report.older_pages.copy(), report.withheld.copy()
+        # These commands have no option --no-node.
+        return [
+            line.removeprefix("warning: ").partition("; `--no-node`")[0] for line in noted.lines()
+        ]
+
+    def wait_for_pages(self) -> None:
+        """Wait until the relayed pages are in the catalog. The node sends them before that."""
+        self._ask_for_plan(())
+
+    def _ask_for_plan(self, indexes: Iterable[str]) -> dict[str, Any]:
+        # The node may have been restarted on another port.
+        url = self._node.link.node.url
+        return control.indexes(self._node.settings.home, url, plan_headers(indexes))
+
+
+@contextlib.contextmanager
+def own_proxy(
+    node: HomeNode, connection: ConnectionSettings, indexes: Iterable[str], *, offline: bool = False
+) -> Iterator[OwnProxy]:
+    """Run the proxy for a command that uses some indexes, and would connect as in `connection`."""
+    link = node.link
+    access = NodeAccess(
+        url=node.url,
+        token=link.token,
+        started=time.time(),
+        connect=link.connect,
+        is_own_command=True,
+    )
+    # The command has no other TLS settings than the proxy, so a tunnel would not help it.
+    proxy = Proxy(access, (), ToolSettings(connection), has_rules=True, exempt=())
+    with contextlib.closing(proxy), contextlib.ExitStack() as stack:
+        _, certificates, remove_folder = in_new_folder(
+            Home(node.settings.home.absolute()).tools,
+            lambda folder: ProxyCertificates([_CERTIFICATE_HOST], folder, cache=None),
+        )
+        stack.callback(remove_folder)
+        stack.enter_context(in_threads(proxy, certificates))
+        running = OwnProxy(node, proxy, certificates.path)
+        running.add_indexes(indexes, offline=offline)
+        yield running

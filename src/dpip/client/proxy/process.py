@@ -1,0 +1,173 @@
+"""The life of a command's proxy: it ends with the last program that may use it.
+
+`dpip run` must end with its command, but a server that the command has left running still has the
+proxy in its environment, and perhaps open connections. So the proxy runs in a forked process, in a
+session of its own. That also keeps its port if dpip is killed.
+
+A program may use the proxy if it holds a pipe that the command has inherited, or if it was started
+with the proxy's password in its environment. Either alone would miss some: Python closes unknown
+descriptors for its children, and servers overwrite their environment to change their title.
+
+Only Linux has /proc, and only there do the system's libraries work after a fork. Elsewhere the
+proxy runs in threads, and ends with the command.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import selectors
+import socket
+import sys
+import threading
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.system.processes import HAS_PROC, started_with
+
+if sys.platform == "linux":
+    import fcntl
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from dpip.client.proxy.proxy import Proxy
+    from dpip.ipc.certificates import ProxyCertificates
+
+CHECK_INTERVAL = 1.0
+"""Seconds between searches for programs that have outlived their command."""
+_FIRST_DESCRIPTOR = 100
+"""Shell scripts use the lower ones for themselves."""
+_REPORT, _STAYS, _ENDS = b"?", b"+", b"-"
+
+
+@contextlib.contextmanager
+def serving(
+    proxy: Proxy,
+    certificates: ProxyCertificates,
+    clean_up: Callable[[], None],
+    at_end: contextlib.ExitStack | None,
+) -> Iterator[None]:
+    """Run a proxy for the programs that are started in the block; call `clean_up` when it ends.
+
+    After the block, `proxy.report` has what happened during it. The proxy's process takes a moment
+    to end. A caller that has other work meanwhile passes `at_end`, whose exit then waits for it.
+    """
+    with contextlib.ExitStack() as stack:
+        stack.callback(clean_up)
+        if sys.platform == "linux" and HAS_PROC and threading.active_count() == 1:
+            channel, far_end = socket.socketpair()
+            watched, held = os.pipe()
+            if (pid := os.fork()) == 0:
+                try:
+                    channel.close()
+                    os.close(held)
+                    _detach()
+                    with in_threads(proxy, certificates):
+                        stays = _report_at_end(proxy, far_end)
+                        if stays:
+                            _wait_for_programs(proxy, watched)
+                    if stays:
+                        clean_up()
+                finally:
+                    os._exit(0)
+            inherited = fcntl.fcntl(
+                held, fcntl.F_DUPFD, min(_FIRST_DESCRIPTOR, os.sysconf("SC_OPEN_MAX") // 2)
+            )
+            os.close(held)
+            far_end.close()
+            proxy.listener.close()  # the port stays open in the other process
+            try:
+                yield
+            finally:
+                os.close(inherited)
+                with contextlib.suppress(OSError):
+                    channel.sendall(_REPORT)
+                # In the other process, this search would take turns with a thread that may still
+                # be loading libraries, and so last as long as that.
+                stays = _is_used(proxy, watched)
+                os.close(watched)
+                if report := _read_report(channel, _STAYS if stays else _ENDS):
+                    proxy.report.add_encoded(report)
+                if report and stays:
+                    stack.pop_all()
+                else:
+                    (at_end or stack).callback(_wait_for_end, pid)
+        else:
+            with in_threads(proxy, certificates):
+                yield
+
+
+@contextlib.contextmanager
+def in_threads(proxy: Proxy, certificates: ProxyCertificates) -> Iterator[Proxy]:
+    """Run a proxy in threads of this process, until the end of the block."""
+    with contextlib.closing(proxy):
+        threading.Thread(target=_serve, args=(proxy, certificates), daemon=True).start()
+        yield proxy
+
+
+def _serve(proxy: Proxy, certificates: ProxyCertificates) -> None:
+    # However this thread ends, no tool may be left waiting at the port.
+    with contextlib.closing(proxy):
+        try:
+            # Only here, so that the server and h11 are loaded while the tool starts.
+            from dpip.client.proxy.server import ProxyServer  # noqa: PLC0415
+
+            ProxyServer(proxy, certificates).run()
+        except (ImportError, OSError) as error:
+            # A short command may have ended already, and removed the certificate.
+            if not proxy.closed.is_set():
+                proxy.report.node_errors.add(f"the proxy could not start: {error}")
+
+
+def _read_report(channel: socket.socket, decision: bytes) -> bytes:
+    """Tell the proxy whether it stays; return its report, or nothing if it has died."""
+    with channel, contextlib.suppress(OSError), channel.makefile("rb") as answer:
+        channel.sendall(decision)
+        return answer.read()
+    return b""
+
+
+def _wait_for_end(pid: int) -> None:
+    # If the caller of dpip ignores SIGCHLD, the system leaves nothing to wait for.
+    with contextlib.suppress(ChildProcessError):
+        os.waitpid(pid, 0)
+
+
+def _report_at_end(proxy: Proxy, channel: socket.socket) -> bool:
+    """Send the report when the command has ended; return whether the proxy stays."""
+    with channel, contextlib.suppress(OSError):
+        # dpip first asks for the report, and meanwhile finds out whether the proxy is still used.
+        channel.recv(1)
+        channel.sendall(proxy.report.encode())
+        channel.shutdown(socket.SHUT_WR)
+        return channel.recv(1) != _ENDS
+    return True  # dpip was killed, and its command may still run
+
+
+def _wait_for_programs(proxy: Proxy, watched: int) -> None:
+    """Return when no program may use the proxy."""
+    # A search can miss a program that is just forking, so it takes two in a row.
+    misses = 0
+    while misses < 2:
+        time.sleep(CHECK_INTERVAL)
+        misses = 0 if _is_used(proxy, watched) else misses + 1
+
+
+def _is_used(proxy: Proxy, watched: int) -> bool:
+    with selectors.DefaultSelector() as selector:
+        # Nobody writes to the pipe: it becomes readable when the last program has closed it.
+        selector.register(watched, selectors.EVENT_READ)
+        return not selector.select(0) or any(started_with(proxy.url))
+
+
+def _detach() -> None:
+    """Leave the terminal, and close what dpip has inherited: its caller may wait for that."""
+    if sys.platform == "linux":
+        os.setsid()
+    null = os.open(os.devnull, os.O_RDWR)
+    for descriptor in {0, 1, 2, *(int(each.name) for each in Path("/proc/self/fd").glob("*"))}:
+        with contextlib.suppress(OSError):
+            if os.get_inheritable(descriptor):
+                os.dup2(null, descriptor)

@@ -1,0 +1,110 @@
+"""Admits the connections to a proxy, and chooses their way. `proxy.py` describes the ways."""
+
+from __future__ import annotations
+
+import contextlib
+import hmac
+import socket
+import threading
+from typing import TYPE_CHECKING
+
+from dpip.base.http.credentials import basic
+from dpip.base.http.urls import origin
+from dpip.base.system.processes import allow_open_files
+from dpip.base.system.sockets import interrupt, is_other_user
+from dpip.base.timeouts import Timeouts
+from dpip.client.proxy.connections import is_tool, serve_index, serve_plain, serve_tunnel
+from dpip.client.proxy.messages import ProxiedRequest, own_response
+from dpip.client.proxy.proxy import USER
+
+if TYPE_CHECKING:
+    from dpip.client.proxy.proxy import Proxy
+    from dpip.ipc.certificates import ProxyCertificates
+
+MAX_CONNECTIONS = 512
+ACCEPT_RETRY_DELAY = 0.05
+"""Seconds after a connection could not be accepted, as for lack of file descriptors."""
+
+
+class ProxyServer:
+    """Serves each connection to a proxy in a thread. Raises OSError for an unusable certificate."""
+
+    def __init__(self, proxy: Proxy, certificates: ProxyCertificates) -> None:
+        self._proxy = proxy
+        self._certificates = certificates
+        self._context = certificates.context()
+        self._free_slots = threading.BoundedSemaphore(MAX_CONNECTIONS)
+        """The connections that may still be accepted."""
+        self._timeouts = Timeouts.from_environment()
+        self._unauthenticated: dict[socket.socket, None] = {}
+        """Clients that have not sent the password yet, the oldest first."""
+
+    def run(self) -> None:
+        """Accept connections until the proxy is closed."""
+        while self._take_slot() and not self._proxy.closed.is_set():
+            try:
+                # Until its thread runs, the client is closed here if anything fails.
+                with contextlib.ExitStack() as unserved:
+                    client = unserved.enter_context(self._proxy.listener.accept()[0])
+                    # Not earlier: the tool would inherit the limit.
+                    allow_open_files(3 * MAX_CONNECTIONS)
+                    self._unauthenticated[client] = None
+                    unserved.callback(self._unauthenticated.pop, client, None)
+                    threading.Thread(target=self._serve, args=(client,), daemon=True).start()
+                    unserved.pop_all()
+            except (OSError, RuntimeError):
+                # No descriptor or no thread is left. That may pass, so the proxy goes on.
+                self._free_slots.release()
+                self._proxy.closed.wait(ACCEPT_RETRY_DELAY)
+
+    def _take_slot(self) -> bool:
+        """Wait for room for a connection. Clients without the password cannot keep it."""
+        if self._free_slots.acquire(blocking=False):
+            return True
+        # Another user could open connections and send nothing, so the oldest such one is ended.
+        # The newest may be a tool whose request is on its way.
+        waiting = list(self._unauthenticated)
+        if len(waiting) > 1:
+            interrupt(waiting[0])
+        return self._free_slots.acquire()
+
+    def _serve(self, client: socket.socket) -> None:
+        try:
+            with client, contextlib.suppress(OSError, ValueError):
+                try:
+                    client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    request = ProxiedRequest.read(client, self._timeouts.proxy_request)
+                finally:
+                    del self._unauthenticated[client]
+                if request:
+                    self._serve_first(client, request)
+        finally:
+            self._free_slots.release()
+
+    def _serve_first(self, client: socket.socket, request: ProxiedRequest) -> None:
+        """Serve a connection in the way that its first request calls for."""
+        if not self._admits(client, request):
+            challenge = 'Proxy-Authenticate: Basic realm="dpip"'
+            client.sendall(own_response(407, "the proxy of dpip wants a password", challenge))
+            return
+        if request.method != "CONNECT":
+            serve_plain(self._proxy, client, request)
+            return
+        proxy, place = self._proxy, origin(f"https://{request.target}")
+        # A company may have its npm registry on the host of its index, so both must hold.
+        if not (proxy.guards(place) and is_tool(proxy, client, request)):
+            serve_tunnel(proxy, client, place, request)
+        elif place in proxy.indexes or not proxy.takes_all_hosts:
+            serve_index(proxy, client, place, self._context)
+        else:
+            # The command's certificate names only the hosts that were known at its start.
+            serve_index(proxy, client, place, self._certificates.context(place[1]))
+
+    def _admits(self, client: socket.socket, request: ProxiedRequest) -> bool:
+        expected = basic(USER, self._proxy.password).encode()
+        if not hmac.compare_digest(request.header(b"proxy-authorization"), expected):
+            return False
+        if not self._proxy.checks_user:
+            return True
+        # pip repeats its setting `proxy` on the command lines of builds, where all users see it.
+        return not is_other_user(client.getpeername(), client.getsockname())

@@ -1,0 +1,1 @@
+"""Runs a package tool through the node, or says why not. Start with `tool_run.py`."""

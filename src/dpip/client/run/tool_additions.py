@@ -1,0 +1,35 @@
+"""What features add to the run of a package tool."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection
+    from contextlib import AbstractContextManager
+
+    from dpip.client.command.command_files import ToolCommand
+    from dpip.client.node_link import NodeLink
+    from dpip.ipc.process import RunningNode
+    from dpip.settings import Settings
+    from dpip.store.rules_in_force import RulesInForce
+
+
+class ToolRun(NamedTuple):
+    """A package tool that is about to run through the node."""
+
+    command: ToolCommand
+    settings: Settings
+    link: NodeLink
+    has_rules: bool
+    """Whether the node has routes or any other rules."""
+    direct_indexes: Collection[str]
+    """The URLs of the extra indexes that the tool will reach without the node."""
+
+
+class ToolAdditions(Protocol):
+    """The part of `command_table.py` that the run of a tool needs. It is documented there."""
+
+    def rules_in_force(self, settings: Settings) -> RulesInForce: ...
+    def node_checks(self, settings: Settings) -> list[Callable[[Settings, RunningNode], None]]: ...
+    def steps_around_tool(self) -> list[Callable[[ToolRun], AbstractContextManager[None]]]: ...

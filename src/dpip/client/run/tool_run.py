@@ -1,0 +1,79 @@
+"""Run a package tool through the node, and tell the user afterwards what its proxy has seen."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.client.command.command_files import read_text
+from dpip.client.proxy.environment import run
+from dpip.client.proxy.report import ProxyReport
+from dpip.client.run.failure import failure_reason, missing_offline
+from dpip.client.run.tool_environment import environment_through_node
+from dpip.tools import CommandLine, command_line, lock_files_of
+from dpip.tools.pip import without_cert_option
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from dpip.client.run.tool_additions import ToolAdditions
+
+_STOPPED = frozenset({129, 130, 143})
+"""Exit codes after SIGHUP, SIGINT and SIGTERM: nobody waits for the reason of such a failure."""
+
+
+def run_through_node(
+    command: Sequence[str],
+    fallback: str,
+    additions: ToolAdditions,
+    launch: Callable[[Sequence[str], Mapping[str, str]], int] | None = None,
+) -> int:
+    """Run a command in an environment that uses the node; returns its exit code.
+
+    For `fallback` and errors see `environment_through_node`. If the command fails because of the
+    node, a line with the reason is printed: pip says "no matching distribution" in any case.
+    `launch` runs the command with its variables, in place of `environment.run`.
+    """
+    parsed = command_line(command, Path.cwd(), os.environ)
+    marks = parsed.tool.variables
+    arguments, variables = without_cert_option(command)
+    report = ProxyReport()
+    start = launch or run
+    locks_before = _lock_texts(parsed)
+    with environment_through_node(arguments, fallback, variables, report, additions) as environ:
+        began = time.time()
+        if environ:
+            code = start(arguments, {**environ, **marks})
+        else:
+            # Without the node, the command runs as it was given, with any `--cert`.
+            code = start(command, {**os.environ, **marks})
+    reason = ""
+    if code != 0 and code not in _STOPPED and environ:
+        report.missing = missing_offline(began)
+        reason = failure_reason(began, says_offline=not report.missing)
+        if report.missing_commits:
+            from dpip.client.git.redirects import missing_lines  # noqa: PLC0415 - rarely needed
+
+            sys.stderr.writelines(f"dpip: {line}\n" for line in missing_lines(report))
+    if "--locked" in command or "--frozen" in command:
+        # The note about followed indexes is a warning about the lock file, and uv has written none.
+        # https://docs.astral.sh/uv/concepts/projects/sync/
+        report.followed.clear()
+        report.is_locked = code == 0
+    elif report.followed and locks_before is not None and _lock_texts(parsed) == locks_before:
+        report.followed.clear()
+    elif not parsed.tool.lock_has_urls and not report.has_snapshots:
+        # Such a lock file does name the index of each package, and a snapshot answers for whichever
+        # index is asked first.
+        report.followed.clear()
+    sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
+    return code
+
+
+def _lock_texts(command: CommandLine) -> list[str] | None:
+    """Return the contents of all files into which a command may write URLs; None if unknown."""
+    paths = lock_files_of(command)
+    return None if paths is None else [*map(read_text, paths)]

@@ -1,0 +1,127 @@
+"""Decide whether a package tool may run without the node.
+
+A tool can miss the node for two reasons: it has a setting that leads around dpip's proxy, such as
+`pip --proxy URL`, or no node can be started. Either way, the question is whether the home has
+private packages, routes or other rules. If not, the node is only a cache, and a tool that misses it
+is merely slower, so dpip warns. If it has, the tool might install what the rules forbid, so dpip
+refuses. The option `--no-node` runs a command without the node in any case.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError, PortTaken, UsageError
+from dpip.client import control
+from dpip.client.command.pip_bypasses import BYPASSES, first_unknown, unsafe_options
+from dpip.client.command.tool_settings import (
+    ToolSettings,
+    own_proxy,
+)
+from dpip.home import Home
+from dpip.settings import saved
+from dpip.store.rules_in_force import mark_for_shells
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from dpip.client.command.command_files import ToolCommand
+    from dpip.client.run.tool_additions import ToolAdditions
+    from dpip.settings import Settings
+
+NO_NODE = "--no-node"
+"""The option that runs a command with the user's own settings."""
+
+
+class BypassesNode(UsageError):
+    """A tool has a setting that bypasses the node, or one that dpip does not know."""
+
+
+def check_bypasses(
+    command: ToolCommand, settings: ToolSettings, loaded: Settings, additions: ToolAdditions
+) -> None:
+    """Raise BypassesNode or warn if the tools of a command would not use the proxy of dpip."""
+    _check_pip_options(command, loaded, additions)
+    # The node connects in place of the tool, which it cannot do through a socks5:// proxy, say.
+    if scheme := settings.unsupported_proxy:
+        raise BypassesNode(f"a {scheme}:// proxy bypasses the node", hint="use an http:// proxy")
+    # For example `https-proxy` in uv.toml, which uv prefers to the variables that dpip sets.
+    if tool_and_file := own_proxy(command):
+        message = "{} bypasses the node, because {} sets a proxy".format(*tool_and_file)
+        _refuse_or_warn(loaded, additions, message, "use the variable HTTPS_PROXY instead")
+
+
+def _check_pip_options(command: ToolCommand, loaded: Settings, additions: ToolAdditions) -> None:
+    """Raise BypassesNode if pip leaves the proxy or, in a home with rules, if it may."""
+    options = unsafe_options(command)
+    if bypass := next((option for option in options if option.name in BYPASSES), None):
+        message, hint = f"{bypass.shown} bypasses the node", BYPASSES[bypass.name]
+        # Nothing of this command would use the node. In a home without rules, the caller catches
+        # the error and runs pip as it is.
+        if command.tool.takes_pip_options:
+            raise BypassesNode(message, hint=hint)
+        # The other tools of the command can still use the node.
+        _refuse_or_warn(loaded, additions, f"pip's {message}", hint)
+        return
+    # The remaining options are unknown to dpip, perhaps those of a newer pip. Without rules, the
+    # worst that one can do is to miss the cache, which is no reason to refuse it.
+    if not options or not additions.rules_in_force(loaded).forbids_bypass:
+        return
+    if unknown := first_unknown(options, command):
+        raise BypassesNode(
+            f"dpip does not know pip's option {unknown.shown}, which may bypass your rules",
+            hint="check its spelling, or upgrade dpip",
+        )
+
+
+def _refuse_or_warn(loaded: Settings, additions: ToolAdditions, message: str, hint: str) -> None:
+    if additions.rules_in_force(loaded).forbids_bypass:
+        raise BypassesNode(message, hint=hint)
+    sys.stderr.write(f"dpip: not cached: {message}; {hint}\n")
+
+
+def go_without_node_or_raise(
+    loaded: Settings, additions: ToolAdditions, error: DpipError, fallback: str
+) -> None:
+    """Warn that the command runs without the node because of an error, or raise that error."""
+    if may_go_without_node(loaded, additions, error):
+        state = "not cached" if isinstance(error, BypassesNode) else "no node"
+        sys.stderr.write(f"dpip: {state} ({error.message}): {fallback}\n")
+        if isinstance(error, control.StartFailed):
+            sys.stderr.write(f"dpip: hint: {error.hint}\n")
+    elif additions.rules_in_force(loaded).forbids_bypass:
+        # Otherwise a node that cannot start would leave the user no way to install anything.
+        hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and its rules"
+        if control.needs_port(loaded.home):
+            # The user's own settings lead to the node too.
+            hint += ", after `dpip setup --undo`"
+        raise type(error)(error.message, hint=hint.removeprefix("; ")) from None
+    else:
+        raise error
+
+
+def may_go_without_node(loaded: Settings, additions: ToolAdditions, error: DpipError) -> bool:
+    """Return whether tools give the same result without the node, which has failed."""
+    # PortTaken: `dpip setup` has told pip this port, so pip's own settings lead to the stranger who
+    # has it now. SettingsDiffer: the user has asked for something like DPIP_OFFLINE=1, which the
+    # tool alone would ignore.
+    if isinstance(error, PortTaken | control.SettingsDiffer):
+        return False
+    # After `dpip setup`, the user's own settings lead to the very node that has not started.
+    if isinstance(error, control.StartFailed) and control.needs_port(loaded.home):
+        return False
+    # The tool knows nothing of these two settings, and would ask its own index.
+    if isinstance(error, control.NodeInUse) and (loaded.index_url or loaded.offline):
+        return False
+    return not additions.rules_in_force(loaded).forbids_bypass
+
+
+def update_no_rules_mark(home: Path, additions: ToolAdditions) -> None:
+    """Record for new shells whether uv may bypass the node once dpip has been uninstalled."""
+    rules = None
+    # A home that cannot be read may have rules. One without `dpip setup` needs no mark.
+    with contextlib.suppress(DpipError):
+        rules = additions.rules_in_force(saved(home)) if control.needs_port(home) else None
+    mark_for_shells(Home(home), rules, may_create=True)

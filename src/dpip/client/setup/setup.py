@@ -1,0 +1,446 @@
+"""The configuration with which plain pip, uv and poetry use a node.
+
+pip gets another index URL. Lock files must not name a node: `pip lock` gets an index of its own for
+that, uv has proxy indexes, poetry a plugin. `config_lines.py` edits the files and restores them.
+
+uv can be told of a proxy index in two ways (decision 46). An older uv ignores the variables, which
+reach only what a shell starts. The keys in `uv.toml` reach every uv, and stop each older one.
+
+The functions here decide, and `cli/commands/setup.py` writes. A tool that cannot be set up safely
+is left as it is, with a reason for the user: it still works, and uses the node with `dpip run`.
+
+Two things need care throughout. The current folder may have come with a repository, so nothing in
+it is run. And `dpip setup` may have run before, so a file is judged by what the user has written,
+which `restore` returns.
+"""
+
+from __future__ import annotations
+
+import enum
+import hashlib
+import json
+import os
+import re
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import urlsplit
+
+from dpip.base import output
+from dpip.base.config_lines import add, add_line, add_more, prepend, restore
+from dpip.base.errors import UsageError
+from dpip.base.http.pip_config import (
+    in_file,
+    pip_files,
+    pip_of,
+    pip_settings,
+    public_index,
+)
+from dpip.base.http.public_hosts import PublicHosts
+from dpip.base.http.urls import index_root, location_of, without_credentials
+from dpip.base.system.places import environment_program, uv_configuration
+from dpip.base.system.programs import find_program
+from dpip.client.command.command_files import read_text
+from dpip.client.command.lock_files import LockText, packages_in
+from dpip.client.command.project_indexes import PROXIED_INDEX
+from dpip.client.environments.target_environment import is_ours
+from dpip.client.setup import shell_files
+from dpip.client.setup.plain_tools import (
+    FIRST_UV,
+    FIRST_UV_TEXT,
+    FIRST_UV_WITH_INDEXES,
+    PROXY_VARIABLE,
+    PlainTool,
+    UvProgram,
+    broken_uv,
+    passing_uv,
+    plain_pip,
+    plain_poetry,
+    plain_uv,
+    proxy_problem,
+    proxy_variable,
+)
+from dpip.client.setup.service import node_variables
+from dpip.client.setup.shell_check import ShellCheck
+from dpip.home import Home
+from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
+from dpip.settings import PUBLIC_HOSTS
+from dpip.tools import TOOLS
+from dpip.tools.files import read_toml
+from dpip.tools.poetry import poetry_folder
+from dpip.tools.uv_settings import settings_of_uv
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from dpip.settings import Settings
+
+FILE_STOPS = f"stops every uv older than {FIRST_UV_TEXT}, also one that a project pins"
+"""What the user agrees to with `UvWay.FILE`."""
+_NAME_IN_VARIABLES = "dpip"
+_SITE_PACKAGES = ("lib/python*/site-packages", "Lib/site-packages")
+_NOTE_FOR_PIP = """\
+# pip gets its packages from dpip's node. If pip cannot connect, run `dpip doctor`.
+# If you have uninstalled dpip, delete the two lines `index-url` with /dpip/ and the line
+# `trusted-host` below. Then remove the words that mark your own lines as replaced, if any.
+# The rules of dpip and of your team, such as private names and blocks, then no longer apply.
+"""
+SHELLS = "shells"
+"""The `ConfigChange.tool` of the files that new shells run."""
+
+
+class UvWay(enum.StrEnum):
+    """How uv is configured to use the node."""
+
+    VARIABLES = "variables"
+    FILE = "file"
+
+
+class ConfigChange(NamedTuple):
+    """The new text of a file for a tool. Without a path, the tool is not set up: `reason`."""
+
+    tool: str
+    path: Path | None = None
+    text: str = ""
+    reason: str = ""
+
+
+def toml_change(tool: str, path: Path, text: str, otherwise: str) -> ConfigChange:
+    """Return the change of a TOML file, or the reason `otherwise` if the new text is invalid.
+
+    TOML allows a key only once, and the user may have written one of ours in another form, as with
+    `[[index]]`.
+    """
+    try:
+        tomllib.loads(text)
+    except ValueError:
+        return ConfigChange(tool, reason=otherwise)
+    return ConfigChange(tool=tool, path=path, text=text)
+
+
+def changes(
+    scope: str, environ: Mapping[str, str], url: str, *, indexes: Mapping[str, str], uv_way: UvWay
+) -> Iterator[ConfigChange]:
+    """Yield what has to change for this user ("user"), or for all users ("global").
+
+    `url` is that of the node, and `indexes` are as for `uv_values`. Raises UsageError if tools
+    would send the node's requests to a proxy.
+    """
+    if problem := proxy_problem(environ, url):
+        raise UsageError(problem, hint="`dpip install` and `dpip run` work without this")
+    planned = [_for_pip(scope, environ, url)]
+    planned += _for_uv(scope, environ, url, indexes, way=uv_way)
+    if scope == "user":
+        # poetry is set up in the configuration of the user, so only for that scope.
+        planned += _for_poetry(environ, url)
+    yield from map(_if_regular_file, planned)
+
+
+def _if_regular_file(change: ConfigChange) -> ConfigChange:
+    # Such as /dev/null or a folder, which can be neither edited nor restored.
+    if change.path is not None and change.path.exists() and not change.path.is_file():
+        return ConfigChange(change.tool, reason=f"{change.path} is not a regular file")
+    return change
+
+
+def _for_pip(scope: str, environ: Mapping[str, str], url: str) -> ConfigChange:
+    files = pip_files(environ)
+    if scope not in files:
+        # The file that it names may be shared with others, who cannot reach this node.
+        reason = "with PIP_CONFIG_FILE, it ignores your own file; use `dpip install`"
+        return ConfigChange("pip", reason=reason)
+    # pip has several files for a scope, of which the last takes precedence.
+    path = files[scope][-1]
+    try:
+        before = in_file(path, before_setup=True).get("global", {})
+    except ValueError as error:
+        return ConfigChange("pip", reason=f"{path} is invalid: {error}")
+    # `changes` has checked the variables, but pip may also have a proxy in its configuration.
+    if problem := proxy_problem(environ, url, pip_settings(environ)):
+        return ConfigChange("pip", reason=problem)
+    values = {"index-url": f"{url}/simple/"}
+    if url.startswith("http:"):
+        # Otherwise pip refuses other machines, and caches nothing.
+        trusted = before.get("trusted-host", "").split()
+        values["trusted-host"] = " ".join(dict.fromkeys([*trusted, urlsplit(url).hostname or ""]))
+    # `pip lock` writes down the links of its index, and reads the section [lock]. The index there
+    # has upstream's links, so that the lock file works on other machines.
+    text = add_more(add(read(path), "global", values), "lock", {"index-url": url + INDEX_FOR_LOCKS})
+    return ConfigChange(tool="pip", path=path, text=prepend(text, _NOTE_FOR_PIP.splitlines()))
+
+
+def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None:
+    """Return the environment of a project, if it has pip: `.venv`, else the active one."""
+    own = folder / ".venv"
+    # Another user may have planted a `.venv`, as in /tmp.
+    candidates = [str(own)] if is_ours(own) else []
+    if active := environ.get("VIRTUAL_ENV"):
+        candidates.append(active)
+    for candidate in candidates:
+        python = environment_program(candidate)
+        if python.exists() and pip_of(python):
+            return Path(candidate)
+    return None
+
+
+def current_uv_way(scope: str, environ: Mapping[str, str]) -> UvWay:
+    """Return `FILE` if the user has agreed to it for this scope before, else `VARIABLES`."""
+    text = read(uv_configuration(scope, environ))
+    has_key = "\nproxy-index = " in text and "proxy-index" not in restore(text)
+    return UvWay.FILE if has_key else UvWay.VARIABLES
+
+
+def _for_uv(
+    scope: str, environ: Mapping[str, str], url: str, indexes: Mapping[str, str], *, way: UvWay
+) -> Iterator[ConfigChange]:
+    if reason := _against_uv_way(scope, environ, way):
+        yield ConfigChange("uv", reason=reason)
+        return
+    path = uv_configuration(scope, environ)
+    values = uv_values(url, scope, indexes)
+    # The variables need `index`, which an older uv can read.
+    text = add(read(path), "", values if way is UvWay.FILE else {"index": values["index"]})
+    yield toml_change("uv", path, text, f"{path} names indexes itself; use `dpip run -- uv`")
+
+
+def shell_changes(
+    scope: str,
+    environ: Mapping[str, str],
+    settings: Settings,
+    variables: Mapping[str, str],
+    tool_files: Sequence[Path],
+) -> Iterator[ConfigChange]:
+    """Yield the changes with which new shells set uv's `variables`, and check the node.
+
+    `tool_files` are the configuration files that send tools to the node.
+    """
+    startup_files = shell_files.startup_files(scope, environ)
+    if not (startup_files and tool_files):
+        return
+    script = shell_files.script_path(scope, environ)
+    check_path = script.with_name(shell_files.CHECK_NAME)
+    check = ShellCheck(
+        home=Home(settings.home.absolute()),
+        python=sys.executable,
+        module=Path(__file__),
+        # They may have passwords, and all users read the script of the scope "global".
+        variables=node_variables(environ) if scope == "user" else {},
+        is_member=bool(settings.team),
+        uv_toml=uv_configuration(scope, environ).resolve(),
+        files=tool_files,
+        scripts=[script, check_path],
+        last_shell=script.with_name(shell_files.LAST_SHELL_NAME),
+    )
+    run_check = shell_files.check_line(check_path, has_variables=bool(variables))
+    added = {check_path: check.lines(), script: [*shell_files.script_lines(variables), run_check]}
+    added |= {path: [shell_files.startup_line(path, script)] for path in startup_files}
+    for path, lines in added.items():
+        yield _if_regular_file(ConfigChange(SHELLS, path, add_line(read(path), *lines)))
+
+
+def _against_uv_way(scope: str, environ: Mapping[str, str], way: UvWay) -> str:
+    """Return why uv cannot be set up in a way, and what to do instead; "" if it can."""
+    # All uvs read the same file, and an old one stops at a key that it does not know ("unknown
+    # field"). So one such uv is enough to leave the file alone, even with the user's consent.
+    needed = FIRST_UV if way is UvWay.FILE else FIRST_UV_WITH_INDEXES
+    for uv in (*uv_programs(environ), *project_uvs(Path.cwd())):
+        if uv.is_older_than(needed):
+            has_choice = way is UvWay.FILE and shell_files.startup_files(scope, environ)
+            return (
+                f"{uv.name} could not read the settings: update it to {FIRST_UV_TEXT} or later, or"
+                f" use `{'--uv variables' if has_choice else 'dpip run -- uv'}`"
+            )
+    if way is UvWay.FILE:
+        return ""
+    if not shell_files.startup_files(scope, environ):
+        return (
+            f"here that takes a key in uv.toml, which {FILE_STOPS}. To write it, run"
+            f" `dpip setup --{scope} --uv file`; otherwise use `dpip run -- uv`"
+        )
+    if environ.get(PROXY_VARIABLE, "").partition("=")[0] not in {"", _NAME_IN_VARIABLES}:
+        return f"you have set {PROXY_VARIABLE} yourself; use `dpip run -- uv`"
+    return ""
+
+
+def uv_values(url: str, scope: str, indexes: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings with which uv uses a node in place of the public index and `indexes`.
+
+    Those are `PublicHosts.indexes`: by the URL of each, the one below which it has its files.
+    """
+    # uv joins the files of all scopes and the variables, and wants different names.
+    known, proxies = _uv_tables(url, f"dpip-{scope}", indexes)
+    return {
+        "preview-features": '["proxy-index"]',
+        "proxy-index": _inline_tables(proxies),
+        "index": _inline_tables(known),
+    }
+
+
+def uv_variables(url: str, indexes: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that do what `uv_values` do, together with their key `index`.
+
+    UV_PREVIEW_FEATURES is not among them, although uv prints a warning without it: uv 0.11 stops
+    at a feature that it does not know.
+    """
+    _, proxies = _uv_tables(url, _NAME_IN_VARIABLES, chosen_indexes(indexes))
+    variables = {PROXY_VARIABLE: " ".join(f"{each['name']}={each['url']}" for each in proxies)}
+    for each in proxies:
+        for key in ("proxy-for", "artifact-base-url"):
+            variables[proxy_variable(each["name"], key)] = each[key]
+    return variables
+
+
+def chosen_indexes(indexes: Mapping[str, str]) -> dict[str, str]:
+    """Return those of `PublicHosts.indexes` that the user or the team has added to the default.
+
+    The variables name only these. With any of them, `uv --no-config` stops at a proxy for an index
+    that it does not know, which is too high a price for an index that nobody has asked for.
+    """
+    default = PublicHosts(PUBLIC_HOSTS).indexes
+    return {root: files for root, files in indexes.items() if root not in default}
+
+
+def _uv_tables(
+    url: str, proxy_name: str, indexes: Mapping[str, str]
+) -> tuple[list[dict[str, object]], list[dict[str, str]]]:
+    """Return the tables of uv's settings `index` and `proxy-index`."""
+    public = public_index()
+    index = public.url.rstrip("/")
+    page = urlsplit(index)
+    proxy = {
+        "name": proxy_name,
+        "url": f"{url}/upstream/{page.netloc}{page.path}/",
+        "proxy-for": index,
+        "artifact-base-url": f"{url}/upstream/{public.files}/packages/",
+    }
+    # Where a project has another default index, uv would refuse a proxy for an unknown one.
+    known: list[dict[str, object]] = [{"name": PROXIED_INDEX, "url": index, "explicit": True}]
+    proxies = [proxy]
+    for root, files in indexes.items():
+        if root == index_root(index):
+            continue
+        # Without the credentials: shells that are open must still fit after a new invitation.
+        word = hashlib.sha256(without_credentials(root).encode()).hexdigest()[:8]
+        name = f"{PROXIED_INDEX}-{word}"
+        known.append({"name": name, "url": root, "explicit": True, "artifact-base-url": files})
+        proxies.append({
+            "name": f"{proxy_name}-{word}",
+            "url": f"{url}/upstream/{location_of(without_credentials(root))}",
+            # By its URL, uv would take a project's own entry, and miss the `artifact-base-url`.
+            "proxy-for": name,
+            "artifact-base-url": f"{url}/upstream/{location_of(files)}",
+        })  # fmt: skip
+    return known, proxies
+
+
+def _inline_tables(tables: Iterable[Mapping[str, object]]) -> str:
+    """Return an array of tables as one line of TOML."""
+    pairs = ((f"{key} = {json.dumps(value)}" for key, value in row.items()) for row in tables)
+    return "[" + ", ".join("{" + ", ".join(each) + "}" for each in pairs) + "]"
+
+
+def uv_programs(environ: Mapping[str, str]) -> list[UvProgram]:
+    """Return each uv on PATH, first the one that a shell runs."""
+    # A relative folder may belong to a repository, whose programs are not run.
+    folders = [folder for folder in os.get_exec_path(environ) if Path(folder).is_absolute()]
+    programs = filter(None, (find_program("uv", path=folder) for folder in folders))
+    return [UvProgram(path, _uv_version(path)) for path in dict.fromkeys(programs)]
+
+
+def _uv_version(program: str) -> tuple[int, ...] | None:
+    # A file in the current folder can make a shim of asdf run any program.
+    root = Path(program).anchor
+    done = subprocess.run(
+        [program, "--version"], cwd=root, capture_output=True, text=True, check=False
+    )
+    return _version_in(done.stdout)
+
+
+def project_uvs(folder: Path) -> list[UvProgram]:
+    """Return each version of uv that a project has in its `.venv` or its lock file, as for tox."""
+    locked = packages_in(LockText("uv.lock", read_text(folder / "uv.lock")))
+    versions = (package.version for package in locked if package.name == "uv")
+    sources = dict.fromkeys(map(_version_in, versions), "uv.lock")
+    for place in _SITE_PACKAGES:
+        for each in folder.glob(f".venv/{place}/uv-*.dist-info"):
+            sources[_version_in(each.name)] = ".venv"
+    return [UvProgram(str(folder / name), version) for version, name in sources.items()]
+
+
+def _version_in(text: str) -> tuple[int, ...] | None:
+    match = re.search(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})", text)
+    return tuple(map(int, match.groups())) if match else None
+
+
+def _for_poetry(environ: Mapping[str, str], url: str) -> Iterator[ConfigChange]:
+    program = find_program("poetry", path=environ.get("PATH"))
+    if program is None:
+        return
+    if not has_mirror_plugin(Path(program)):
+        reason = "use `dpip run -- poetry`, or install poetry-plugin-pypi-mirror"
+        yield ConfigChange("poetry", reason=reason)
+        return
+    path = poetry_file(environ)
+    text = add(read(path), "", {"plugins.pypi_mirror.url": f'"{url}/simple/"'})
+    reason = f"{path} has settings for plugins; use `dpip run -- poetry`"
+    yield toml_change("poetry", path, text, reason)
+
+
+def poetry_file(environ: Mapping[str, str]) -> Path:
+    """Return the configuration file of poetry."""
+    return poetry_folder(environ) / "config.toml"
+
+
+def has_mirror_plugin(program: Path) -> bool:
+    """Return whether the environment of a poetry has the plugin for mirrors."""
+    # pipx puts a link on PATH, which leads to `bin/poetry` in the environment.
+    root = program.resolve().parent.parent
+    return any(any(root.glob(f"{place}/poetry_plugin_pypi_mirror*")) for place in _SITE_PACKAGES)
+
+
+def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
+    """Yield for each installed tool whether it uses a node in a folder without dpip."""
+    pip = pip_settings(environ, environment=project_environment(folder, environ))
+    # A tool that is set up still misses the node if it sends its requests to a proxy, to which
+    # 127.0.0.1 is another machine.
+    yield plain_pip(pip, node_url).unless(proxy_problem(environ, node_url, pip))
+    problem = proxy_problem(environ, node_url)
+    if find_program("uv", path=environ.get("PATH")):
+        yield from (uv.unless(problem) for uv in _plain_uvs(folder, environ, node_url))
+    if program := find_program("poetry", path=environ.get("PATH")):
+        document, has_plugin = read_toml(poetry_file(environ)), has_mirror_plugin(Path(program))
+        yield plain_poetry(document, node_url, has_plugin=has_plugin).unless(problem)
+    for tool in TOOLS:
+        if tool.needs_dpip_run and find_program(tool.name, path=environ.get("PATH")):
+            yield PlainTool(tool.name, uses_node=False, reason=f"use `dpip run -- {tool.name}`")
+
+
+def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
+    """Yield whether the shell's uv uses the node; if it does, also each other uv that does not."""
+    documents = [*settings_of_uv((), folder, environ).files.values()]
+    on_path = uv_programs(environ)
+    programs = [*on_path, *project_uvs(folder)]
+    # An old uv that was installed after `dpip setup --uv file` stops at the settings. That is
+    # reported first, even if the shell runs a newer one.
+    if broken := next(filter(None, (broken_uv(uv, documents) for uv in programs)), None):
+        yield broken
+        return
+    scripts = (shell_files.script_path(scope, environ) for scope in ("user", "global"))
+    with_variables = (path for path in scripts if PROXY_VARIABLE in read(path))
+    script = next(map(shell_files.command_for, with_variables), "")
+    plain = plain_uv(documents, environ, node_url, program=next(iter(on_path), None), script=script)
+    yield plain
+    if plain.uses_node:
+        yield from (passing_uv(uv) for uv in programs if uv.is_older_than(FIRST_UV))
+
+
+def read(path: Path) -> str:
+    """Return the text of a file, with its line ends; empty if there is none. Raises OSError."""
+    return path.read_bytes().decode("utf-8", "surrogateescape") if path.is_file() else ""
+
+
+def write(path: Path, text: str, *, private: bool = False) -> None:
+    """Write what `read` returns. Raises OutputNotWritable and DiskFull."""
+    output.write(path, text.encode("utf-8", "surrogateescape"), private=private)

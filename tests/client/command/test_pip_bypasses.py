@@ -1,0 +1,118 @@
+"""Which options of pip may take it past the proxy."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import sys
+from pathlib import Path
+
+import pytest
+
+from dpip.base.http.pip_config import run_pip
+from dpip.base.system.places import PIP_FILE
+from dpip.client.command import pip_bypasses
+from dpip.client.command.command_files import ToolCommand
+from dpip.client.command.pip_bypasses import BYPASSES, SAFE, first_unknown, unsafe_options
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("env").mkdir()
+    Path("env", PIP_FILE).write_text("[global]\nproxy = http://p.invalid\n")
+    Path("proxy.conf").write_text("[global]\nproxy = http://p.invalid\ntimeout = 5\n")
+    Path("direct.conf").write_text("[install]\nno_proxy_env = yes\n")
+    Path("empty.conf").touch()
+    Path("outer.txt").write_text("-r inner.txt  # not --proxy\nsix \\\n  --hash=sha256:00\n")
+    Path("inner.txt").write_text("--pre --direct\n")
+
+
+def found(line: str) -> list[str]:
+    """Return the unsafe options of a command line, which may begin with variables."""
+    argv, environ = shlex.split(line), {"PIP_CONFIG_FILE": "empty.conf"}
+    while re.match(r"\w+=", argv[0]):
+        name, _, environ[name] = argv.pop(0).partition("=")
+    return [option.name for option in unsafe_options(ToolCommand(argv, Path.cwd(), environ))]
+
+
+@pytest.mark.parametrize(
+    ("line", "name"),
+    [
+        ("pip install six --no-proxy-env", "no-proxy-env"),
+        ("pip --no-prox install six", "no-proxy-env"),
+        ("python -I -m pip install --prox= six", "proxy"),
+        ("pip3.12 index versions six --pro http://p.invalid", "proxy"),
+        ("pip install --direct six", "direct"),
+        ("pip install -qD six", "-qD"),
+        ("pip --log show install --direct six", "direct"),
+        ("pip install -r outer.txt", "direct"),
+        ("uv run --with pip --no-project pip install --no-proxy-env six", "no-proxy-env"),
+        ("sh -c '(pip install $(cat names) --no-proxy-env); ls --all'", "no-proxy-env"),
+        ("sh -c 'echo $(pip download --no-proxy-env six)'", "no-proxy-env"),
+        ("pip download six --log -C --proxy=http://p.invalid", "proxy"),
+        ("uvx pip download --no-proxy-env six", "no-proxy-env"),
+        ("timeout 60 pip install --proxy '' six", "proxy"),
+        ("""sh -c 'cd a&&python -m pip install "--no-proxy-env" six; ls --all'""", "no-proxy-env"),
+        ("pip-compile --pip-args '--retries 1 --no-proxy-env'", "no-proxy-env"),
+        ("pipenv sync --extra-pip-args=--no-proxy-env", "no-proxy-env"),
+        ("PIP_NO_PROXY_ENV=1 make", "no-proxy-env"),
+        ("PIP_no_proxy_env=1 uv run make", "no-proxy-env"),
+        ("PIP_USE_PROXY=0 pip install six", "use-proxy"),
+        ("PIP_CONFIG_FILE=direct.conf pip install six", "no-proxy-env"),
+        ("PIP_CONFIG_FILE=direct.conf PIP_NO_PROXY_ENV=0 pip install --isolated a", "no-proxy-env"),
+        ("PIP_CONFIG_FILE=proxy.conf pip install --isolated six", "proxy"),
+        ("pip --python env install six", "proxy"),
+        ("VIRTUAL_ENV=env pip --python env install six", "proxy"),
+    ],
+)
+def test_bypasses_are_found_wherever_pip_reads_options(line: str, name: str) -> None:
+    assert found(line) == [name]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "python -X dev -m pip install -qUr /dev/null --pre --no-cache --upgrade-s eager -- six",
+        "pip install -C --build-option=--proxy --config-settings=--proxy=1 .",
+        "uv --quiet pip install --system six",
+        "sh -c 'X=1 uv pip install --system six && curl --proxy p.invalid a.invalid'",
+        "npm install pip --save",
+        "pip uninstall -y six",
+        """sh -c 'pip install $(find dist -name "*.whl") `ls --all`'""",
+        "python -m pip show --files six",
+        "PIP_NO_PROXY_ENV=1 uv sync",
+        "PIP_PROXY=http://p.invalid pip install six",
+        "PIP_CONFIG_FILE=proxy.conf pip install six",
+        "PIP_CONFIG_FILE=direct.conf PIP_NO_PROXY_ENV=0 pip install six",
+    ],
+)
+def test_what_is_safe_or_not_for_pip_is_no_bypass(line: str) -> None:
+    assert found(line) == []
+
+
+@pytest.mark.process
+def test_an_unknown_variable_counts_only_if_pip_has_such_an_option(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    command = [sys.executable, "-m", "pip", "install", "six"]
+    environ = {**os.environ, "PIP_AUDIT_FORMAT": "json", "PIP_RETRIES": "1"}
+
+    def unknown() -> str | None:
+        pip = ToolCommand(command, Path.cwd(), environ)
+        option = first_unknown(unsafe_options(pip), pip)
+        return option and option.shown
+
+    assert unknown() is None
+    # As if pip had gained this option.
+    monkeypatch.setattr(pip_bypasses, "SAFE", SAFE - {"retries"})
+    assert unknown() == "PIP_RETRIES"
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("command", ["install", "download", "wheel", "lock", "index", "list"])
+def test_each_option_of_the_current_pip_has_been_judged(command: str) -> None:
+    text = run_pip(Path(sys.executable), command, "--help")
+    names = set(re.findall(r"(?m)^  (?:-\w, )?--([\w-]+)", text))
+    assert names - SAFE == set(BYPASSES)
