@@ -29,7 +29,7 @@ from tests.node.nodes import node_process
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
 from koinode import RID, Bundle, EventType, RIDType
 from koinode.testing import Ring
 

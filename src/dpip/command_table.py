@@ -32,9 +32,9 @@ if TYPE_CHECKING:
     from dpip.node.lifecycle import Node
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
+    from dpip.store.checks.scan import Report
     from dpip.store.databases import Databases
-    from dpip.store.rules_in_force import RulesInForce
-    from dpip.store.scan import Report
+    from dpip.store.state.rules_in_force import RulesInForce
 
 COMMANDS: dict[str, tuple[str, str]] = {
     "run": ("cli.commands.run", "Run uv, pdm or another tool through the node"),

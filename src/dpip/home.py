@@ -87,12 +87,13 @@ class Home:
     keys = _Entry("keys")
     """Private keys of IPNS names."""
     state = _Entry("state.db")
-    """What cannot be fetched again, see `dpip.store.state`."""
+    """What cannot be fetched again, see `dpip.store.state.state`."""
     state_mark = _Entry("state.created")
     cache_mark = _Entry("state.cached")
     """Exists if PostgreSQL has the state, so that a lost `state.db` can be filled again."""
     uploads = _Entry("uploads")
-    """The files of private packages, see `dpip.store.uploads`. Exists once there was one."""
+    """The files of private packages, see `dpip.store.archives.uploads`. Exists once there was
+    one."""
     whole_uploads = _Entry("uploads/whole")
     partial_uploads = _Entry("uploads/arriving")
     uploads_lock = _Entry("uploads.lock")
@@ -119,7 +120,7 @@ class Home:
     large_store_mark = _Entry("archives/large")
     """Exists while a server or an offline node has left more than a laptop would keep."""
     bytecode = _Entry("bytecode")
-    """Compiled on this machine, see `dpip.store.bytecode`."""
+    """Compiled on this machine, see `dpip.store.archives.bytecode`."""
     reserve = _Entry("reserve")
     """Space that is released when the disk is full."""
 

@@ -23,7 +23,7 @@ from dpip.client import control
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, plan_headers
 from dpip.ipfs.cid import CID, RAW
-from dpip.store.content_store import maintain, opened
+from dpip.store.archives.content_store import maintain, opened
 from dpip.store.databases import Databases
 
 pytestmark = pytest.mark.process

@@ -18,7 +18,7 @@ from tests.timeouts import patient
 from dpip.compose import build
 from dpip.ipc.owner import Owner
 from dpip.settings import Settings
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
 
 BLOCKED, PRIVATE = wheel("demo", "1.0"), wheel("acme", "7.7")
 PATHS = [

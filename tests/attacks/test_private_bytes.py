@@ -21,7 +21,7 @@ from dpip.ipfs.archive import LocalArchives
 from dpip.ipfs.cid import CID, RAW
 from dpip.ipfs.disk import Archives
 from dpip.ipfs.unixfs.traverse import walk
-from dpip.store.content_store import maintain, opened
+from dpip.store.archives.content_store import maintain, opened
 
 pytestmark = pytest.mark.process
 

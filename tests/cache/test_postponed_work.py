@@ -18,7 +18,7 @@ from dpip.simple.repository import ArrivingFile, UpstreamInvalid, WholeFile
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import FileRecord
 from dpip.store.catalog.url_contents import record_at
-from dpip.store.rebuild import compute_missing_cids
+from dpip.store.checks.rebuild import compute_missing_cids
 
 NAME = "lamp-1.0-py3-none-any.whl"
 DATA = random.Random(1).randbytes(1_200_000)

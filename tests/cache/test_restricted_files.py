@@ -21,12 +21,12 @@ from dpip.ipfs.unixfs import get
 from dpip.ipfs.unixfs.traverse import walk
 from dpip.simple.model import File, Project
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
+from dpip.store.archives.content_store import StoreDamaged, opened
+from dpip.store.archives.owner_files import OwnerFiles
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.file_records import FileRecord
 from dpip.store.catalog.records import PageRecord
-from dpip.store.content_store import StoreDamaged, opened
 from dpip.store.databases import Databases
-from dpip.store.owner_files import OwnerFiles
 
 A, B, C = "a" * 64, "b" * 64, "c" * 64
 

@@ -16,9 +16,9 @@ from dpip.features.private.packages import PrivatePackages
 from dpip.ipfs.archive.store import LocalArchives
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.upload import Upload
+from dpip.store.archives.content_store import maintain, opened
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord
-from dpip.store.content_store import maintain, opened
 from dpip.store.databases import Databases
 
 NOW = "2026-01-01T00:00:00Z"

@@ -18,10 +18,10 @@ from dpip.__main__ import main
 from dpip.cli.output import Progress
 from dpip.ipfs.disk.archives import Archive
 from dpip.simple.model import File, Project
+from dpip.store.archives.content_store import opened
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import Reason
-from dpip.store.content_store import opened
 
 NAME = "demo-1.0-py3-none-any.whl"
 

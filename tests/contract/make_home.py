@@ -68,8 +68,8 @@ def fetch(url: str, name: str) -> bytes:
 def fill(home: Path, index: FixtureIndex) -> dict[str, str]:
     """Use a home: a recipe, a whole file, an upload, routes, a published index, an identity."""
     from dpip.features.peers.events.trust import BlockedNodes
-    from dpip.store.content_store import maintain, opened
-    from dpip.store.state import State
+    from dpip.store.archives.content_store import maintain, opened
+    from dpip.store.state.state import State
     from koinode import KoiNetNode
 
     known = {"DPIP_HOME": str(home)}
@@ -113,9 +113,9 @@ def fill(home: Path, index: FixtureIndex) -> dict[str, str]:
 def main() -> None:
     """Write the files of the current format."""
     from dpip.home import belongs_to_process
+    from dpip.store.archives.content_store import maintain, opened
     from dpip.store.backup import backup
-    from dpip.store.content_store import maintain, opened
-    from dpip.store.state import State
+    from dpip.store.state.state import State
 
     with tempfile.TemporaryDirectory() as folder, FixtureIndex() as index:
         for archive in (RECIPE, WHOLE):

@@ -27,8 +27,8 @@ from tests.simple.fixture_index import wheel
 from dpip.base.unpack import unpack_tar
 from dpip.home import OLDEST_STATE_FORMAT
 from dpip.store.backup import backup, restore
-from dpip.store.state import State
-from dpip.store.state_schema import FORMAT, MIGRATIONS
+from dpip.store.state.schema import FORMAT, MIGRATIONS
+from dpip.store.state.state import State
 
 FORMATS = range(OLDEST_STATE_FORMAT, FORMAT.version + 1)
 

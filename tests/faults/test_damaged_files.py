@@ -12,7 +12,7 @@ import pytest
 from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
-from dpip.store.content_store import maintain, opened
+from dpip.store.archives.content_store import maintain, opened
 
 pytestmark = pytest.mark.process
 

@@ -21,10 +21,10 @@ from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
 from dpip.node.maintenance import worker
 from dpip.settings import Settings
+from dpip.store.archives.content_store import opened
+from dpip.store.archives.owner_files import OwnerFiles
 from dpip.store.catalog.file_records import FileRecord
-from dpip.store.content_store import opened
 from dpip.store.databases import Databases
-from dpip.store.owner_files import OwnerFiles
 from dpip.store.stores import Stores
 
 OLD, NEW, OIL = wheel("lamp", "1.0"), wheel("lamp", "2.0"), wheel("oil", "1.0")

@@ -27,10 +27,10 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.base.system.databases import mark_damaged
 from dpip.simple.model import File, Project
+from dpip.store.archives.content_store import Limit
 from dpip.store.catalog.records import PageRecord
-from dpip.store.content_store import Limit
 from dpip.store.databases import Databases
-from dpip.store.state_schema import _OLDEST_TABLES
+from dpip.store.state.schema import _OLDEST_TABLES
 
 # ruff: noqa: F811 - the fixtures above
 pytestmark = pytest.mark.process

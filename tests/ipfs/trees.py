@@ -9,7 +9,7 @@ from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.unixfs import nodes
 from dpip.ipfs.unixfs.directory import write_directory
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
 
 
 def add_wrapped(

@@ -28,7 +28,7 @@ from dpip.ipc.owner import Owner
 from dpip.ipc.process import home_lock
 from dpip.store.databases import Databases
 from dpip.store.route_changes import set_route
-from dpip.store.routing_table import routes_at
+from dpip.store.state.routing_table import routes_at
 
 pytestmark = pytest.mark.process
 

@@ -15,7 +15,7 @@ from dpip import settings
 from dpip.compose import build
 from dpip.home import Home
 from dpip.node.http.server import serve
-from dpip.store.uploads import UploadStore
+from dpip.store.archives.uploads import UploadStore
 
 
 @pytest.mark.process

@@ -36,7 +36,7 @@ from dpip.node.deleted_files import WHY_DELETED, YANK_REASON
 from dpip.store.catalog.deletions import put_never_listed
 from dpip.store.catalog.file_records import FileRecord
 from dpip.store.catalog.tombstones import CLAIMED
-from dpip.store.prefetched import keep_prefetched
+from dpip.store.state.prefetched import keep_prefetched
 
 pytestmark = pytest.mark.process
 OLD, GONE = wheel("demo", "1.0"), wheel("demo", "2.0", requires_python=">=3.8")

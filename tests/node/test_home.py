@@ -11,7 +11,7 @@ from tests.node.nodes import dpip, node
 
 from dpip.home import ENTRIES, prepare
 from dpip.store.backup import restore
-from dpip.store.routing_table import routes_at
+from dpip.store.state.routing_table import routes_at
 
 pytestmark = pytest.mark.process
 

@@ -26,7 +26,7 @@ from dpip.ipfs.archive import LocalArchives
 from dpip.ipfs.cid import CID, RAW
 from dpip.ipfs.disk import Archives
 from dpip.node.access.access_control import Readers
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
 
 pytestmark = pytest.mark.process
 

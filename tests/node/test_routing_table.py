@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from dpip.simple.routing import Routes
-from dpip.store.routing_table import RoutesUnreadable, RoutingTable
-from dpip.store.state import State
+from dpip.store.state.routing_table import RoutesUnreadable, RoutingTable
+from dpip.store.state.state import State
 
 
 def test_without_routes_no_name_is_public(tmp_path: Path) -> None:

@@ -13,8 +13,8 @@ from tests.ipfs.stores import leaf_cids
 from tests.node.nodes import node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
+from dpip.store.archives.content_store import opened
 from dpip.store.bucket import connect
-from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.full
 

@@ -15,7 +15,7 @@ from tests.machines import Network
 from tests.node.nodes import node
 from tests.programs import absent, require
 from tests.simple.fixture_index import wheel
-from tests.store.test_shared_state import secondary_of
+from tests.store.state.test_shared_state import secondary_of
 from tests.waiting import until
 
 from dpip import settings

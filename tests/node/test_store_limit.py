@@ -22,11 +22,11 @@ from dpip.node.maintenance.default_limit import limit_in_force
 from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.resolver.search.facts import CandidateFile
 from dpip.settings import Settings
-from dpip.store.bytecode import BytecodeStore
+from dpip.store.archives.bytecode import BytecodeStore
+from dpip.store.archives.content_store import Limit, maintain, opened
+from dpip.store.archives.owner_files import OwnerFiles
 from dpip.store.catalog.records import ArchiveRecord
-from dpip.store.content_store import Limit, maintain, opened
 from dpip.store.databases import Databases
-from dpip.store.owner_files import OwnerFiles
 
 GB = 10**9
 

@@ -15,11 +15,11 @@ from tests.servers.teams import Team
 from dpip.base.system.databases import Migration
 from dpip.features.peers.events.trust import BlockedNodes
 from dpip.features.private.packages import ImportedFile, PrivatePackages
-from dpip.store import state_schema
-from dpip.store.notes import Note, Notes
 from dpip.store.quarantine import Quarantine
-from dpip.store.quarantine_table import Quarantines
-from dpip.store.state import State
+from dpip.store.state import schema as state_schema
+from dpip.store.state.notes import Note, Notes
+from dpip.store.state.quarantine_table import Quarantines
+from dpip.store.state.state import State
 from koinode.signing import PrivateKey
 
 pytestmark = pytest.mark.process

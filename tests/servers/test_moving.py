@@ -18,8 +18,8 @@ from tests.servers.postgres import PASSWORD, Postgres, sql
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get, versions
 
 from dpip.base.errors import DiskFull
+from dpip.store.archives.content_store import Limit, opened
 from dpip.store.bucket import connect
-from dpip.store.content_store import Limit, opened
 from dpip.store.databases import Databases
 
 pytestmark = pytest.mark.process
@@ -141,7 +141,7 @@ def test_no_error_shows_the_password(blank: Team) -> None:
 
 def test_a_laptop_imports_no_driver(tmp_path: Path) -> None:
     code = (
-        "import sys, pathlib, dpip.compose, dpip.store.state as state;"
+        "import sys, pathlib, dpip.compose, dpip.store.state.state as state;"
         "state.State(pathlib.Path(sys.argv[1])).set_route('acme', 'private');"
         "assert not {'psycopg', 'obstore'} & sys.modules.keys()"
     )

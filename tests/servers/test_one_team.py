@@ -22,7 +22,7 @@ from tests.waiting import until
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.stored_rules import RulesOutdated, Teams
 from dpip.store.bucket import connect
-from dpip.store.state import State
+from dpip.store.state.state import State
 
 pytestmark = pytest.mark.process
 FOR_TOKENS_ONLY: dict[str, Any] = {"DPIP_PRIVATE_READERS": "192.0.2.1/32"}

@@ -36,8 +36,8 @@ from tests.waiting import until
 
 from dpip.ipfs.archive import RemoteStoreError
 from dpip.store.bucket import connect
-from dpip.store.postgres.markers import FOLDER, Markers
-from dpip.store.postgres.witness import Witness
+from dpip.store.state.postgres.markers import FOLDER, Markers
+from dpip.store.state.postgres.witness import Witness
 
 pytestmark = pytest.mark.process
 BLOCK = ("block", "lamp==2.0", "--why", "steals keys")

@@ -24,9 +24,9 @@ from tests.timeouts import expiring
 from tests.waiting import until
 
 from dpip.node.team_database import QUICK_ATTEMPTS, SLOW_ATTEMPT_ROUNDS
-from dpip.store.postgres import watermarks
-from dpip.store.postgres.database import POLL_INTERVAL
-from dpip.store.state import State
+from dpip.store.state.postgres import watermarks
+from dpip.store.state.postgres.database import POLL_INTERVAL
+from dpip.store.state.state import State
 
 pytestmark = pytest.mark.process
 PATIENT = expiring(silent_server=3600)
@@ -168,7 +168,7 @@ def test_a_change_fails_if_a_failover_loses_it_while_the_writer_waits(
             postgres.replace(team.database_url, replicas.pop())
         real_sleep(seconds)
 
-    with patch("dpip.store.postgres.database.time", wraps=time, sleep=fail_over_meanwhile):
+    with patch("dpip.store.state.postgres.database.time", wraps=time, sleep=fail_over_meanwhile):
         argv = ("block", "lamp==2.0", "--why", "steals keys")
         done = team.attempt("admin", *argv, **expiring(silent_server=0.5))
     assert "has lost this change" in done.stderr

@@ -10,7 +10,7 @@ from pathlib import Path
 from tests.simple.fixture_index import Archive, wheel
 
 from dpip.features.private.changes import add_upload
-from dpip.store.content_store import open_archives
+from dpip.store.archives.content_store import open_archives
 from dpip.store.databases import Databases
 
 ACME = wheel("acme", "1.0")

@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from dpip.node.lifecycle import Node
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
+    from dpip.store.checks.scan import Report
     from dpip.store.databases import Databases
-    from dpip.store.scan import Report
 
 
 class DoctorReport(NamedTuple):

@@ -422,7 +422,7 @@ def serves_others(home: Path) -> bool:
     # Behind a reverse proxy, a team server listens on loopback too.
     if not Home(home).has_state():
         return False
-    from dpip.store.state import State  # noqa: PLC0415 - slow, rarely needed
+    from dpip.store.state.state import State  # noqa: PLC0415 - slow, rarely needed
 
     # If the state cannot be read, the node that is about to start says why.
     with contextlib.suppress(DpipError), contextlib.closing(State(home)) as state:

@@ -9,9 +9,9 @@ import msgspec
 
 from dpip.base.units import counted
 from dpip.home import Home
-from dpip.store.content_store import open_uploads
-from dpip.store.home_check import REPAIR_HINT, Losses, current_losses
-from dpip.store.state import State, StateLost
+from dpip.store.archives.content_store import open_uploads
+from dpip.store.checks.home_check import REPAIR_HINT, Losses, current_losses
+from dpip.store.state.state import State, StateLost
 
 if TYPE_CHECKING:
     from pathlib import Path

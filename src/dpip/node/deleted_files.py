@@ -39,13 +39,13 @@ from dpip.simple.model import Project, version_in, versions_of
 from dpip.simple.page import Page, Purpose, StepReason
 from dpip.simple.repository import FileNotFound
 from dpip.simple.routing import PRIVATE, TEAM
+from dpip.store.archives.content_store import ipfs_errors
 from dpip.store.catalog import deletions
 from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED, FileRecord
 from dpip.store.catalog.page_values import DecodedPage
 from dpip.store.catalog.quarantine_keys import quarantined_file
 from dpip.store.catalog.tombstones import CLAIMED, Reason
-from dpip.store.content_store import ipfs_errors
-from dpip.store.prefetched import prefetched_names, stored_hashes
+from dpip.store.state.prefetched import prefetched_names, stored_hashes
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence

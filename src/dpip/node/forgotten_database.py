@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from dpip.home import Home
 from dpip.ipfs.archive import RemoteStoreError
-from dpip.store.content_store import open_team_bucket
-from dpip.store.postgres.model import WrongDatabase, team_id_of
+from dpip.store.archives.content_store import open_team_bucket
+from dpip.store.state.postgres.model import WrongDatabase, team_id_of
 
 if TYPE_CHECKING:
     from dpip.settings import Settings

@@ -11,7 +11,7 @@ from dpip.base.http.urls import index_root
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.files.traffic import Traffic
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
-from dpip.store.routing_table import RoutingTable
+from dpip.store.state.routing_table import RoutingTable
 from dpip.store.stores import save_index_url
 
 if TYPE_CHECKING:

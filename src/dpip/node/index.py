@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from dpip.base.http.urls import index_root, location_of
 from dpip.cache.configured import ConfiguredIndex
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of
-from dpip.store.rules_in_force import RulesInForce
+from dpip.store.state.rules_in_force import RulesInForce
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence

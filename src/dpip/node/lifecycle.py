@@ -18,10 +18,10 @@ from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL
 from dpip.node.monitoring.logs import write_repeats
 from dpip.node.readiness import BUCKET_INTERVAL, CHECK_INTERVAL
 from dpip.node.team_database import COPY_CHECK_INTERVAL, FOLLOW_INTERVAL, WATERMARK_INTERVAL
-from dpip.store.content_store import ipfs_errors
+from dpip.store.archives.content_store import ipfs_errors
+from dpip.store.checks.rebuild import compute_missing_cids
 from dpip.store.kept_pages import KeptPages
-from dpip.store.rebuild import compute_missing_cids
-from dpip.store.rules_in_force import mark_for_shells
+from dpip.store.state.rules_in_force import mark_for_shells
 
 if TYPE_CHECKING:
     from dpip.node.core import NodeCore

@@ -14,11 +14,11 @@ from cachetools import LRUCache
 
 from dpip.base.storage_threads import to_storage_thread
 from dpip.simple.repository import FileUnreadable, UploadLost
-from dpip.store.home_check import REPAIR_HINT, Losses, check_uploads, current_losses
-from dpip.store.uploads import ObjectStoreUnavailable
+from dpip.store.archives.uploads import ObjectStoreUnavailable
+from dpip.store.checks.home_check import REPAIR_HINT, Losses, check_uploads, current_losses
 
 if TYPE_CHECKING:
-    from dpip.store.state import LostUpload
+    from dpip.store.state.state import LostUpload
     from dpip.store.stores import Stores
 
 log = logging.getLogger(__name__)

@@ -23,8 +23,8 @@ from dpip.base.http.urls import without_urls
 from dpip.base.units import format_duration
 from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
 from dpip.node.forgotten_database import ForgottenDatabase
-from dpip.store.postgres.model import DatabaseIncomplete
-from dpip.store.uploads import ObjectStoreUnavailable
+from dpip.store.archives.uploads import ObjectStoreUnavailable
+from dpip.store.state.postgres.model import DatabaseIncomplete
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -20,10 +20,10 @@ from dpip.home import disk_errors
 from dpip.simple.page import PageRequest
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import PRIVATE, TEAM
+from dpip.store.archives.content_store import rebuild_archive
+from dpip.store.archives.repositories import archives_of_commit
 from dpip.store.catalog.file_records import PUBLIC_URLS, record_on_disk
 from dpip.store.catalog.records import ArchiveRecord
-from dpip.store.content_store import rebuild_archive
-from dpip.store.repositories import archives_of_commit
 
 if TYPE_CHECKING:
     from dpip.ipfs.disk import Archives

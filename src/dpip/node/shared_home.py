@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, UsageError
 from dpip.home import Home, disk_errors
-from dpip.store.shared_packages import has_newer_pages
-from dpip.store.shared_state import rules_version
+from dpip.store.archives.shared_packages import has_newer_pages
+from dpip.store.state.shared_state import rules_version
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

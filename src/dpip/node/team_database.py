@@ -1,8 +1,8 @@
 """One of several servers of a team: it applies what the others have changed in their database.
 
-`store/postgres/__init__.py` explains why no request misses a change that was acknowledged before
-it. During an outage, a server goes on with the rules that it has. But one that has not reached the
-database since its start serves nothing, because its cache may be empty or months old.
+`store/state/postgres/__init__.py` explains why no request misses a change that was acknowledged
+before it. During an outage, a server goes on with the rules that it has. But one that has not
+reached the database since its start serves nothing, because its cache may be empty or months old.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.settings import OF_THE_TEAM, Settings
-from dpip.store.postgres.model import LEASE, DatabaseBehind, DatabaseUnavailable, Position
+from dpip.store.state.postgres.model import LEASE, DatabaseBehind, DatabaseUnavailable, Position
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from dpip.base.handlers.responses import Handler
     from dpip.node.core import NodeCore
-    from dpip.store.postgres.database import TeamDatabase
+    from dpip.store.state.postgres.database import TeamDatabase
 
 log = logging.getLogger(__name__)
 FOLLOW_INTERVAL = 0.5

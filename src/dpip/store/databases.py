@@ -13,9 +13,9 @@ from dpip.simple.routing import Routes
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.writer import NotStorable
 from dpip.store.kept_pages import restore_kept_pages
-from dpip.store.quarantine_table import Quarantines
 from dpip.store.sqlite import DatabaseDamaged
-from dpip.store.state import State
+from dpip.store.state.quarantine_table import Quarantines
+from dpip.store.state.state import State
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -16,14 +16,14 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.store.catalog.excerpts import all_indexes, by_project, read_excerpts, write_excerpts
-from dpip.store.prefetched import prefetched_names
+from dpip.store.state.prefetched import prefetched_names
 
 if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Iterable
 
     from dpip.store.catalog.catalog import Catalog
-    from dpip.store.state import State
+    from dpip.store.state.state import State
 
 _RESTORED = "kept pages restored"
 """The mark of a catalog that has had the excerpts.

@@ -22,36 +22,36 @@ from dpip.home import Home, disk_errors
 from dpip.ipfs.archive import LocalArchives
 from dpip.settings import OF_THE_TEAM, Settings, saved
 from dpip.store import team_config
-from dpip.store.content_store import ipfs_errors, open_team_bucket, open_uploads_at
-from dpip.store.home_check import check_home
-from dpip.store.postgres import schema, watermarks
-from dpip.store.postgres.checks import BATCH
-from dpip.store.postgres.connections import Connections
-from dpip.store.postgres.database import (
+from dpip.store.archives.content_store import ipfs_errors, open_team_bucket, open_uploads_at
+from dpip.store.archives.uploads import ObjectStoreUnavailable
+from dpip.store.checks.home_check import check_home
+from dpip.store.state.postgres import schema, watermarks
+from dpip.store.state.postgres.checks import BATCH
+from dpip.store.state.postgres.connections import Connections
+from dpip.store.state.postgres.database import (
     WRITE,
     TeamDatabase,
     read_cached_position,
     read_position,
     write_cached_position,
 )
-from dpip.store.postgres.model import (
+from dpip.store.state.postgres.model import (
     DatabaseUnavailable,
     WrongDatabase,
     bucket_location,
     team_id_of,
 )
-from dpip.store.sql import insert_into
-from dpip.store.state import LostUpload, State, StateLost
-from dpip.store.state_schema import FORMAT
-from dpip.store.uploads import ObjectStoreUnavailable
+from dpip.store.state.schema import FORMAT
+from dpip.store.state.sql import insert_into
+from dpip.store.state.state import LostUpload, State, StateLost
 from koinode.errors import UnreadableKey
 from koinode.signing import PrivateKey
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from dpip.store.sql import SqlConnection
-    from dpip.store.team_bucket import TeamBucket
+    from dpip.store.archives.team_bucket import TeamBucket
+    from dpip.store.state.sql import SqlConnection
 
     ShowProgress = Callable[[int, int, str], object]
 

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 from dpip.base.http.urls import without_credentials
 from dpip.ipfs.disk import INDEX, ArchiveBlockstore, Archives
 from dpip.store import disk_reserve
+from dpip.store.archives.content_store import open_blocks, open_uploads
+from dpip.store.archives.owner_files import OwnerFiles
+from dpip.store.archives.shared_packages import copy_pages
 from dpip.store.catalog.schema import IS_NEW
-from dpip.store.content_store import open_blocks, open_uploads
+from dpip.store.checks.rebuild import delete_guessed_pages, record_archives
 from dpip.store.databases import Databases
-from dpip.store.owner_files import OwnerFiles
-from dpip.store.rebuild import delete_guessed_pages, record_archives
-from dpip.store.shared_packages import copy_pages
 from dpip.store.sqlite import DAMAGED
 
 if TYPE_CHECKING:

@@ -12,14 +12,14 @@ import json
 from typing import TYPE_CHECKING, Any
 
 from dpip.settings import OF_THE_TEAM, Settings, coerce
-from dpip.store.sql import upsert_into
+from dpip.store.state.sql import upsert_into
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.store.databases import Databases
-    from dpip.store.sql import SqlConnection
-    from dpip.store.state import State
+    from dpip.store.state.sql import SqlConnection
+    from dpip.store.state.state import State
 
 
 def saved_settings(state: State) -> dict[str, Any]:

@@ -19,7 +19,7 @@ from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
 from dpip.client.environments import installed_archives
 from dpip.simple.filenames import release_of
-from dpip.store.content_store import open_archives, opened
+from dpip.store.archives.content_store import open_archives, opened
 
 pytestmark = pytest.mark.process
 

@@ -30,9 +30,9 @@ from tests.simple.fixture_index import FixtureIndex
 
 from dpip.base.errors import DiskFull
 from dpip.features.private.recovery import recover
-from dpip.store import quarantine_table
 from dpip.store.databases import Databases
 from dpip.store.quarantine import Quarantine
+from dpip.store.state import quarantine_table
 
 # ruff: noqa: F811 - the fixtures above
 pytestmark = pytest.mark.process

@@ -21,7 +21,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, noise, wheel
 from tests.waiting import until
 
 from dpip.ipfs.unixfs.traverse import walk
-from dpip.store import content_store
+from dpip.store.archives import content_store
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 SHARED = {"demo/data": noise(300_000)}

@@ -15,7 +15,7 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from dpip.features.mirror.sync import due, plan
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.simple.model import ProjectEntry
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
 from dpip.store.databases import Databases
 
 

@@ -11,7 +11,7 @@ from tests.ipfs.stores import delete
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
 
 pytestmark = pytest.mark.process
 

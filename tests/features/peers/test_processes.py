@@ -14,7 +14,7 @@ from tests.waiting import until
 from dpip.base.units import format_size
 from dpip.features.peers.events.handlers import EventHandlers
 from dpip.features.peers.events.rids import PypiProject
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
 
 pytestmark = pytest.mark.process
 

@@ -20,7 +20,7 @@ from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, _metadata, _tar_bytes, wheel
 from tests.waiting import until
 
-from dpip.store.content_store import maintain, opened
+from dpip.store.archives.content_store import maintain, opened
 
 pytestmark = pytest.mark.process
 

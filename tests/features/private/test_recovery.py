@@ -19,8 +19,8 @@ from dpip.features.private.packages import PrivatePackages
 from dpip.features.private.recovery import recover
 from dpip.features.team.members import Members
 from dpip.store.databases import Databases
-from dpip.store.routing_table import routes_at
-from dpip.store.state import StateLost
+from dpip.store.state.routing_table import routes_at
+from dpip.store.state.state import StateLost
 
 
 @pytest.fixture

@@ -25,7 +25,7 @@ from dpip.ipfs.cid import CID
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.simple.model import File, Project
 from dpip.simple.server.page_responses import STALE_MARK
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
 
 OURS, THEIRS = wheel("acme", "1.0"), wheel("acme", "99.0")
 

@@ -18,7 +18,7 @@ from dpip.features.published import tree
 from dpip.features.published.indexes import Subscription
 from dpip.ipfs import CID, WritableBlockstore
 from dpip.ipfs.unixfs import Directory, Link
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
 
 OURS, STRANGERS = wheel("lamp", "1.0"), wheel("lamp", "99.0")
 NAME = OURS.filename

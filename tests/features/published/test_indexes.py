@@ -30,9 +30,9 @@ from dpip.ipfs.unixfs import dag
 from dpip.ipfs.unixfs.traverse import walk
 from dpip.settings import Settings
 from dpip.simple.model import File, Project
+from dpip.store.archives.content_store import opened
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
-from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.process
 

@@ -16,7 +16,7 @@ from dpip.__main__ import main
 from dpip.ipfs import CID
 from dpip.ipfs.unixfs import Link
 from dpip.ipfs.unixfs.directory import write_directory
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
 
 Run = Callable[..., bytes]
 LARGE = noise(2_500_000)

@@ -21,7 +21,7 @@ from dpip.ipfs import ipns
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.settings import Settings
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -23,7 +23,7 @@ from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.nodes import Kind
 from dpip.ipfs.wrappers import FailoverBlockstore
 from dpip.simple.model import File, Project
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -30,8 +30,8 @@ from tests.waiting import until
 from dpip.home import Home
 from dpip.ipfs.cid import CID
 from dpip.ipfs.kubo.rpc import Kubo
-from dpip.store.content_store import opened
-from dpip.store.owner_files import OwnerFiles
+from dpip.store.archives.content_store import opened
+from dpip.store.archives.owner_files import OwnerFiles
 
 pytestmark = pytest.mark.process
 

@@ -19,10 +19,10 @@ from dpip.ipfs import car
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.unixfs.traverse import walk
 from dpip.simple.model import File, Project
+from dpip.store.archives.content_store import opened
+from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
-from dpip.store.content_store import opened
 from dpip.store.databases import Databases
-from dpip.store.owner_files import OwnerFiles, ReaderFiles
 
 COMPANY = "https://company.example/simple/"
 

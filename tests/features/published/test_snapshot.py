@@ -48,10 +48,10 @@ from dpip.ipfs.unixfs.traverse import walk
 from dpip.simple.model import File, Project
 from dpip.simple.names import project_from_filename
 from dpip.simple.routing import Routes
+from dpip.store.archives.content_store import NotInStore, opened
+from dpip.store.archives.owner_files import OwnerFiles
 from dpip.store.catalog.records import PageRecord
-from dpip.store.content_store import NotInStore, opened
 from dpip.store.databases import Databases
-from dpip.store.owner_files import OwnerFiles
 
 Use = Callable[..., str]
 DATA = {"lamp/data": noise(200_000)}

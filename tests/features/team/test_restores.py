@@ -17,7 +17,7 @@ from tests.features.private.test_public_names import upload
 from tests.features.team.office import Member, Office, dpip, in_office
 from tests.node import nodes, uploading
 from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.store.test_shared_state import secondary_of
+from tests.store.state.test_shared_state import secondary_of
 from tests.timeouts import patient
 
 from dpip.base.invitation import Invitation
@@ -38,9 +38,9 @@ from dpip.features.team.receipts import Receipt
 from dpip.home import Home
 from dpip.settings import Settings
 from dpip.store.databases import Databases
-from dpip.store.lost_names import lost_routes
 from dpip.store.quarantine import Quarantine, QuarantinedFile
-from dpip.store.restores import is_waiting, note_restore
+from dpip.store.state.lost_names import lost_routes
+from dpip.store.state.restores import is_waiting, note_restore
 from koinode.signing import PrivateKey
 
 if TYPE_CHECKING:

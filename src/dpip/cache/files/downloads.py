@@ -46,8 +46,8 @@ from dpip.store.catalog.file_records import BY_URL, OWN_INDEX
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.catalog.url_contents import UrlContent, note_content, url_digest
 from dpip.store.catalog.writer import NotStorable
-from dpip.store.rebuild import complete_hashes
-from dpip.store.soundness import is_sound, wrong_hash
+from dpip.store.checks.rebuild import complete_hashes
+from dpip.store.checks.soundness import is_sound, wrong_hash
 from dpip.store.sqlite import DatabaseBusy, DatabaseDamaged
 
 if TYPE_CHECKING:

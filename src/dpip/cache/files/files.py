@@ -57,9 +57,9 @@ from dpip.simple.repository import (
     UpstreamUnavailable,
     WholeFile,
 )
+from dpip.store.archives.content_store import StoreDamaged, may_rebuild, rebuild_archive
 from dpip.store.catalog.digest_paths import DigestPath, blake2b_of
 from dpip.store.catalog.file_records import OWN_INDEX
-from dpip.store.content_store import StoreDamaged, may_rebuild, rebuild_archive
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable

@@ -11,7 +11,7 @@ the catalog decides.
 There are three audiences, and a file belongs to the first that applies:
 
 1. The owner alone: files that the owner's tools have got from another index than upstream or the
-   public one (`store/owner_files.py`).
+   public one (`store/archives/owner_files.py`).
 2. Readers: the files of private projects, unless a public index has sent the same bytes
    (`PublicCopies`).
 3. Everybody.
@@ -37,9 +37,9 @@ from dpip.ipfs.errors import ContentMismatch, InvalidBlock, NotFound
 from dpip.ipfs.unixfs import children, get
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.archives.content_store import StoreDamaged
+from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
 from dpip.store.catalog.file_records import FOUND_ON_DISK, PUBLIC_URLS
-from dpip.store.content_store import StoreDamaged
-from dpip.store.owner_files import OwnerFiles, ReaderFiles
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable

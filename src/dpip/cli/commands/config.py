@@ -24,8 +24,8 @@ from dpip.client.setup import service
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipc.admin import Admin
 from dpip.store import team_config
-from dpip.store.postgres.model import WrongDatabase
-from dpip.store.state import State
+from dpip.store.state.postgres.model import WrongDatabase
+from dpip.store.state.state import State
 
 if TYPE_CHECKING:
     import argparse

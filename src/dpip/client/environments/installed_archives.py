@@ -33,9 +33,9 @@ from dpip.home import disk_errors
 from dpip.simple.filenames import release_of
 from dpip.simple.page import PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.archives.content_store import ipfs_errors
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.catalog.records import ArchiveRecord
-from dpip.store.content_store import ipfs_errors
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:

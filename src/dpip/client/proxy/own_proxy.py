@@ -31,7 +31,7 @@ from dpip.ipc.admin import Admin
 from dpip.ipc.certificates import ProxyCertificates
 from dpip.ipc.relay_protocol import plan_headers
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
-from dpip.store.routing_table import routes_at
+from dpip.store.state.routing_table import routes_at
 from dpip.tools import NamedIndex
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from dpip.client.node_link import NodeLink
     from dpip.ipc.process import RunningNode
     from dpip.settings import Settings
-    from dpip.store.rules_in_force import RulesInForce
+    from dpip.store.state.rules_in_force import RulesInForce
 
 
 class ToolRun(NamedTuple):

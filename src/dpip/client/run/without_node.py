@@ -22,7 +22,7 @@ from dpip.client.command.tool_settings import (
 )
 from dpip.home import Home
 from dpip.settings import saved
-from dpip.store.rules_in_force import mark_for_shells
+from dpip.store.state.rules_in_force import mark_for_shells
 
 if TYPE_CHECKING:
     from pathlib import Path

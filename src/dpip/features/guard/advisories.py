@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
     from pathlib import Path
 
-    from dpip.store.state import State
+    from dpip.store.state.state import State
 
 
 class NoOsvData(DpipError):

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from dpip.base.http.transport import Transport
-    from dpip.store.state import State
+    from dpip.store.state.state import State
 
 MAX_FEED = 256 * 2**20
 """Bytes of a feed, which is read whole."""

@@ -12,8 +12,8 @@ from dpip.base.quantities import parse_duration
 from dpip.home import Home
 from dpip.settings import ONLY
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store.routing_table import routes_at
-from dpip.store.rules_in_force import RulesInForce
+from dpip.store.state.routing_table import routes_at
+from dpip.store.state.rules_in_force import RulesInForce
 
 if TYPE_CHECKING:
     from dpip.settings import Settings
@@ -41,7 +41,7 @@ def _withholds_releases(settings: Settings) -> bool:
         return True
     if not Home(settings.home).has_state():
         return False
-    from dpip.store.state import State  # noqa: PLC0415 - slow, rarely needed
+    from dpip.store.state.state import State  # noqa: PLC0415 - slow, rarely needed
 
     with closing(State(settings.home)) as state:
         if not (state.has_rule_entries() or state.has_team()):

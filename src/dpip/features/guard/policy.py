@@ -48,7 +48,7 @@ from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import BY_URL
 from dpip.store.catalog.tombstones import NEVER_LISTED, Reason, has_vanished
 from dpip.store.quarantine import with_report_of_team
-from dpip.store.quarantine_table import Quarantines
+from dpip.store.state.quarantine_table import Quarantines
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.quarantine import Quarantine
-    from dpip.store.state import State
+    from dpip.store.state.state import State
 
     QuarantineOf = Callable[[str, str, str], Quarantine | None]
     """Takes the project, the name and the SHA-256 of a file."""

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.quarantine import Quarantine
-    from dpip.store.quarantine_table import Quarantines
+    from dpip.store.state.quarantine_table import Quarantines
 
 
 class QuarantineScope:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.store.databases import Databases
-    from dpip.store.state import State
+    from dpip.store.state.state import State
 
 _HISTORY = """
 CREATE TABLE IF NOT EXISTS requests (name TEXT PRIMARY KEY, count INTEGER NOT NULL) WITHOUT ROWID;

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 from dpip.features.guard.policy import MAX_REMEMBERED
 from dpip.features.guard.rules import DAY, Subject, short_line, version_of
 from dpip.simple.names import project_from_filename
-from dpip.store.notes import Note, Notes
-from dpip.store.postgres.model import DatabaseUnavailable
+from dpip.store.state.notes import Note, Notes
+from dpip.store.state.postgres.model import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

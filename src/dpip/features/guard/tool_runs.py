@@ -22,7 +22,7 @@ from dpip.client.command.locked_hashes import hashes_in_files
 from dpip.client.command.uv_caches import caches_of_command, remember_caches
 from dpip.features.guard import environments
 from dpip.ipc.admin import Admin
-from dpip.store.rules_in_force import RulesInForce
+from dpip.store.state.rules_in_force import RulesInForce
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -99,7 +99,7 @@ class Compiler:
     """Compiles for one Python, whose processes the `workers` are. Any thread may use it."""
 
     def __init__(self, workers: Workers, python: PythonFacts, environ: Mapping[str, str]) -> None:
-        from dpip.store.bytecode import BytecodeStore  # noqa: PLC0415 - pip need not wait for it
+        from dpip.store.archives.bytecode import BytecodeStore  # noqa: PLC0415 - pip need not wait for it
 
         assert python.compiler is not None
         self._workers = workers

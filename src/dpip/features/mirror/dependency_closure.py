@@ -32,7 +32,7 @@ from dpip.resolver.inputs import to_request
 from dpip.resolver.markers.environment import ALIASES, target
 from dpip.resolver.search.facts import Requirement
 from dpip.resolver.without_builds import archive_build_requires
-from dpip.store.routing_table import routes_at
+from dpip.store.state.routing_table import routes_at
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence, Set

@@ -13,7 +13,7 @@ from dpip.features.mirror.mirrored_pages import RULES_HINT, MirroredPages
 from dpip.node.explainer import Explainer, Refusal
 from dpip.node.index import UpstreamLayer
 from dpip.simple.repository import ProjectNotFound
-from dpip.store.rules_in_force import RulesInForce
+from dpip.store.state.rules_in_force import RulesInForce
 
 if TYPE_CHECKING:
     from dpip.cache.protocols import PageFetcher

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.cache.files.archive_metadata import read_wheel_metadata
 from dpip.ipfs.errors import IpfsError
+from dpip.store.archives.content_store import rebuild_archive
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
-from dpip.store.content_store import rebuild_archive
 
 if TYPE_CHECKING:
     from collections.abc import Callable

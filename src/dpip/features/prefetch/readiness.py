@@ -20,10 +20,10 @@ from dpip.features.prefetch.repositories import Repositories
 from dpip.features.prefetch.stored_packages import offline_packages
 from dpip.features.prefetch.trial_install import Trial
 from dpip.home import Home
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
 from dpip.store.databases import Databases
 from dpip.store.kept_pages import KeptPages
-from dpip.store.prefetched import keep_prefetched, stored_hashes
+from dpip.store.state.prefetched import keep_prefetched, stored_hashes
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

@@ -37,9 +37,9 @@ from dpip.resolver.inputs import (
 from dpip.resolver.project_files import ProjectFiles
 from dpip.resolver.search.facts import CandidateFile
 from dpip.resolver.without_builds import not_fetched
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
+from dpip.store.archives.repositories import archives_of_commit
 from dpip.store.databases import Databases
-from dpip.store.repositories import archives_of_commit
 
 if TYPE_CHECKING:
     from dpip.client.node_link import NodeLink

@@ -63,6 +63,7 @@ from dpip.simple.codecs import render
 from dpip.simple.model import Project
 from dpip.simple.names import project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
+from dpip.store.archives.content_store import ipfs_errors, opened
 from dpip.store.catalog.file_records import BY_URL, OWN_INDEX, OWNER_URLS, UNVERIFIED, FileRecord
 from dpip.store.catalog.url_contents import (
     LINKS,
@@ -71,10 +72,9 @@ from dpip.store.catalog.url_contents import (
     storable_url,
     stored_links,
 )
-from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
-from dpip.store.prefetched import prefetched_names
-from dpip.store.routing_table import routes_at
+from dpip.store.state.prefetched import prefetched_names
+from dpip.store.state.routing_table import routes_at
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Sequence

@@ -16,8 +16,8 @@ from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, normalize_route, uploads_of
 from dpip.simple.upload import Upload
-from dpip.store.content_store import open_uploads
-from dpip.store.owner_files import ReaderFiles
+from dpip.store.archives.content_store import open_uploads
+from dpip.store.archives.owner_files import ReaderFiles
 
 if TYPE_CHECKING:
     from dpip.store.databases import Databases

@@ -27,7 +27,7 @@ from dpip.home import disk_errors
 from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.repository import AccessDenied, UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.routing import PRIVATE, Routes, normalize_route
-from dpip.store.soundness import is_sound
+from dpip.store.checks.soundness import is_sound
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Sequence

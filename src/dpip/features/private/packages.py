@@ -32,15 +32,15 @@ from dpip.simple.page import Validators
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, Routes, project_of, uploads_of
 from dpip.simple.upload import FileExists, TokenPermissions, Upload
-from dpip.store import owner_log
-from dpip.store.owner_log import Step
-from dpip.store.route_rows import SET_ROUTE
-from dpip.store.sql import SqlConnection, insert_into, upsert_into
+from dpip.store.state import owner_log
+from dpip.store.state.owner_log import Step
+from dpip.store.state.route_rows import SET_ROUTE
+from dpip.store.state.sql import SqlConnection, insert_into, upsert_into
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Sequence
 
-    from dpip.store.state import State
+    from dpip.store.state.state import State
 
 TOKEN_PREFIX = "dpip-"
 """Lets secret scanners recognize tokens."""

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from dpip.cache.configured import ConfiguredIndex
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.databases import Databases
-    from dpip.store.state import State
+    from dpip.store.state.state import State
 
 log = logging.getLogger(__name__)
 NOT_CHECKED = "upstream's list of projects is not available, so a public name may be taken"

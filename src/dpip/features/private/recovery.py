@@ -29,23 +29,23 @@ from dpip.simple.archive_metadata import describe
 from dpip.simple.model import File
 from dpip.simple.names import project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, project_of
-from dpip.store import owner_log
+from dpip.store.archives.content_store import ipfs_errors, open_uploads
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.file_records import OWN_INDEX
-from dpip.store.content_store import ipfs_errors, open_uploads
-from dpip.store.from_cache import copy_quarantines
-from dpip.store.home_check import check_home
-from dpip.store.owner_log import Step
-from dpip.store.restores import MEMBERS_MARK, note_restore
-from dpip.store.state import State, StateLost, database_url_missing
-from dpip.store.state_schema import FORMAT
+from dpip.store.checks.home_check import check_home
+from dpip.store.state import owner_log
+from dpip.store.state.from_cache import copy_quarantines
+from dpip.store.state.owner_log import Step
+from dpip.store.state.restores import MEMBERS_MARK, note_restore
+from dpip.store.state.schema import FORMAT
+from dpip.store.state.state import State, StateLost, database_url_missing
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from dpip.store.state import LostUpload
-    from dpip.store.uploads import UploadStore
+    from dpip.store.archives.uploads import UploadStore
+    from dpip.store.state.state import LostUpload
 
 log = logging.getLogger(__name__)
 

@@ -7,10 +7,10 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.store.notes import Note, Notes
+from dpip.store.state.notes import Note, Notes
 
 if TYPE_CHECKING:
-    from dpip.store.state import State
+    from dpip.store.state.state import State
 
 PRECISION = 600.0
 """Seconds by which the stored time may lag. A member uses its token every few seconds."""

@@ -34,17 +34,17 @@ from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
 from dpip.simple.upload import Upload, UploadForbidden
+from dpip.store.archives.uploads import NewFile
 from dpip.store.catalog.records import ArchiveRecord
-from dpip.store.rules_in_force import RulesInForce, mark_for_shells
-from dpip.store.uploads import NewFile
+from dpip.store.state.rules_in_force import RulesInForce, mark_for_shells
 
 if TYPE_CHECKING:
     from collections.abc import Hashable, Iterator, Sequence
 
     from dpip.features.private.packages import ImportedFile, PrivatePackages
     from dpip.node.core import NodeCore
+    from dpip.store.archives.uploads import UploadStore
     from dpip.store.databases import Databases
-    from dpip.store.uploads import UploadStore
 
 log = logging.getLogger(__name__)
 READ_SIZE = 2**20

@@ -20,8 +20,8 @@ from dpip.ipfs.remote import in_thread
 from dpip.simple.names import normalize
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.checks.scan import Report
 from dpip.store.databases import Databases
-from dpip.store.scan import Report
 from dpip.store.stores import saved_index_url
 
 if TYPE_CHECKING:

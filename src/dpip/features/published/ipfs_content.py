@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from dpip.home import Home
 from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.ipfs.ipns import DiskRecords, Keystore
-from dpip.store import content_store
+from dpip.store.archives import content_store
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -32,7 +32,7 @@ from dpip.ipfs.errors import InvalidArgument, IpfsError, NotFound
 from dpip.ipfs.ipns import SELF, parse_name
 from dpip.ipfs.kubo import Holdings, Kubo, KuboBlockstore, KuboEngine, NameFollower
 from dpip.ipfs.remote import server_url
-from dpip.store.content_store import StoreDamaged, ipfs_errors, opened
+from dpip.store.archives.content_store import StoreDamaged, ipfs_errors, opened
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:

@@ -31,9 +31,9 @@ from dpip.simple.model import is_valid_name
 from dpip.simple.page import StepReason
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import PRIVATE, TEAM
+from dpip.store.archives.content_store import splits_archives
 from dpip.store.catalog.file_records import OWN_INDEX
-from dpip.store.content_store import splits_archives
-from dpip.store.rules_in_force import RulesInForce
+from dpip.store.state.rules_in_force import RulesInForce
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence

@@ -28,7 +28,7 @@ from dpip.features.published.publish import Publisher, project_change
 from dpip.home import Home
 from dpip.ipfs import ipns
 from dpip.ipfs.errors import NotFound
-from dpip.store.content_store import ipfs_errors, opened
+from dpip.store.archives.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from dpip.ipfs.errors import ContentMismatch, IpfsError, NotFound, Unavailable
 from dpip.ipfs.gateway import ContentPath, ContentSource, resolve_names
 from dpip.ipfs.ipns import DnsLinks
 from dpip.ipfs.remote import GatewayBlockstore, gateway_url, parse_address
-from dpip.store.content_store import ipfs_errors
+from dpip.store.archives.content_store import ipfs_errors
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -29,7 +29,7 @@ from dpip.ipfs.errors import NotFound
 from dpip.ipfs.unixfs import Directory, walk
 from dpip.simple.archive_metadata import read_metadata, requires_python
 from dpip.simple.model import File, Project, versions_of
-from dpip.store.content_store import NotInStore
+from dpip.store.archives.content_store import NotInStore
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator

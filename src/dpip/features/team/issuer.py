@@ -18,7 +18,7 @@ from dpip.features.team.protocol import RulesAnswer, index_id
 from dpip.features.team.receipts import Receipt
 from dpip.features.team.stored_rules import RulesOutdated, Teams
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM
-from dpip.store import owner_log, restores
+from dpip.store.state import owner_log, restores
 
 if TYPE_CHECKING:
     from dpip.features.guard.service import GuardService

@@ -20,7 +20,7 @@ from dpip.base.units import moment
 from dpip.features.guard.rules import DAY
 from dpip.features.team.membership import INTERVAL
 from dpip.features.team.protocol import HOLD, MemberReport
-from dpip.store.restores import MEMBERS_MARK
+from dpip.store.state.restores import MEMBERS_MARK
 
 if TYPE_CHECKING:
     from collections.abc import Callable

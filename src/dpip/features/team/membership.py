@@ -42,7 +42,7 @@ from dpip.features.team.protocol import (
 from dpip.features.team.receipts import dropped
 from dpip.features.team.stored_rules import KeptRules
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes
-from dpip.store.shared_state import FROM_PRIMARY
+from dpip.store.state.shared_state import FROM_PRIMARY
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -16,7 +16,7 @@ from dpip.client.command.project_indexes import project_indexes
 from dpip.client.setup.team_credentials import credentials_url
 from dpip.simple.names import normalize
 from dpip.simple.routing import TEAM
-from dpip.store.routing_table import routes_at
+from dpip.store.state.routing_table import routes_at
 from dpip.tools import tool_of_project
 from dpip.tools.files import read_toml, table
 from dpip.tools.uv_settings import settings_of_uv

@@ -27,8 +27,8 @@ import msgspec
 from dpip.features.guard.rules import Action, RuleEntry
 from dpip.features.guard.team_rules import SignedReceipt
 from dpip.simple.routing import PRIVATE, project_of
-from dpip.store.lost_names import lost_routes
 from dpip.store.quarantine import Quarantine  # noqa: TC001 - msgspec needs it to decode
+from dpip.store.state.lost_names import lost_routes
 from koinode.signing import verifies
 
 if TYPE_CHECKING:

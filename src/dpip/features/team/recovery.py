@@ -18,16 +18,16 @@ from dpip.features.guard.rules import Action
 from dpip.features.team import receipts
 from dpip.features.team.stored_rules import Teams
 from dpip.simple.routing import TEAM
-from dpip.store import lost_changes, owner_log
-from dpip.store.owner_log import LoggedStep, Step
-from dpip.store.restores import RESUME_HINT, WAITING
+from dpip.store.state import lost_changes, owner_log
+from dpip.store.state.owner_log import LoggedStep, Step
+from dpip.store.state.restores import RESUME_HINT, WAITING
 
 if TYPE_CHECKING:
     from dpip.features.guard.policy import GuardPolicy
     from dpip.features.team.receipts import Receipt
     from dpip.settings import Settings
     from dpip.store.databases import Databases
-    from dpip.store.state import State
+    from dpip.store.state.state import State
 
 log = logging.getLogger(__name__)
 _AUTHOR = "a member's copy of the rules"

@@ -16,8 +16,8 @@ import msgspec
 from dpip.features.guard.watch import Holding
 from dpip.features.team.members import MAX_AGE, PATIENCE, Contact, CopiesQuery, Members
 from dpip.features.team.protocol import MemberReport
-from dpip.store.notes import Note, Notes
-from dpip.store.postgres.model import DatabaseUnavailable
+from dpip.store.state.notes import Note, Notes
+from dpip.store.state.postgres.model import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from dpip.store.databases import Databases

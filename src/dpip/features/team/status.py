@@ -17,7 +17,7 @@ from dpip.client import control
 from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
 from dpip.home import Home
 from dpip.ipc.admin import Admin
-from dpip.store.restores import RESUME_HINT, WAITING
+from dpip.store.state.restores import RESUME_HINT, WAITING
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -7,14 +7,14 @@ import secrets
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.simple.routing import TEAM
-from dpip.store import owner_log
-from dpip.store.owner_log import Step
+from dpip.store.state import owner_log
+from dpip.store.state.owner_log import Step
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from dpip.store.databases import Databases
-    from dpip.store.state import State
+    from dpip.store.state.state import State
 
 SETTING_LOST = "this node has the rules of a team, but the setting team is missing"
 SETTING_LOST_HINT = "run `dpip join` with your invitation, or end the rules with `dpip leave`"

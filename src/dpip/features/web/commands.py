@@ -16,7 +16,7 @@ from dpip.features.team.commands import own_url
 from dpip.home import Home
 from dpip.ipc.owner import Owner
 from dpip.node.access.team_sessions import owner_of
-from dpip.store.state import State
+from dpip.store.state.state import State
 
 if TYPE_CHECKING:
     import argparse

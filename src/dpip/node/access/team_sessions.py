@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 from dpip.home import Home
 from dpip.ipc.owner import SESSION_TIME, Owner
 from dpip.store import team_config
-from dpip.store.notes import Note, Notes
+from dpip.store.state.notes import Note, Notes
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from dpip.store.state import State
+    from dpip.store.state.state import State
 
 
 def owner_of(home: Path, state: State) -> Owner:

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import DpipError
 from dpip.home import Home, disk_errors
 from dpip.node.maintenance.default_limit import limit_in_force, note_size
-from dpip.store.bytecode import BytecodeStore
-from dpip.store.content_store import hot_size_of, splits_archives
+from dpip.store.archives.bytecode import BytecodeStore
+from dpip.store.archives.content_store import hot_size_of, splits_archives
 
 if TYPE_CHECKING:
     from dpip.settings import Settings

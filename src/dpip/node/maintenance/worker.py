@@ -21,8 +21,8 @@ from pathlib import Path
 from dpip.base.errors import DpipError
 from dpip.base.system.processes import lower_priority
 from dpip.store import disk_reserve
-from dpip.store.bytecode import BytecodeStore
-from dpip.store.content_store import Limit, delete_partial_downloads, maintain, opened
+from dpip.store.archives.bytecode import BytecodeStore
+from dpip.store.archives.content_store import Limit, delete_partial_downloads, maintain, opened
 from dpip.store.databases import Databases
 
 

@@ -23,7 +23,7 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.home import ENTRIES, Home
 from dpip.ipfs.archive import is_sha256
-from dpip.store.state import LostUpload  # noqa: TC001 - msgspec reads the type
+from dpip.store.state.state import LostUpload  # noqa: TC001 - msgspec reads the type
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

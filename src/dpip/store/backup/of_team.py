@@ -14,10 +14,10 @@ from pathlib import Path
 from dpip.base import toml_files
 from dpip.home import Home
 from dpip.settings import OF_THE_TEAM
-from dpip.store import notes
-from dpip.store.postgres.model import DatabaseUnavailable
-from dpip.store.sql import insert_into
-from dpip.store.state import State
+from dpip.store.state import notes
+from dpip.store.state.postgres.model import DatabaseUnavailable
+from dpip.store.state.sql import insert_into
+from dpip.store.state.state import State
 
 OF_THIS_SERVER = (Home.koi, Home.bucket_lists, Home.uploads / "buckets")
 """Its identity as a peer, and its claims in the bucket. A restored copy must have neither."""

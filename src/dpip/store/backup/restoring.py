@@ -26,18 +26,18 @@ from dpip.base.system.locks import try_lock
 from dpip.base.units import counted
 from dpip.base.unpack import unpack_tar
 from dpip.home import ENTRIES, Home, belongs_to_process, disk_errors
+from dpip.store.archives.content_store import Limit, open_local_uploads, opened
 from dpip.store.backup.manifest import BackupDamaged, BackupFailed, files_in, open_backup, verify
-from dpip.store.content_store import Limit, open_local_uploads, opened
+from dpip.store.checks.home_check import check_home
 from dpip.store.databases import Databases
-from dpip.store.home_check import check_home
-from dpip.store.restores import note_restore
-from dpip.store.state import State, StateLost, require_postgres
+from dpip.store.state.restores import note_restore
+from dpip.store.state.state import State, StateLost, require_postgres
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from dpip.store.backup.manifest import Manifest, ShowProgress
-    from dpip.store.state import TokenName
+    from dpip.store.state.state import TokenName
 
 
 class HomeNotEmpty(DpipError):

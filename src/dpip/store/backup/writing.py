@@ -31,6 +31,7 @@ from dpip.base.unpack import unpack_tar
 from dpip.home import Home, belongs_to_process, from_os
 from dpip.settings import has_database
 from dpip.store import team_config
+from dpip.store.archives.content_store import ipfs_errors, open_uploads
 from dpip.store.backup import of_team
 from dpip.store.backup.manifest import (
     DATABASES,
@@ -45,16 +46,15 @@ from dpip.store.backup.manifest import (
     open_backup,
     verify,
 )
-from dpip.store.content_store import ipfs_errors, open_uploads
-from dpip.store.home_check import check_home
+from dpip.store.checks.home_check import check_home
 from dpip.store.sqlite import from_sqlite
-from dpip.store.state import LISTED_UPLOADS, State, UploadRecord, database_url_missing
+from dpip.store.state.state import LISTED_UPLOADS, State, UploadRecord, database_url_missing
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from dpip.store.backup.manifest import ShowProgress
-    from dpip.store.state import LostUpload
+    from dpip.store.state.state import LostUpload
 
 LEFT_OUT = (
     Home.partial_downloads,

@@ -1,7 +1,8 @@
 """Tables of the catalog.
 
 All data can be restored: pages from upstream or `store/kept_pages.py`, and archives from their
-directory (`store/rebuild.py`). Nothing may be kept only here if its loss would allow anything.
+directory (`store/checks/rebuild.py`). Nothing may be kept only here if its loss would allow
+anything.
 """
 
 from __future__ import annotations

@@ -14,15 +14,15 @@ from dpip.base import output
 from dpip.base.units import counted, format_size
 from dpip.cli.output import Progress, print_result
 from dpip.store.backup import backup, restore
-from dpip.store.home_check import REPAIR_HINT
-from dpip.store.restores import RESUME_HINT, WAITING
+from dpip.store.checks.home_check import REPAIR_HINT
+from dpip.store.state.restores import RESUME_HINT, WAITING
 
 if TYPE_CHECKING:
     import argparse
     from pathlib import Path
 
     from dpip.store.backup.manifest import Manifest
-    from dpip.store.state import TokenName
+    from dpip.store.state.state import TokenName
 
 
 def run_backup(home: Path, args: argparse.Namespace) -> int:

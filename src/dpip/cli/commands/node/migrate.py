@@ -18,8 +18,8 @@ from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
 from dpip.home import Home, check_format
 from dpip.ipc.process import home_lock, read_record
-from dpip.store.home_check import REPAIR_HINT
-from dpip.store.state import require_postgres
+from dpip.store.checks.home_check import REPAIR_HINT
+from dpip.store.state.state import require_postgres
 
 if TYPE_CHECKING:
     import argparse

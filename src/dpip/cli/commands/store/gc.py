@@ -17,9 +17,9 @@ from dpip.home import Home, check_format
 from dpip.ipfs import disk
 from dpip.ipfs.disk import GRACE, PIN, collect, compact
 from dpip.store import disk_reserve
-from dpip.store.bytecode import BytecodeStore
+from dpip.store.archives.bytecode import BytecodeStore
+from dpip.store.archives.content_store import Limit, delete_partial_downloads, hot_size_of, opened
 from dpip.store.catalog.tombstones import Reason
-from dpip.store.content_store import Limit, delete_partial_downloads, hot_size_of, opened
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:

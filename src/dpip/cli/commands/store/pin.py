@@ -19,11 +19,11 @@ from dpip.ipfs.archive import is_sha256
 from dpip.ipfs.disk import PIN, Pins
 from dpip.ipfs.errors import InvalidCid
 from dpip.simple.filenames import release_of
+from dpip.store.archives.content_store import opened
 from dpip.store.catalog.deletions import vouch_for
-from dpip.store.content_store import opened
 from dpip.store.databases import Databases
 from dpip.store.kept_pages import KeptPages
-from dpip.store.prefetched import stored_hashes
+from dpip.store.state.prefetched import stored_hashes
 
 if TYPE_CHECKING:
     import argparse

@@ -19,14 +19,14 @@ from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
 from dpip.simple.names import normalize
-from dpip.store import verification
-from dpip.store.home_check import REPAIR_HINT
+from dpip.store.checks import verification
+from dpip.store.checks.home_check import REPAIR_HINT
 
 if TYPE_CHECKING:
     import argparse
 
     from dpip.cli.additions import CommandTable
-    from dpip.store.scan import Report
+    from dpip.store.checks.scan import Report
 
 
 UNCHECKED = 9

@@ -34,8 +34,8 @@ from dpip.features.guard.rules import (
 from dpip.features.guard.store import RuleLog, add_ruling
 from dpip.home import Home
 from dpip.ipc.admin import Admin
-from dpip.store import restores
 from dpip.store.databases import Databases
+from dpip.store.state import restores
 
 if TYPE_CHECKING:
     import argparse

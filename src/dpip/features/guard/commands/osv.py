@@ -16,7 +16,7 @@ from dpip.features.guard import feeds
 from dpip.features.guard.advisories import NoOsvData
 from dpip.home import Home
 from dpip.ipc.admin import Admin
-from dpip.store.state import State
+from dpip.store.state.state import State
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:

@@ -32,7 +32,7 @@ from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import QUARANTINED
-from dpip.store.soundness import hash_archive
+from dpip.store.checks.soundness import hash_archive
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from dpip.features.peers.events.database import PeerDatabase
     from dpip.features.peers.events.quota import UnlistedNodeQuota
-    from dpip.store.state import State
+    from dpip.store.state.state import State
     from koinode import RID
 
 

@@ -17,7 +17,7 @@ from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
 from dpip.client.changes import user_name
 from dpip.features.private.recovery import recover
-from dpip.store.restores import RESUME_HINT, WAITING
+from dpip.store.state.restores import RESUME_HINT, WAITING
 
 if TYPE_CHECKING:
     import argparse

@@ -25,7 +25,7 @@ from dpip.features.published.indexes import Subscription, check_followed_indexes
 from dpip.features.published.keep import release
 from dpip.home import Home, prepare
 from dpip.ipc.process import read_record
-from dpip.store.content_store import opened
+from dpip.store.archives.content_store import opened
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:

@@ -32,7 +32,7 @@ from dpip.features.published.own_index import publish
 from dpip.features.published.refresh_heads import with_key
 from dpip.home import check_format, prepare
 from dpip.ipfs import ipns
-from dpip.store.content_store import ipfs_errors
+from dpip.store.archives.content_store import ipfs_errors
 
 if TYPE_CHECKING:
     import argparse

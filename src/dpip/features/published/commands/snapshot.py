@@ -63,9 +63,9 @@ from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.names import normalize
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of, uploads_of
 from dpip.simple.upload import FileExists
+from dpip.store.archives.content_store import NotInStore, opened, with_file_errors
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import OWN_INDEX
-from dpip.store.content_store import NotInStore, opened, with_file_errors
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:

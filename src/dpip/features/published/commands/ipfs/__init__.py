@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.features.published.commands.ipfs import add, cars, keys, show
-from dpip.store.content_store import with_file_errors
+from dpip.store.archives.content_store import with_file_errors
 
 if TYPE_CHECKING:
     import argparse

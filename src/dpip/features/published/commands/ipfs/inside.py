@@ -14,7 +14,7 @@ from dpip.features.published.commands.ipfs.output import home_settings, print_va
 from dpip.features.published.reading import split_gateways
 from dpip.ipfs import DAG_PB, RAW, recipes, unixfs
 from dpip.simple.model import SDIST_SUFFIXES
-from dpip.store.content_store import NotInStore, opened
+from dpip.store.archives.content_store import NotInStore, opened
 
 if TYPE_CHECKING:
     import argparse

@@ -1,0 +1,412 @@
+"""The content store of a home: opening it, its errors as `DpipError`, and maintenance.
+
+Blocks are in `<home>/blocks`; `open_archives` chooses the store for complete archives. An idle node
+runs `maintain`: it splits new archives into chunks, deletes unused complete files that can be
+rebuilt, and compacts the packs.
+
+An archive passes through these states. Mirrors use all of them; other homes by default stay at the
+second:
+
+1. Downloaded: a complete file, and nothing else.
+2. Added: it has a CID, whose blocks are read from the complete file.
+3. Split: it also has a recipe, and chunks that other releases share.
+4. Cold: the complete file is deleted, and `rebuild_archive` makes it again when it is requested.
+
+In any state, the size limit of the home may delete the archive altogether, unless `Limit` spares
+it. Uploads are not part of this cache, and stay complete files: see `uploads.py`.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import time
+from collections import deque
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass
+from math import inf
+from typing import TYPE_CHECKING
+
+from dpip import settings
+from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld, UsageError
+from dpip.base.system.files import REMOVED
+from dpip.home import Home, disk_errors, prepare
+from dpip.ipfs import disk
+from dpip.ipfs.archive import LocalArchives, RemoteStoreError, SharedArchiveStore
+from dpip.ipfs.disk import Archives, DiskBlockstore, compact, reindex, remove_lost
+from dpip.ipfs.errors import (
+    ContentMismatch,
+    Damaged,
+    InvalidArgument,
+    IpfsError,
+    NewerFormat,
+    NotFound,
+    OlderFormat,
+    Unavailable,
+    Unwritable,
+)
+from dpip.ipfs.recipes import Search
+from dpip.store.archives.owner_files import OwnerFiles
+from dpip.store.archives.shared_packages import SecondaryArchives
+from dpip.store.archives.uploads import ObjectStoreUnavailable, UploadStore
+from dpip.store.sqlite import DatabaseTooNew
+from dpip.store.state.prefetched import prefetched_names, stored_hashes
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from concurrent.futures import Future
+    from pathlib import Path
+
+    from dpip.ipfs.archive import ArchiveStore, StoredArchive
+    from dpip.ipfs.disk import Archive
+    from dpip.store.archives.team_bucket import TeamBucket
+    from dpip.store.databases import Databases
+
+PARTIAL_AGE = 2 * 86400.0
+"""Seconds for which an interrupted download is kept."""
+COMPACTION_DELAY = 0.02
+"""Seconds of rest between steps of compaction in a running node."""
+AT_ONCE = 2
+"""Number of archives that are split in parallel, each in memory or in a temporary file."""
+
+
+class StoreDamaged(DpipError):
+    """The content store is damaged."""
+
+    slug = "store-damaged"
+    default_hint = "run `dpip store verify --repair`"
+
+
+class StoreBusy(DpipError):
+    """The content store, or a program that it needs, cannot be used now."""
+
+    slug = "store-busy"
+    default_hint = "try again; another dpip may be working on the same data directory"
+
+
+class NotInStore(DpipError):
+    """The requested content is not in the content store."""
+
+    slug = "not-in-store"
+
+
+class BadContent(DpipError):
+    """Content, a CID or an archive cannot be handled."""
+
+    slug = "bad-content"
+    side = "theirs"
+
+
+class FileUnusable(DpipError):
+    """A file that was named cannot be read or written."""
+
+    slug = "file-unusable"
+
+
+@contextmanager
+def ipfs_errors() -> Iterator[None]:
+    """Convert errors of `dpip.ipfs` to `DpipError`."""
+    try:
+        yield
+    except RemoteStoreError as error:
+        raise ObjectStoreUnavailable(str(error.strerror)) from None
+    except NotFound as error:
+        raise NotInStore(str(error)) from None
+    except Damaged as error:
+        raise StoreDamaged(str(error)) from None
+    except NewerFormat as error:
+        raise DatabaseTooNew(str(error)) from None
+    except OlderFormat as error:
+        raise HomeTooOld(str(error)) from None
+    except Unavailable as error:
+        raise StoreBusy(str(error)) from None
+    except Unwritable as error:
+        # The library has one error for both, and only its text tells them apart.
+        kind = DiskFull if "space" in str(error) or "full" in str(error) else HomeNotWritable
+        raise kind(str(error)) from None
+    except IpfsError as error:
+        raise BadContent(str(error)) from None
+
+
+@contextmanager
+def with_file_errors() -> Iterator[None]:
+    """Convert errors of `dpip.ipfs` and of the user's files to `DpipError`."""
+    try:
+        with ipfs_errors():
+            yield
+    except BrokenPipeError:
+        # The reader of the output has gone, as `head` does. That is no fault of a file.
+        raise
+    except OSError as error:
+        if error.errno == errno.ENOSPC:
+            raise DiskFull(str(error)) from None
+        raise FileUnusable(f"{error.filename or ''}: {error.strerror or error}") from None
+
+
+def open_archives(home: Path) -> ArchiveStore:
+    """Open the whole archives of a home. Uploads can be read through this, but not deleted.
+
+    Raises DiskFull, HomeNotWritable and UsageError.
+    """
+    return open_uploads(home).with_cache()
+
+
+def open_uploads(home: Path) -> UploadStore:
+    """Open the uploads of a home and its cache: the one place that says where they are kept.
+
+    Raises DiskFull, HomeNotWritable and UsageError.
+    """
+    return open_uploads_at(settings.load({"home": home}))
+
+
+def open_uploads_at(loaded: settings.Settings) -> UploadStore:
+    """Like `open_uploads`, with other settings than those of the home."""
+    home = Home(loaded.home)
+    with disk_errors(home.root):
+        for folder in (home.whole_archives, home.partial_downloads):
+            folder.mkdir(parents=True, exist_ok=True)
+    if not loaded.archive_url:
+        return open_local_uploads(home)
+    with _bucket_setting_errors():
+        from dpip.store.archives.team_bucket import TeamUploadStore  # noqa: PLC0415 - the same
+        from dpip.store.bucket import BucketArchives  # noqa: PLC0415 - obstore is optional
+
+        timeout = loaded.timeouts.object_store
+        cache = BucketArchives(home.archives, loaded.archive_url, timeout)
+        if loaded.database_url:
+            return TeamUploadStore(home, open_team_bucket(loaded), cache)
+        return UploadStore(home, BucketArchives(home.uploads, _uploads_url(loaded), timeout), cache)
+
+
+def open_team_bucket(loaded: settings.Settings) -> TeamBucket:
+    """Open the objects of the uploads of a team with several servers. Raises UsageError."""
+    with _bucket_setting_errors():
+        from dpip.store.archives.team_bucket import TeamBucket  # noqa: PLC0415 - obstore is optional
+
+        timeout = loaded.timeouts.object_store
+        return TeamBucket(Home(loaded.home).uploads, _uploads_url(loaded), timeout)
+
+
+def _uploads_url(loaded: settings.Settings) -> str:
+    location, question_mark, options = loaded.archive_url.partition("?")
+    return f"{location.rstrip('/')}/uploads{question_mark}{options}"
+
+
+@contextmanager
+def _bucket_setting_errors() -> Iterator[None]:
+    try:
+        yield
+    except ImportError as error:
+        raise UsageError(
+            f"the setting archive_url needs a package that is not installed: {error.name}",
+            hint="install dpip with the extra object-store, or run `pip install obstore`",
+        ) from None
+    except InvalidArgument as error:
+        raise UsageError(f"setting archive_url: {error}") from None
+
+
+def open_local_uploads(home: Home) -> UploadStore:
+    """Like `open_uploads`, but only with what is on the disk, whatever the settings say."""
+    cache = SecondaryArchives(home) if home.is_secondary else LocalArchives(home.archives)
+    return UploadStore(home, LocalArchives(home.uploads), cache)
+
+
+@contextmanager
+def opened(home: Path) -> Iterator[Archives]:
+    """Open the store of a home, and close it in the end; errors inside are converted too."""
+    prepare(home)
+    with ipfs_errors(), closing(DiskBlockstore(Home(home).blocks)) as store:
+        yield Archives(store, open_archives(home))
+
+
+def delete_partial_downloads(home: Path, now: float) -> int:
+    """Delete the interrupted downloads that were not continued in time; return their size."""
+    size = 0
+    # Windows cannot always delete a file that is open. Such files were renamed, and may be closed
+    # by now.
+    for folder in (Home(home).partial_downloads, Home(home).packs):
+        for path in folder.glob(f"*{REMOVED}"):
+            with suppress(OSError):
+                path.unlink()
+    for path in Home(home).partial_downloads.glob("*.part"):
+        with suppress(OSError):
+            if (status := path.stat()).st_mtime < now - PARTIAL_AGE:
+                path.unlink()
+                size += status.st_size
+                path.with_suffix(".sums").unlink()
+    return size
+
+
+def open_blocks(home: Path, max_size: float = inf) -> tuple[DiskBlockstore, bool]:
+    """Open the block store of a home, and return whether its index had to be rebuilt.
+
+    Raises StoreDamaged if it needs rebuilding and the packs are larger than `max_size` bytes.
+    """
+    with ipfs_errors():
+        try:
+            return DiskBlockstore(Home(home).blocks), False
+        except Damaged:
+            # The index can be made again by reading all packs. For a large store that takes
+            # minutes, so a starting node leaves it to `dpip store verify --repair`.
+            size = sum(pack.stat().st_size for pack in Home(home).packs.glob("*.pack"))
+            if size > max_size:
+                raise
+
+        return reindex(Home(home).blocks, time.time), True
+
+
+def may_rebuild(archives: Archives, sha256: str) -> bool:
+    """Return whether `rebuild_archive` knows an archive. Quick. Raises StoreDamaged, StoreBusy."""
+    with ipfs_errors():
+        return archives.find(sha256) is not None
+
+
+def rebuild_archive(archives: Archives, sha256: str) -> StoredArchive | None:
+    """Return a complete archive, rebuilt if its file was dropped; None if it is not known.
+
+    Rebuilding takes as long as compressing. Raises StoreDamaged, StoreBusy, DiskFull.
+    """
+    with suppress(NotInStore), ipfs_errors():
+        try:
+            return archives.open(sha256)
+        except ContentMismatch as error:
+            # Elsewhere a mismatch is bad content from outside. Here it comes from the store's
+            # chunks.
+            raise StoreDamaged(str(error)) from None
+    return None
+
+
+def splits_archives(config: settings.Settings) -> bool:
+    """Return whether new archives are split into chunks: only mirrors do that by default."""
+    is_mirror = Home(config.home).mirror_config.is_file()
+    return config.deduplicate and (is_mirror or config.deduplicate_beyond is not None)
+
+
+def hot_size_of(config: settings.Settings) -> int:
+    """Return the bytes of complete files that stay although they are also stored as chunks."""
+    return 2 * 2**30 if config.deduplicate_beyond is None else config.deduplicate_beyond
+
+
+@dataclass(frozen=True, slots=True)
+class MaintenanceResult:
+    """The result of one round: archives added, complete files deleted, bytes freed.
+
+    `removed` counts archives deleted because of the size limit; `size` is the store's new size.
+    If that was above the limit, `protected` is the size of the archives that are never removed.
+    """
+
+    taken: int
+    dropped: int
+    freed: int
+    removed: int
+    size: int
+    protected: int
+
+
+@dataclass(frozen=True, slots=True)
+class Limit:
+    """The size limit of a home, in bytes; 0 means no limit."""
+
+    databases: Databases
+    size: int
+
+    def spared(self) -> set[str]:
+        """Return the archives that stay besides pinned ones: uploads, prefetched, a mirror's."""
+        home, catalog = self.databases.home, self.databases.catalog
+        prefetched = stored_hashes(catalog, prefetched_names(self.databases.state))
+        # Nothing here could delete the file of an upload. Sparing it keeps its CID and its record,
+        # and the uploads of an older home until its first check has taken them out of the cache.
+        hashes = self.databases.state.listed_upload_hashes() | prefetched
+        if home.mirror_config.is_file():
+            # A mirror must stay complete. What the owner's tools have got from other indexes is
+            # only cached, and may go.
+            of_extra_indexes = OwnerFiles(home.root)
+            stored = (archive.sha256 for archive in catalog.archives())
+            hashes.update(sha256 for sha256 in stored if sha256 not in of_extra_indexes)
+        return hashes
+
+    def forget(self, sha256: str) -> None:
+        """Take an archive out of the catalog, unless it has just been uploaded too."""
+        if not self.databases.state.listed_uploads(sha256):
+            self.databases.catalog.drop_archive(sha256).result()
+
+    def forget_lost(self, archives: Archives) -> None:
+        """Forget the archives that were deleted by hand, so that they do not count.
+
+        Those that are spared stay, because `dpip store verify` has to report their loss.
+        """
+        recorded = self.databases.catalog.archives()
+        lost = {one.sha256 for one in recorded if not archives.has(one.sha256, one.filename)}
+        if not lost:
+            # The usual case, in which it is not worth listing all that is spared.
+            return
+        lost -= self.spared()
+        for sha256 in lost:
+            # The node may have downloaded it again meanwhile.
+            if not archives.has(sha256):
+                self.forget(sha256)
+        # Otherwise `dpip store verify` would report them for ever, and could not repair them.
+        remove_lost(archives, lost)
+
+
+def _add_new(archives: Archives, stop: Callable[[], bool], *, split: bool) -> int:
+    """Add new archives in order, two at a time; return their number.
+
+    Most of the work on an sdist is recompressing its single stream, which uses only one core.
+    """
+    at_once, search, taken = min(AT_ONCE, os.cpu_count() or 1), Search(), 0
+    with ThreadPoolExecutor(at_once, "taking-in") as threads:
+        waiting: deque[Future[Archive]] = deque()
+        for file in archives.new():
+            if stop():
+                break
+            waiting.append(threads.submit(archives.add, file.sha256, search=search, split=split))
+            taken += 1
+            if len(waiting) == at_once:
+                waiting.popleft().result()
+        for adding in waiting:
+            adding.result()
+    return taken
+
+
+def maintain(
+    archives: Archives,
+    hot_size: int,
+    *,
+    limit: Limit | None = None,
+    split: bool = True,
+    stop: Callable[[], bool] = lambda: False,
+) -> MaintenanceResult:
+    """Add new archives, keep at most `hot_size` bytes of complete files, and compact the packs.
+
+    If the store exceeds `limit`, the least recently used archives are deleted. With `split=False`,
+    new archives stay complete, whatever `hot_size` is.
+
+    `stop` is checked between archives. This may take long, so run it in the background.
+    """
+    removed = protected = 0
+    with ipfs_errors():
+        taken = _add_new(archives, stop, split=split)
+        if isinstance(archives.files, SharedArchiveStore):
+            # Uploads and deletions that an outage of the bucket has left undone.
+            archives.files.catch_up(stop)
+        trimmed = disk.trim(archives, hot_size, stop=stop)
+        # Trimming loses nothing, because those files can be rebuilt. So it goes before the limit.
+        freed = trimmed.freed
+        if limit is not None and 0 < limit.size < disk.store_size(archives) and not stop():
+            limited = disk.enforce_limit(
+                archives,
+                limit.size,
+                spared=limit.spared(),
+                forget=limit.forget,
+                delay=COMPACTION_DELAY,
+                stop=stop,
+            )
+            removed, freed, protected = limited.removed, freed + limited.freed, limited.protected
+        if not stop():
+            # Last, because deleted blocks keep their space until their pack is written anew.
+            freed += compact(archives.store, delay=COMPACTION_DELAY).freed
+        return MaintenanceResult(
+            taken, trimmed.dropped, freed, removed, disk.store_size(archives), protected
+        )

@@ -1,0 +1,79 @@
+"""The packages of a home that several machines share, as a secondary sees them (decision 47).
+
+Archives never change, so a secondary reads them where they are. What it downloads stays in its
+local folder. It needs the primary's pages too, and copies their database when its node starts.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import sqlite3
+from typing import TYPE_CHECKING
+
+from dpip.base.system.databases import copied, version_of
+from dpip.base.system.files import write_atomically
+from dpip.ipfs.archive import LocalArchives
+from dpip.store.archives.uploads import CacheAndUploads
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from dpip.home import Home
+    from dpip.ipfs.archive import StoredArchive
+
+log = logging.getLogger(__name__)
+
+
+class SecondaryArchives(LocalArchives):
+    """Also finds the primary's archives. It lists and deletes only its own, so only those count."""
+
+    def __init__(self, home: Home) -> None:
+        super().__init__(home.archives)
+        primary = home.shared
+        self._of_primary = CacheAndUploads(
+            LocalArchives(primary.archives), LocalArchives(primary.uploads)
+        )
+
+    def find(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
+        """Return an archive of this machine, else one of the primary."""
+        return super().find(sha256, filename) or self._of_primary.find(sha256, filename)
+
+
+def has_newer_pages(home: Home) -> bool:
+    """Return whether the primary's catalog or feeds have changed since a secondary copied them."""
+    with contextlib.suppress(OSError):
+        return not home.catalog.exists() or home.catalog_version.read_text() != _version(home)
+    return True
+
+
+def copy_pages(home: Home) -> None:
+    """Replace a secondary's catalog and malware feeds by the primary's, if those have changed."""
+    if not has_newer_pages(home):
+        return
+    try:
+        version = _version(home)
+        if home.shared.upstream_credentials_mark.exists():
+            home.archives.mkdir(exist_ok=True)
+            home.upstream_credentials_mark.touch()
+        for feed in _feeds(home):
+            write_atomically(home.guard / feed.name, feed.read_bytes())
+        if home.shared.catalog.exists():
+            # Through SQLite, because a command on this machine may have the target open.
+            with (
+                copied(home.shared.catalog, home.root) as source,
+                contextlib.closing(sqlite3.connect(home.catalog)) as database,
+            ):
+                source.backup(database)
+        home.catalog_version.write_text(version)
+    except (OSError, sqlite3.Error) as error:
+        # With a network, the node works without them.
+        log.warning("cannot copy the stored pages of %s: %s", home.shared.root, error)
+
+
+def _feeds(home: Home) -> list[Path]:
+    return sorted(home.shared.guard.glob(home.advisories("*").name))
+
+
+def _version(home: Home) -> str:
+    return " ".join(map(version_of, [*_feeds(home), home.shared.catalog]))

@@ -1,0 +1,168 @@
+"""The uploads of a team with several servers. Only the bucket has their files.
+
+Three things differ from a single server with a bucket (`bucket.py`, `uploads.py`):
+
+- A file never waits on the local disk, which may be gone the next moment. If the bucket is down,
+  the upload fails.
+- The database claims the objects, and not a home. So any server can delete an upload, and a copy of
+  the team that was restored for a test cannot delete the real one's.
+- One server may delete a file while another receives the same bytes again. So a file is deleted
+  only inside a transaction which finds that nothing lists it, and an upload is acknowledged only
+  if its file is still there after the transaction that lists it.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.home import disk_errors
+from dpip.ipfs.archive import RemoteStoreError, check_names
+from dpip.store.archives.uploads import NewFile, ObjectStoreUnavailable, UploadStore
+from dpip.store.bucket import BucketArchives, ListEntry
+from dpip.store.state.postgres.model import DatabaseUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+    from pathlib import Path
+
+    from dpip.home import Home
+    from dpip.ipfs.archive import ArchiveStore, StoredArchive
+    from dpip.store.state.state import State, UploadRecord
+
+_TEAM = "team"
+"""The object that says whose uploads these are."""
+
+
+class TeamBucket(BucketArchives):
+    """The objects of the uploads. `owner` is the ID of a database. Methods raise OSError."""
+
+    def team_id(self) -> str | None:
+        """Return the team that uses this prefix; None if none does, or the bucket is missing."""
+        with suppress(FileNotFoundError), self._errors():
+            return bytes(self._bucket.get(_TEAM).bytes()).decode(errors="replace")
+        return None
+
+    def set_team_id(self, team_id: str) -> None:
+        """Record which team uses this prefix."""
+        with self._errors(may_be_missing=False):
+            self._bucket.put(_TEAM, team_id.encode())
+
+    def claim(self, sha256: str, owner: str) -> None:
+        """Keep others that use the bucket from deleting a file."""
+        with self._errors(may_be_missing=False):
+            self._bucket.put(f"{sha256}/homes/{owner}", b"")
+
+    def store(self, source: Path, sha256: str, filename: str, owner: str) -> None:
+        """Upload a verified file, which stays where it is."""
+        check_names(sha256, filename)
+        self.claim(sha256, owner)
+        self._send(source, sha256, filename)
+
+    def look_up(self, sha256: str, filename: str) -> bool:
+        """Return whether the bucket has a file. If so, `find` knows it from now on."""
+        try:
+            with self._errors():
+                size = self._bucket.head(f"{sha256}/archive")["size"]
+        except FileNotFoundError:
+            self.check()  # The whole bucket may be missing.
+            return False
+        if self._entry(sha256) is None:
+            # No object has this ETag, so it is hashed before it is first read.
+            self._add_entry(sha256, ListEntry(filename, size, time.time(), etag="unverified"))
+        return True
+
+    def is_listed_for_any_url(self, sha256: str) -> bool:
+        """Return whether this home has seen a file in this bucket, or in one that it had before."""
+        return any(self._list.parent.glob(f"*/{sha256[:2]}/{sha256}"))
+
+    def remove(self, sha256: str, owner: str) -> None:
+        """Delete a file now, unless somebody else claims it too."""
+        with self._errors(may_be_missing=False):
+            # If this home was a single server before, it still has a claim of its own.
+            self._delete_object(f"{sha256}/homes/{self._home_id}")
+            self._give_up(sha256, owner)
+        self._entry_path(sha256).unlink(missing_ok=True)
+        self._local.delete(sha256)
+
+    def _claim(self, sha256: str) -> None:
+        """Make no claim for this home, which would outlast it."""
+
+    def catch_up(self, stop: Callable[[], bool]) -> None:
+        """Do nothing, because nothing is put off."""
+
+
+class TeamUploadStore(UploadStore):
+    """The uploads of a team with several servers. Methods also raise ObjectStoreUnavailable."""
+
+    def __init__(self, home: Home, bucket: TeamBucket, cache: ArchiveStore) -> None:
+        super().__init__(home, bucket, cache)
+        self._bucket = bucket
+        self._looked_up: set[str] = set()
+
+    def locate(self, state: State, upload: UploadRecord) -> StoredArchive | None:
+        """Return the file of an upload, which another server may have received."""
+        stored = self.find(upload.sha256, upload.filename)
+        if stored is not None and stored.path is not None:
+            # Somebody has taken it out of a backup. The other servers need it too.
+            if stored.hash_if_present() == upload.sha256:
+                self.put_back(state, upload, stored)
+        elif stored is None and upload.sha256 not in self._looked_up:
+            # Only once: if it leaves the list again, reading it has shown that it is damaged.
+            self._bucket.look_up(upload.sha256, upload.filename)
+        self._looked_up.add(upload.sha256)
+        return self.find(upload.sha256, upload.filename)
+
+    @contextmanager
+    def adding(self, state: State, files: Sequence[NewFile]) -> Iterator[None]:
+        """Store files in the bucket, for a block that lists them in the database."""
+        state.require_database()
+        with self._bucket_errors():
+            if self._bucket.team_id() is None:
+                # Another endpoint may have a bucket of the same name, where no other server looks.
+                raise ObjectStoreUnavailable(
+                    "this server's bucket lacks the mark of the team",
+                    hint="check the endpoint in archive_url. If the bucket was lost and created"
+                    " again, run `dpip node migrate`",
+                )
+        for file in files:
+            self._store(state, file)
+        try:
+            yield
+        except DatabaseUnavailable:
+            raise  # The files may be listed all the same.
+        except Exception:
+            for file in files:
+                with suppress(DpipError, OSError):
+                    self._remove(state, file.sha256)
+            raise
+        for file in files:
+            with self._bucket_errors():
+                if not self._bucket.look_up(file.sha256, file.filename):
+                    self._store(state, file)
+            state.forget_loss(file.sha256)
+        # Other changes succeed without a marker, but a restore must not make this name public.
+        database = state.database
+        if database is not None and not database.witness.update():
+            raise ObjectStoreUnavailable(database.witness.failure, retry_after=1)
+
+    def _store(self, state: State, file: NewFile) -> None:
+        with self._bucket_errors():
+            self._bucket.store(file.path, file.sha256, file.filename, state.database_id())
+
+    def _remove(self, state: State, sha256: str) -> None:
+        # A bucket that hangs is not waited for while no other server can make a change.
+        self._bucket.check()
+        with state.transaction():
+            if not state.listed_uploads(sha256):
+                self._bucket.remove(sha256, state.database_id())
+
+    @contextmanager
+    def _bucket_errors(self) -> Iterator[None]:
+        with disk_errors(self.home.uploads):
+            try:
+                yield
+            except RemoteStoreError as error:
+                raise ObjectStoreUnavailable(str(error.strerror), retry_after=1) from None

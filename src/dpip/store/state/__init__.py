@@ -1,0 +1,1 @@
+"""The state: what a home cannot fetch again, in SQLite or PostgreSQL. Start with `state.py`."""

@@ -1,0 +1,60 @@
+"""What a state that has gone back in time writes down when it learns of its loss.
+
+`dpip team` shows it, until `dpip team resume`. Each function works in a transaction of its caller.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dpip.base.units import moment
+from dpip.simple.routing import PRIVATE, project_of
+from dpip.store.state import owner_log
+from dpip.store.state.lost_names import is_more_private, lost_routes
+from dpip.store.state.owner_log import LoggedStep, Step
+from dpip.store.state.route_rows import write_route
+
+if TYPE_CHECKING:
+    from dpip.store.state.lost_names import KnownNames
+    from dpip.store.state.sql import SqlConnection
+
+
+def start_waiting(database: SqlConnection, lost_at: float) -> bool:
+    """Wait for the owner because of changes up to a time (epoch); return whether that is needed."""
+    # Changes from before the last `resume` belong to a loss that the owner knows of already.
+    statement = "UPDATE team_recovery SET is_waiting=1 WHERE resumed_at<?"
+    return bool(database.execute(statement, (lost_at,)).rowcount)
+
+
+def note(database: SqlConnection, *descriptions: str, is_taken_back: bool = False) -> None:
+    """Add lost changes to the list that `dpip team` shows."""
+    database.executemany(
+        "INSERT INTO lost_changes (description, is_taken_back) VALUES (?,?) ON CONFLICT DO NOTHING",
+        [(description, int(is_taken_back)) for description in descriptions],
+    )
+
+
+def take_back_names(
+    database: SqlConnection, returned: KnownNames, own: KnownNames, author: str
+) -> None:
+    """Keep the private names of `returned` private in a state that has the names `own`."""
+    for pattern, source in lost_routes(returned, own).items():
+        name = project_of(pattern)
+        if source == PRIVATE:
+            kind = "private name" if name == pattern else "extended project"
+            note(database, f"the {kind} {name}", is_taken_back=True)
+            note(database, f"the uploads of {name} (or its route, if it came from another index)")
+        if source == PRIVATE and name == pattern:
+            write_route(database, pattern, source, author)
+        else:
+            # The name is public already. In the log, this would pass for a new step of the owner.
+            statement = "INSERT INTO routes (pattern, source) VALUES (?,?) ON CONFLICT DO NOTHING"
+            database.execute(statement, (pattern, source))
+    for pattern, at in returned.made_public.items():
+        if at <= own.made_public.get(pattern, 0.0):
+            continue
+        if is_more_private(pattern, own, returned):
+            note(database, f"{pattern} was made public at {moment(at)}, and is private again")
+        # With this entry, an earlier receipt of another member does not bring the name back.
+        detail = "made public before a restore; not repeated here"
+        owner_log.add_entry(database, LoggedStep(at, Step.UNROUTE, pattern, author, detail))

@@ -1,0 +1,153 @@
+"""Connections to PostgreSQL that run the SQL of SQLite, and that never wait for ever."""
+
+from __future__ import annotations
+
+import math
+import socket
+import threading
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any
+
+import psycopg
+from psycopg.conninfo import conninfo_to_dict
+
+from dpip.base.errors import UsageError
+from dpip.store.state.postgres.model import DatabaseUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+MAX_IDLE = 4
+"""Connections that stay open between transactions."""
+
+
+class Transaction:
+    """An open transaction, as a `SqlConnection`. `timeout` is for one statement."""
+
+    def __init__(self, connection: psycopg.Connection[Any], timeout: float) -> None:
+        self.connection = connection
+        self.timeout = timeout
+
+    def execute(self, sql: str, values: Sequence[Any] = (), /) -> psycopg.Cursor[Any]:
+        """Run a statement with `?` for each value; without values, there may be several."""
+        with self._time_limit():
+            return self.connection.execute(_with_placeholders(sql), values)
+
+    def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> None:
+        """Run a statement for each row."""
+        with self._time_limit(), self.connection.cursor() as cursor:
+            cursor.executemany(_with_placeholders(sql), rows)
+
+    @contextmanager
+    def _time_limit(self) -> Iterator[None]:
+        # `statement_timeout` is up to the server, and TCP's keepalives are answered by its kernel.
+        # Neither ends the wait for a server that hangs, so a timer cuts the connection.
+        has_expired = threading.Event()
+
+        def cut(channel: socket.socket) -> None:
+            has_expired.set()
+            with suppress(OSError):
+                channel.shutdown(socket.SHUT_RDWR)
+
+        with socket.socket(fileno=socket.dup(self.connection.fileno())) as channel:
+            timer = threading.Timer(self.timeout, cut, [channel])
+            timer.start()
+            try:
+                yield
+            except psycopg.OperationalError:
+                if has_expired.is_set():
+                    raise TimeoutError(f"no answer within {self.timeout:g} s") from None
+                raise
+            finally:
+                timer.cancel()
+                timer.join()
+
+
+def _with_placeholders(sql: str) -> bytes:
+    return sql.replace("%", "%%").replace("?", "%s").encode()
+
+
+class Connections:
+    """The connections to one database, which are opened when they are needed. Thread-safe.
+
+    psycopg's own pool is not used, because it makes callers wait while it reconnects with growing
+    delays. Here a dead database must fail at once, and be used as soon as it is back.
+    """
+
+    def __init__(self, url: str, timeout: float) -> None:
+        """Raises UsageError for an invalid URL. Does not use the network."""
+        try:
+            self._options: dict[str, Any] = conninfo_to_dict(url)
+        except (psycopg.Error, ValueError):
+            # libpq's message repeats the URL, or the part of the password that it cannot read.
+            hint = "check its query parameters; in the password, write % as %25"
+            raise UsageError("setting database_url: not a valid URL", hint=hint) from None
+        self._options.setdefault("application_name", "dpip")
+        self.timeout = timeout
+        self._idle: list[psycopg.Connection[Any]] = []
+
+    @contextmanager
+    def transaction(self, begin: str, timeout: float | None = None) -> Iterator[Transaction]:
+        """Yield a transaction that starts with the SQL in `begin`, and commit it.
+
+        `timeout` is for each statement, and for a new connection, which gets at least two seconds.
+        Raises DatabaseUnavailable; the commit may have happened all the same. Raises UsageError for
+        a value that PostgreSQL cannot store, such as text with a null character.
+        """
+        with self._errors():
+            transaction = self._begin(begin, timeout or self.timeout)
+        try:
+            with self._errors():
+                yield transaction
+                transaction.execute("COMMIT")
+        except BaseException:
+            transaction.connection.close()  # which rolls back, and waits for nothing
+            raise
+        if len(self._idle) < MAX_IDLE:
+            self._idle.append(transaction.connection)
+        else:
+            transaction.connection.close()
+
+    def close(self) -> None:
+        """Close the connections that are not in use."""
+        with suppress(IndexError):
+            while True:
+                self._idle.pop().close()
+
+    def _begin(self, begin: str, timeout: float) -> Transaction:
+        def on(connection: psycopg.Connection[Any]) -> Transaction:
+            transaction = Transaction(connection, timeout)
+            try:
+                transaction.execute(begin)
+            except BaseException:
+                connection.close()
+                self.close()  # The others lead to the same server.
+                raise
+            return transaction
+
+        # An idle connection may be from before a restart of PostgreSQL.
+        with suppress(IndexError, psycopg.OperationalError):
+            return on(self._idle.pop())
+        options = {
+            "connect_timeout": math.ceil(timeout),
+            **self._options,
+            "client_encoding": "utf8",
+        }
+        # Without prepared statements, nothing outlasts a transaction, as PgBouncer requires.
+        return on(psycopg.connect(autocommit=True, prepare_threshold=None, **options))
+
+    @contextmanager
+    def _errors(self) -> Iterator[None]:
+        try:
+            yield
+        except (psycopg.DataError, psycopg.errors.ProgramLimitExceeded) as error:
+            raise UsageError(f"the database cannot store this: {self._reason(error)}") from None
+        except (psycopg.Error, TimeoutError, UnicodeError) as error:
+            message = f"the team's database is unavailable: {self._reason(error)}"
+            raise DatabaseUnavailable(message, retry_after=1) from None
+
+    def _reason(self, error: Exception) -> str:
+        # Further lines may quote a row, such as the one with the team's key.
+        reason = str(error).partition("\n")[0]
+        password = self._options.get("password")
+        return reason.replace(password, "****") if password else reason

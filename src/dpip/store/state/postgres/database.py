@@ -1,0 +1,569 @@
+"""A team's database as one server sees it. The package's docstring explains the design."""
+
+from __future__ import annotations
+
+import logging
+import marshal
+import secrets
+import socket
+import sqlite3
+import tempfile
+import threading
+import time
+from contextlib import contextmanager, suppress
+from typing import IO, TYPE_CHECKING
+
+from psycopg.errors import UndefinedTable
+
+from dpip.base.system.databases import columns, keep_copy, open_existing
+from dpip.home import disk_errors
+from dpip.store.sqlite import from_sqlite
+from dpip.store.state import lost_changes
+from dpip.store.state.postgres import checks, schema, watermarks, witness
+from dpip.store.state.postgres.connections import Connections
+from dpip.store.state.postgres.markers import Marker, Markers
+from dpip.store.state.postgres.model import (
+    LEASE,
+    DatabaseBehind,
+    DatabaseIncomplete,
+    DatabaseUnavailable,
+    Position,
+    WrongDatabase,
+    bucket_location,
+    check_database,
+    incomplete,
+)
+from dpip.store.state.postgres.witness import Witness
+from dpip.store.state.schema import FORMAT
+from dpip.store.state.sql import insert_into
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from contextlib import AbstractContextManager
+
+    from dpip.home import Home
+    from dpip.settings import Settings
+    from dpip.store.state.postgres.connections import Transaction
+    from dpip.store.state.sql import SqlConnection
+
+log = logging.getLogger(__name__)
+POLL_INTERVAL = 0.05
+"""Seconds between a writer's looks at the watermarks that it waits for."""
+_READ = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"
+# A server that hangs in a transaction must not keep the lock. And a commit must wait for the disk,
+# even where the default is not to; stricter settings stay as they are.
+WRITE = """
+BEGIN ISOLATION LEVEL READ COMMITTED;
+SET LOCAL idle_in_transaction_session_timeout = {milliseconds:.0f};
+SET LOCAL lock_timeout = {milliseconds:.0f};
+SELECT set_config('synchronous_commit', 'on', true)
+  WHERE current_setting('synchronous_commit')='off'
+"""
+_POSITION = ", ".join(Position._fields)
+_SERIALS = frozenset({"own_rules", "known_serials"})
+"""These tables only number the rules, so a server has nothing to apply when they change."""
+_INSTANCE = """
+SELECT to_regproc('dpip_note_change')::oid, to_regclass('dpip_team')::oid,
+  oid, pg_postmaster_start_time() FROM pg_database WHERE datname=current_database()
+"""
+"""Some of these change with each restore and each failover, even if no connection is lost."""
+
+
+class TeamDatabase:
+    """The database, and its cache in `state.db`. Thread-safe.
+
+    `cache` yields the connection to that. `for_node` makes writers wait for this process from its
+    first update on. Methods block, and raise DatabaseUnavailable and the errors of `cache`.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        home: Home,
+        cache: Callable[[], AbstractContextManager[sqlite3.Connection]],
+        *,
+        for_node: bool,
+    ) -> None:
+        self._for_node = for_node
+        self._connections = Connections(settings.database_url, settings.timeouts.database)
+        self._check_timeout = settings.timeouts.database_check
+        self.bucket = bucket_location(settings.archive_url)
+        self._home = home
+        self._cache = cache
+        self._updating = threading.Lock()
+        self._server_id = f"{socket.gethostname()}/{secrets.token_hex(4)}"
+        self._silent_server = settings.timeouts.silent_server
+        self._writing_watermark = threading.Lock()
+        self._watermark: Position | None = None
+        markers = Markers(settings.archive_url, settings.timeouts.object_store)
+        self.witness = Witness(markers, self._snapshot, self._locked)
+        self._witnessed: object = None
+        """The instance of the database that was last compared with the bucket."""
+        self._compared: object = None
+        """The same for the cache."""
+        self._kept_at: Position | None = None
+        """Where the database was when `_keep_later_copy` last looked into it."""
+        self.position = Position()
+        """What the cache had after the last `update_cache`."""
+        self.confirmed_at: float | None = None
+        """When this process last knew that the cache was current, in seconds since the epoch."""
+        self.failure: DatabaseUnavailable | None = None
+        """Why the last `update_cache` has failed."""
+        self.is_unresponsive = False
+        """Whether the last `update_cache` has failed only after a long wait. Until the next one
+        succeeds, changes and notes fail at once."""
+
+    def close(self) -> None:
+        """Close the connections. Writers then no longer wait for this process."""
+        if self._watermark is not None and self.failure is None:
+            # If this fails, the next writer removes the watermark.
+            with suppress(DatabaseUnavailable), self._for_watermark() as transaction:
+                watermarks.remove(transaction, self._server_id, self._watermark.change_number)
+        self._connections.close()
+
+    @contextmanager
+    def transaction(self, *, even_if_behind: bool = False) -> Iterator[Transaction]:
+        """Yield a transaction, during which no server makes another. Call `update_cache` after it.
+
+        When the context ends, every server applies the change before it answers its next request,
+        except one that has not fetched it within `Timeouts.silent_server`. After an error, the
+        change may have been made all the same. `even_if_behind` is for a change that reads nothing
+        from the cache, which may be ahead of the database then.
+        """
+        tolerated = (DatabaseBehind,) if even_if_behind else ()
+        self.require_response()
+        # Once before the lock too: after a restore, this needs a transaction of its own.
+        with suppress(*tolerated):
+            self.update_cache()
+        with self._locked() as transaction:
+            # So the caller reads the same from both, and nothing is written to a wrong database.
+            with suppress(*tolerated):
+                self.update_cache()
+            yield transaction
+            position = read_position(transaction)
+        self.witness.update_unless_down()
+        time.sleep(LEASE)
+        self._wait_for_servers(position)
+
+    @contextmanager
+    def _locked(self) -> Iterator[Transaction]:
+        with self._connections.transaction(self._begin_writing()) as transaction:
+            with self._noting_if_incomplete():
+                transaction.execute("SELECT 1 FROM dpip_team FOR UPDATE")
+                # Without its trigger, a change would reach no server.
+                checks.require_complete(transaction, read_position(transaction))
+            yield transaction
+
+    @contextmanager
+    def _snapshot(self) -> Iterator[tuple[Transaction, Position]]:
+        """Yield a transaction that reads the team's complete database, and its position."""
+        with self._cache() as cache:
+            cached, _ = read_cached_position(cache)
+        with self._connections.transaction(_READ) as transaction, self._noting_if_incomplete():
+            _read_instance(transaction)
+            current = read_position(transaction)
+            check_database(current, cached, self.bucket)
+            checks.require_complete(transaction, current)
+            yield transaction, current
+
+    @contextmanager
+    def _noting_if_incomplete(self) -> Iterator[None]:
+        try:
+            with _missing_tables_as_incomplete():
+                yield
+        except DatabaseIncomplete:
+            self._witnessed = None  # Each `update_cache` now looks again, and fails too.
+            raise
+
+    def _wait_for_servers(self, position: Position) -> None:
+        # Only the pauses count: while the database is slow to answer, no server is to blame.
+        waited = 0.0
+        while True:
+            with self._connections.transaction(_READ) as transaction:
+                # After a failover to a lagging replica, all servers would merely seem to be slow.
+                if not witness.has_change(transaction, position):
+                    message = "the team's database has lost this change, probably in a failover"
+                    raise DatabaseUnavailable(message, retry_after=1)
+                behind = watermarks.below(transaction, position.change_number)
+            if not behind:
+                return
+            if waited >= self._silent_server:
+                break
+            time.sleep(POLL_INTERVAL)
+            waited += POLL_INTERVAL
+        # A lost server must not stop the team. If it comes back, it writes a new watermark.
+        with self.for_notes() as transaction:
+            for server_id, number in behind.items():
+                watermarks.remove(transaction, server_id, number)
+                log.warning(
+                    "the server %s has not fetched this change; it may have crashed, or be cut off"
+                    " from the database",
+                    server_id,
+                )
+
+    def write_watermark(self) -> None:
+        """Tell writers which changes the cache has, unless they know it already."""
+        with self._writing_watermark:
+            if (position := self.position) != self._watermark:
+                with self._for_watermark() as transaction:
+                    watermarks.write(transaction, self._server_id, position.change_number)
+                self._watermark = position
+
+    def _for_watermark(self) -> AbstractContextManager[Transaction]:
+        # With the short limit, a server can try again before writers give up on it.
+        return self._connections.transaction(self._begin_writing(), self._check_timeout)
+
+    def for_notes(self) -> AbstractContextManager[Transaction]:
+        """Return a transaction without the lock, for the table `notes`."""
+        self.require_response()
+        if self.failure is not None:
+            self.update_cache()
+        return self._connections.transaction(self._begin_writing())
+
+    def update_cache(self) -> None:
+        """Fetch what has changed. If nothing has, that takes two small queries."""
+        was_unresponsive = self.is_unresponsive
+        with self._updating:
+            if not was_unresponsive:
+                # The thread before this one may just have waited in vain.
+                self.require_response()
+            began = time.monotonic()
+            try:
+                self._update()
+                if self._for_node and (self.confirmed_at is None or self.failure is not None):
+                    # A new server has no watermark, and after an outage a writer or a failover may
+                    # have removed it. Nobody waits for such a server, so it looks once more after
+                    # writing one. A database that is read-only must not stop it.
+                    self._watermark = None
+                    with suppress(DatabaseUnavailable):
+                        self.write_watermark()
+                    self._update()
+            except DatabaseUnavailable as error:
+                self.failure = error
+                # These two are answers of the database; a wait before them was for the bucket.
+                has_answered = isinstance(error, (DatabaseBehind, DatabaseIncomplete))
+                is_slow = time.monotonic() - began >= self._check_timeout
+                self.is_unresponsive = is_slow and not has_answered
+                raise
+            self.is_unresponsive = False
+            self.failure = None
+            self.confirmed_at = time.time()
+
+    def require_response(self) -> None:
+        """Fail at once while the database hangs, or waiting requests would use up all threads."""
+        if self.is_unresponsive and (failure := self.failure) is not None:
+            raise DatabaseUnavailable(failure.message, retry_after=1)
+
+    def check_copy(self) -> list[str]:
+        """Compare all rows of the cache with the database, and that with the bucket.
+
+        Returns the tables that differed, which have been fetched again.
+        """
+        self.require_response()
+        self.update_cache()
+        self.witness.update(is_thorough=True)
+        differing = None
+        while differing is None:
+            self.update_cache()
+            # Without the lock of `update_cache`, for which requests would wait.
+            with self._snapshot() as (transaction, current):
+                differing = self._differing_tables(transaction, current)
+        if differing:
+            self._compared = object()  # No instance is equal to this.
+            self.update_cache()
+        return differing
+
+    def require_whole_copy(self) -> None:
+        """Check the cache without the database: raise WrongDatabase if its marker has more rows."""
+        with self._cache() as cache:
+            own = Marker.of(read_cached_position(cache)[0], checks.count_rows(cache))
+        if self.witness.knows_of_more_rows(own):
+            raise WrongDatabase(
+                "this server's copy of the team's database is incomplete",
+                hint="run this on another server, or run `dpip node restore FILE`",
+            )
+
+    def _begin_writing(self) -> str:
+        return WRITE.format(milliseconds=self._connections.timeout * 1000)
+
+    def _update(self) -> None:
+        while not self._try_update():
+            pass
+
+    def _try_update(self) -> bool:
+        """Bring the cache up to date; return False if that has to be tried again."""
+        with self._cache() as cache:
+            cached, rules_number = read_cached_position(cache)
+        # The short limit is for a server whose requests wait for this, and could do without it.
+        is_urgent = self.confirmed_at is not None and not self.is_unresponsive
+        timeout = self._check_timeout if is_urgent else self._connections.timeout
+        with self._connections.transaction(_READ, timeout) as transaction:
+            instance = _read_instance(transaction)
+            current = read_position(transaction)
+        check_database(current, cached, self.bucket)
+        if current.format != FORMAT.version:
+            self._upgrade()
+            return False
+        if not self._for_node and self._compared is None:
+            # Commands open the state often, so they rely on the checks of the servers.
+            self._compared = instance
+            self._witnessed = instance if cached == current else None
+        if self._witnessed != instance:
+            # Before anything is fetched, so that no name is public even for a moment.
+            self.witness.update(is_thorough=True)
+            self._witnessed = instance
+            self._watermark = None  # A restore brings back the watermarks of its dump.
+            return False
+        if cached != current or self._compared != instance:
+            if (fetched := self._try_to_fetch(instance, cached, rules_number)) is None:
+                return False
+            current = fetched
+        if current != self.position:
+            with suppress(OSError):
+                self._home.cache_mark.touch()
+        self.position = current
+        return True
+
+    def _try_to_fetch(
+        self, instance: object, cached: Position, rules_number: int
+    ) -> Position | None:
+        """Fetch what the cache lacks or has wrong. Return its position, or None to try again."""
+        with tempfile.SpooledTemporaryFile(2**24, dir=str(self._home.root)) as fetched:
+            with self._snapshot() as (transaction, current):
+                if _read_instance(transaction) != instance:
+                    return None
+                is_behind = _is_behind(transaction, current, cached, rules_number)
+                if cached == current:
+                    if (differing := self._differing_tables(transaction, current)) is None:
+                        return None
+                    changed, is_replaced = dict.fromkeys(differing, 0), bool(differing)
+                elif is_behind or cached.database_id != current.database_id:
+                    changed = dict.fromkeys(schema.CACHED_TABLES, 0)
+                    is_replaced = bool(cached.database_id)
+                else:
+                    changed, is_replaced = _changed_tables(transaction, cached, current), False
+                if is_replaced and not self._may_replace(transaction, cached, is_behind=is_behind):
+                    return None
+                # The cache is not locked meanwhile, because the event loop reads tokens from it.
+                for table, after in changed.items():
+                    self._fetch(transaction, table, after, fetched)
+            if changed.keys() - _SERIALS:
+                rules_number = current.change_number
+            if changed and not self._store(
+                fetched, cached, current, rules_number, is_replaced=is_replaced
+            ):
+                return None
+        if cached == current or changed == dict.fromkeys(schema.CACHED_TABLES, 0):
+            self._compared = instance
+        # Rows can be compared only at the same position, so that takes another round.
+        return current if self._compared == instance else None
+
+    def _differing_tables(self, database: SqlConnection, current: Position) -> list[str] | None:
+        """Return `checks.differing_tables`; None if the cache is at another position."""
+        try:
+            # With a connection of its own, because the event loop reads tokens from the other.
+            with open_existing(self._home.state) as copy:
+                copy.execute("BEGIN")
+                is_current = read_cached_position(copy)[0] == current
+                return checks.differing_tables(database, copy) if is_current else None
+        except sqlite3.Error as error:
+            raise from_sqlite(error, self._home.state) from None
+
+    def _may_replace(self, database: SqlConnection, cached: Position, *, is_behind: bool) -> bool:
+        """Let the cache testify before it is replaced. Returns False if the database has changed.
+
+        Raises DatabaseBehind until the owner has given up the changes that only the cache has.
+        """
+        current, confirmed_at = read_position(database), time.time()
+        with suppress(OSError):
+            confirmed_at = self._home.cache_mark.stat().st_mtime
+        if not witness.has_merged(database, cached):
+            with self._cache() as cache:
+                testimony = witness.testimony_of(cache, confirmed_at)
+            if self.witness.merge(current, cached, testimony, is_loss=is_behind):
+                self.witness.update_unless_down()
+                return False
+        if is_behind and witness.is_waiting_since(database, confirmed_at):
+            self._keep_later_copy(database, cached, current)
+            # Such a copy is not older than the database, so even a restarted server may use it.
+            self.confirmed_at = self.confirmed_at or confirmed_at
+            raise DatabaseBehind(
+                "the database has gone back in time: it lacks changes that this server has"
+            )
+        return True
+
+    def _keep_later_copy(
+        self, database: SqlConnection, cached: Position, current: Position
+    ) -> None:
+        """Add to a cache that is ahead what it must not lack: private names, and what is lost.
+
+        New servers follow the restored database meanwhile, and may accept an upload of a new name.
+        """
+        if self._kept_at == current:
+            return
+        names = witness.testimony_of(database, time.time())
+        with tempfile.SpooledTemporaryFile(2**24, dir=str(self._home.root)) as fetched:
+            for table in ("team_recovery", "lost_changes"):
+                self._fetch(database, table, 0, fetched)
+            with self._changing_cache(cached) as cache:
+                if cache is not None:
+                    own = witness.testimony_of(cache, names.issued_at)
+                    lost_changes.take_back_names(cache, names, own, "the restored database")
+                    _run_statements(cache, fetched)
+                    _renew_copy_id(cache)
+        self._kept_at = current
+
+    def _upgrade(self) -> None:
+        with self._locked() as transaction:
+            # Another server may be doing the same.
+            schema.upgrade(transaction, read_position(transaction).format)
+
+    def _fetch(self, database: SqlConnection, table: str, after: int, into: IO[bytes]) -> None:
+        """Write statements for the cache to a file: the rows after a change, or all for 0."""
+        with self._cache() as cache:
+            names = columns(cache, table)
+        replace = insert_into(table, names).replace("INSERT", "REPLACE", 1)
+
+        def write(statement: str, rows: list[tuple[object, ...]]) -> None:
+            with disk_errors(self._home.root):
+                marshal.dump((statement, rows), into)
+
+        if not after:
+            write(f"DELETE FROM {table}", [()])
+        for rows in checks.batches(database, table, [f'"{name}"' for name in names], after):
+            write(replace, rows)
+
+    @contextmanager
+    def _changing_cache(self, cached: Position) -> Iterator[sqlite3.Connection | None]:
+        """Yield a transaction of the cache; None if another process has updated that since."""
+        with disk_errors(self._home.root), self._cache() as cache, cache:
+            cache.execute("BEGIN IMMEDIATE")
+            yield cache if read_cached_position(cache)[0] == cached else None
+
+    def _store(
+        self,
+        fetched: IO[bytes],
+        cached: Position,
+        current: Position,
+        rules_number: int,
+        *,
+        is_replaced: bool,
+    ) -> bool:
+        """Run the statements of `_fetch`, unless another process has updated the cache since."""
+        with self._changing_cache(cached) as cache:
+            if cache is None:
+                return False
+            if is_replaced:
+                # The database may be from a backup, and this the last trace of later changes.
+                earlier = self._home.state.with_suffix(f".before-{secrets.token_hex(4)}.db")
+                keep_copy(self._home.state, earlier)
+                log.warning(
+                    "this server's copy differed from the team's database, and was replaced; the"
+                    " earlier one is in %s",
+                    earlier,
+                )
+                _renew_copy_id(cache)
+            _run_statements(cache, fetched)
+            write_cached_position(cache, current, rules_number)
+        return True
+
+
+def _run_statements(cache: SqlConnection, fetched: IO[bytes]) -> None:
+    fetched.seek(0)
+    with suppress(EOFError):
+        while True:
+            cache.executemany(*marshal.load(fetched))
+
+
+def _renew_copy_id(cache: SqlConnection) -> None:
+    """Change `State.copy_id`, so that a node of this home applies all rules again."""
+    statement = "REPLACE INTO notes (kind, subject, at, body) VALUES ('copy', 'id', ?, ?)"
+    cache.execute(statement, (time.time(), secrets.token_hex(8)))
+
+
+def _read_instance(database: SqlConnection) -> object:
+    """Return a value that changes with each restore. Raises WrongDatabase for an empty database."""
+    row = database.execute(_INSTANCE).fetchone()
+    # The function is the first thing that a restore creates, and the last that `--clean` drops.
+    if row[:2] == (None, None):
+        raise WrongDatabase(
+            "the database has no team",
+            hint="check the setting database_url. If the team is new or the database was lost,"
+            " run `dpip node migrate` on a server that still has its data directory, or run"
+            " `dpip node restore FILE`",
+        )
+    return row
+
+
+def read_position(database: SqlConnection) -> Position:
+    """Return the position of a database. Raises DatabaseIncomplete and WrongDatabase."""
+    last_change = "SELECT * FROM dpip_changes ORDER BY change_number DESC LIMIT 1"
+    with _missing_tables_as_incomplete():
+        query = f"SELECT {_POSITION} FROM dpip_team, ({last_change}) AS last_change"
+        row = database.execute(query).fetchone()
+    if row is None:
+        raise incomplete("the table dpip_team or dpip_changes is empty")
+    position = Position(*row)
+    if position.format > FORMAT.version:
+        raise WrongDatabase(
+            f"the database has format {position.format}, but this release reads formats up to"
+            f" {FORMAT.version} only",
+            hint="update dpip on this server",
+        )
+    return position
+
+
+def read_cached_position(cache: SqlConnection) -> tuple[Position, int]:
+    """Return the position of a cache, and its `rules_number`.
+
+    That is the `change_number` at which it last got anything but a new serial for the rules.
+    """
+    row = cache.execute(f"SELECT {_POSITION}, rules_number FROM cached_database").fetchone()
+    return (Position(*row[:-1]), row[-1]) if row else (Position(), 0)
+
+
+def write_cached_position(cache: SqlConnection, position: Position, rules_number: int) -> None:
+    """Record what a cache has. From the first call on, a `state.db` is only a cache."""
+    cache.execute("DELETE FROM cached_database")
+    statement = insert_into("cached_database", [*Position._fields, "rules_number"])
+    cache.execute(statement, (*position, rules_number))
+
+
+def _changed_tables(database: SqlConnection, cached: Position, current: Position) -> dict[str, int]:
+    """Return the tables to fetch, each with the change after which its rows are new; 0 for all."""
+    if cached.format != current.format:
+        return dict.fromkeys(schema.CACHED_TABLES, 0)
+    rows = database.execute(
+        "SELECT table_name, bool_or(is_deletion) FROM dpip_changes WHERE change_number>?"
+        " GROUP BY table_name",
+        (cached.change_number,),
+    )
+    # Rows are deleted only from small tables, such as `tokens`, so those are fetched whole.
+    return {
+        table: 0 if has_deletion else cached.change_number
+        for table, has_deletion in rows.fetchall()
+        if table in schema.CACHED_TABLES
+    }
+
+
+def _is_behind(
+    database: SqlConnection, current: Position, cached: Position, rules_number: int
+) -> bool:
+    """Return whether a database lacks changes that the cache has.
+
+    One from `dpip node restore` does not count, because there the owner has chosen the backup.
+    """
+    if cached.database_id == current.database_id:
+        # PostgreSQL may have been restored, or have failed over to a lagging replica.
+        return not witness.has_change(database, cached)
+    # `dpip node migrate` may have run in a home that has not been used for months.
+    copied_until = witness.copied_until(database, cached.database_id)
+    return copied_until is not None and copied_until < rules_number
+
+
+@contextmanager
+def _missing_tables_as_incomplete() -> Iterator[None]:
+    try:
+        yield
+    except UndefinedTable:
+        raise incomplete("a table is missing") from None
