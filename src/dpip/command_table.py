@@ -185,7 +185,7 @@ def node_builder() -> Callable[[Settings, Launch], Node]:
 
 def rules_in_force(settings: Settings) -> RulesInForce:
     """Return the kinds of rules that a home has, which decide whether a tool may miss the node."""
-    from dpip.features.guard import in_force
+    from dpip.features.guard.policy import in_force
 
     return in_force.rules_in_force(settings)
 
@@ -201,7 +201,7 @@ def node_checks(settings: Settings) -> list[Callable[[Settings, RunningNode], No
 
 def steps_around_tool() -> list[Callable[[ToolRun], AbstractContextManager[None]]]:
     """Return the context managers in which a tool runs, the outermost first."""
-    from dpip.features.guard.tool_runs import guarded_run
+    from dpip.features.guard.copies.tool_runs import guarded_run
 
     return [guarded_run]
 

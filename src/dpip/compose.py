@@ -14,8 +14,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from dpip.features.guard.release_rules import GuardRules
 from dpip.features.guard.service import GuardService
+from dpip.features.guard.serving.release_rules import GuardRules
 from dpip.features.mirror.layer import MirrorExplainer, MirrorLayer
 from dpip.features.mirror.operations import NodeSync
 from dpip.features.peers.discovery.koi import PeerGraph

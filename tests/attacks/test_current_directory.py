@@ -14,8 +14,8 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.base.http.credentials import Credentials, basic
 from dpip.client.command.uv_caches import KnownCache
-from dpip.features.guard.copies import Copy, Fault, Judgement
-from dpip.features.guard.uv_cache import UvCache
+from dpip.features.guard.copies.copies import Copy, Fault, Judgement
+from dpip.features.guard.copies.uv_cache import UvCache
 
 
 @pytest.mark.process

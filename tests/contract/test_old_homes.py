@@ -22,7 +22,7 @@ from tests.simple.fixture_index import wheel
 from dpip import command_table
 from dpip.cli.arguments import subcommands
 from dpip.cli.command_tree import all_parsers
-from dpip.features.guard.store import RuleLog
+from dpip.features.guard.policy.store import RuleLog
 from dpip.features.peers.events.trust import BlockedNodes
 from dpip.features.private.packages import PrivatePackages
 from dpip.store.backup import restore

@@ -12,8 +12,8 @@ from tests.features.peers.own_index import PrivateNames
 
 from dpip.base.errors import UsageError
 from dpip.base.quantities import parse_duration
-from dpip.features.guard import events as rule_events
-from dpip.features.guard.osv import decode_advisory
+from dpip.features.guard.feeds.osv import decode_advisory
+from dpip.features.guard.policy import events as rule_events
 from dpip.features.guard.rules import (
     DAY,
     Action,

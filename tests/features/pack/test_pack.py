@@ -24,7 +24,7 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.__main__ import main
-from dpip.features.guard.environments import installed
+from dpip.features.guard.copies.environments import installed
 from dpip.installer import places
 from dpip.resolver.markers.environment import current_target
 from dpip.settings import find_home

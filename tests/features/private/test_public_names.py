@@ -15,7 +15,7 @@ from tests.node import nodes
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.base.errors import UsageError
-from dpip.features.guard.copies import Copy, Fault
+from dpip.features.guard.copies.copies import Copy, Fault
 from dpip.features.guard.rules import Action, Subject
 from dpip.features.private import changes
 from dpip.features.private.packages import PrivatePackages

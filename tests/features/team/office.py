@@ -21,8 +21,8 @@ from tests.timeouts import patient
 from dpip.__main__ import main
 from dpip.base.invitation import Invitation
 from dpip.compose import CompleteNode, build
+from dpip.features.guard.policy.store import RuleLog
 from dpip.features.guard.rules import Action, RuleEntry, Subject
-from dpip.features.guard.store import RuleLog
 from dpip.features.private.packages import PrivatePackages
 from dpip.node.http.server import serve
 from dpip.settings import Settings

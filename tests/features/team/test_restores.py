@@ -21,8 +21,8 @@ from tests.store.state.test_shared_state import secondary_of
 from tests.timeouts import patient
 
 from dpip.base.invitation import Invitation
+from dpip.features.guard.policy.store import team_rules
 from dpip.features.guard.rules import Action, RuleEntry, Subject
-from dpip.features.guard.store import team_rules
 from dpip.features.guard.team_rules import SignedReceipt, encode_rules
 from dpip.features.team import receipts, recovery
 from dpip.features.team.client import TeamClient, TeamError

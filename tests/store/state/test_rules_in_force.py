@@ -9,7 +9,7 @@ import pytest
 from tests.node.nodes import dpip, node
 
 from dpip import settings
-from dpip.features.guard.in_force import rules_in_force
+from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.home import Home
 from dpip.store.state.rules_in_force import RulesInForce
 

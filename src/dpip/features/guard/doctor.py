@@ -11,12 +11,12 @@ from dpip.cli.additions import DoctorReport
 from dpip.client import control
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.uv_caches import caches_of_command, known_caches, remember_caches
-from dpip.features.guard.copies import Fault, NodeJudge
-from dpip.features.guard.environments import remember_environments, used_environments
+from dpip.features.guard.copies.copies import Fault, NodeJudge
+from dpip.features.guard.copies.environments import remember_environments, used_environments
+from dpip.features.guard.copies.installs import copies_in
+from dpip.features.guard.copies.uv_cache import UvCache, urls_in
 from dpip.features.guard.guarantees import GAPS_HINT, gap_lines, gaps
-from dpip.features.guard.in_force import rules_in_force
-from dpip.features.guard.installs import copies_in
-from dpip.features.guard.uv_cache import UvCache, urls_in
+from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.ipc.admin import Admin
 
 if TYPE_CHECKING:

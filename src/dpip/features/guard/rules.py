@@ -41,7 +41,7 @@ from dpip.simple.names import normalize
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from dpip.features.guard.osv import Advisory
+    from dpip.features.guard.feeds.osv import Advisory
     from dpip.simple.model import Project
     from dpip.store.quarantine import Quarantine
 

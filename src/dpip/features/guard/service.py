@@ -15,13 +15,15 @@ from prometheus_client.core import GaugeMetricFamily
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
 from dpip.base.system.processes import start_time
-from dpip.features.guard.advisories import NoOsvData
 from dpip.features.guard.alarms import ALARMS
-from dpip.features.guard.copies import Copy
-from dpip.features.guard.events import SignedRuleEvents
-from dpip.features.guard.feeds import local_place
-from dpip.features.guard.judge import RulesJudge
-from dpip.features.guard.policy import ClientActivity
+from dpip.features.guard.copies.copies import Copy
+from dpip.features.guard.copies.judge import RulesJudge
+from dpip.features.guard.copies.uv_sweeper import UvSweeper
+from dpip.features.guard.feeds.advisories import NoOsvData
+from dpip.features.guard.feeds.feeds import local_place
+from dpip.features.guard.policy.events import SignedRuleEvents
+from dpip.features.guard.policy.policy import ClientActivity
+from dpip.features.guard.policy.store import add_ruling
 from dpip.features.guard.rules import (
     WITHHELD,
     Action,
@@ -32,9 +34,7 @@ from dpip.features.guard.rules import (
     short_line,
     version_of,
 )
-from dpip.features.guard.store import add_ruling
 from dpip.features.guard.team_downloads import TeamDownloads
-from dpip.features.guard.uv_sweeper import UvSweeper
 from dpip.features.guard.watch import Holding, Watch
 from dpip.node.explainer import Explainer, Refusal
 from dpip.node.page_explanation import explain_page
@@ -46,9 +46,9 @@ from koinode.errors import UnreadableState
 if TYPE_CHECKING:
     from prometheus_client import Metric
 
-    from dpip.features.guard.copies import Judgement, Suspects
-    from dpip.features.guard.release_rules import GuardRules
+    from dpip.features.guard.copies.copies import Judgement, Suspects
     from dpip.features.guard.rules import Notice
+    from dpip.features.guard.serving.release_rules import GuardRules
     from dpip.features.peers.koi_node import KoiConnection
     from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore

@@ -10,7 +10,7 @@ import contextlib
 import time
 from typing import TYPE_CHECKING
 
-from dpip.features.guard.policy import MAX_REMEMBERED
+from dpip.features.guard.policy.policy import MAX_REMEMBERED
 from dpip.features.guard.rules import DAY, Subject, short_line, version_of
 from dpip.simple.names import project_from_filename
 from dpip.store.state.notes import Note, Notes

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from dpip.features.guard.osv import Advisory
+from dpip.features.guard.feeds.osv import Advisory
 from dpip.features.guard.rules import RuleEntry
 from dpip.store.quarantine import Quarantine
 

@@ -16,17 +16,17 @@ import msgspec
 
 from dpip.base.errors import UsageError
 from dpip.features.guard.alarms import age_unknown, malware_served
-from dpip.features.guard.environments import installations
-from dpip.features.guard.quarantines import describe_quarantine
+from dpip.features.guard.copies.environments import installations
+from dpip.features.guard.policy.quarantines import describe_quarantine
+from dpip.features.guard.policy.store import GuardHistory
 from dpip.features.guard.rules import DAY, WITHHELD, NoticeKind, Subject, listed_files, version_of
-from dpip.features.guard.store import GuardHistory
 from dpip.simple.routing import project_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
 
-    from dpip.features.guard.catalogs import Guards
-    from dpip.features.guard.policy import ClientActivity, Guard
+    from dpip.features.guard.policy.catalogs import Guards
+    from dpip.features.guard.policy.policy import ClientActivity, Guard
     from dpip.features.guard.rules import Notice
     from dpip.features.guard.team_downloads import TeamDownloads
     from dpip.node.page_explanation import FileOutcome, PageExplanation

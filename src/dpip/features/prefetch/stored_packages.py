@@ -30,8 +30,8 @@ from dpip.base.invitation import Invitation
 from dpip.client import control
 from dpip.client.command.named_files import as_requested
 from dpip.client.command.project_indexes import MAX_INDEXES
-from dpip.features.guard.catalogs import Guards
-from dpip.features.guard.policy import Guard, GuardPolicy
+from dpip.features.guard.policy.catalogs import Guards
+from dpip.features.guard.policy.policy import Guard, GuardPolicy
 from dpip.features.guard.rules import NoticeKind
 from dpip.features.prefetch.build_needs import BUILD_FILES, BuildNeeds, build_needs
 from dpip.home import Home

@@ -30,7 +30,7 @@ from dpip.base.http.pip_config import (
 from dpip.base.http.urls import index_root, local_path, without_credentials
 from dpip.cache.upstream_index import upstream_of
 from dpip.client.environments.target_environment import target_python
-from dpip.features.guard.in_force import rules_in_force
+from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.home import Home
 from dpip.ipc.process import read_record
 from dpip.resolver import BuildOptions, IndexConfig, ProxyKind

@@ -13,7 +13,7 @@ import msgspec
 
 from dpip import __version__
 from dpip.base.units import counted, format_size
-from dpip.features.guard.summary import RuleSummary  # noqa: TC001 - msgspec reads the type
+from dpip.features.guard.policy.summary import RuleSummary  # noqa: TC001 - msgspec reads the type
 from dpip.features.team.protocol import MemberReport
 from dpip.features.team.recovery import Recovery  # noqa: TC001 - msgspec reads the type
 

@@ -23,7 +23,7 @@ from dpip.store.state.owner_log import LoggedStep, Step
 from dpip.store.state.restores import RESUME_HINT, WAITING
 
 if TYPE_CHECKING:
-    from dpip.features.guard.policy import GuardPolicy
+    from dpip.features.guard.policy.policy import GuardPolicy
     from dpip.features.team.receipts import Receipt
     from dpip.settings import Settings
     from dpip.store.databases import Databases

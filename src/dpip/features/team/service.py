@@ -15,8 +15,8 @@ from dpip.base.errors import DiskFull, DpipError
 from dpip.base.handlers.requests import POST
 from dpip.base.invitation import Invitation
 from dpip.cache.pages.freshness import FreshnessPolicy
+from dpip.features.guard.policy.summary import RuleSummary
 from dpip.features.guard.rules import Subject, short_line
-from dpip.features.guard.summary import RuleSummary
 from dpip.features.private.packages import PrivatePackages, file_row, format_time
 from dpip.features.team import protocol, recovery
 from dpip.features.team.client import TeamClient

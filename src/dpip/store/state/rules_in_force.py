@@ -1,7 +1,8 @@
 """The one answer to "has this home rules?": which kinds are in force, and what follows from them.
 
-A command reads them from the home (`features/guard/in_force.py`), and a running node knows its own
-(`Index.rules_in_force`). Callers ask the result for a property, and do not list kinds themselves.
+A command reads them from the home (`features/guard/policy/in_force.py`), and a running node knows
+its own (`Index.rules_in_force`). Callers ask the result for a property, and do not list kinds
+themselves.
 
 A new shell has to know the answer even after dpip was uninstalled, so `mark_for_shells` keeps it in
 a file, which `client/setup/shell_check.py` reads (decision 60).

@@ -23,6 +23,7 @@ from dpip.base.units import moment
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import print_result
 from dpip.client import changes
+from dpip.features.guard.policy.store import RuleLog, add_ruling
 from dpip.features.guard.rules import (
     MAX_REASON,
     Action,
@@ -31,7 +32,6 @@ from dpip.features.guard.rules import (
     issuer_name,
     short_line,
 )
-from dpip.features.guard.store import RuleLog, add_ruling
 from dpip.home import Home
 from dpip.ipc.admin import Admin
 from dpip.store.databases import Databases

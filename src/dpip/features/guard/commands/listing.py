@@ -10,9 +10,9 @@ from dpip import settings
 from dpip.base.units import moment
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
-from dpip.features.guard.policy import GuardPolicy, describe
-from dpip.features.guard.quarantines import describe_quarantine, quarantine_as_json
-from dpip.features.guard.summary import RuleSummary
+from dpip.features.guard.policy.policy import GuardPolicy, describe
+from dpip.features.guard.policy.quarantines import describe_quarantine, quarantine_as_json
+from dpip.features.guard.policy.summary import RuleSummary
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:

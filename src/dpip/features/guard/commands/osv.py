@@ -12,8 +12,8 @@ from dpip.base.http.urls import without_credentials
 from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
-from dpip.features.guard import feeds
-from dpip.features.guard.advisories import NoOsvData
+from dpip.features.guard.feeds import feeds
+from dpip.features.guard.feeds.advisories import NoOsvData
 from dpip.home import Home
 from dpip.ipc.admin import Admin
 from dpip.store.state.state import State

@@ -15,7 +15,7 @@ from dpip.base.units import moment
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
-from dpip.features.guard.environments import remember_environments, used_environments
+from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.rules import Subject, short_line
 from dpip.installer.places import cache as launcher_cache
 from dpip.ipc.admin import Admin

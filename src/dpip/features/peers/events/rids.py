@@ -2,7 +2,7 @@
 
 `orn:pypi.project:<name>`, `orn:pypi.file:<name>/<filename>` and `orn:ipns.name:<k51…>`. Names must
 be normalized (PEP 503), so that a project has only one RID. For signed rules see
-`features/guard/events.py`.
+`features/guard/policy/events.py`.
 """
 
 from __future__ import annotations

@@ -76,7 +76,8 @@ class Trust:
         if isinstance(rid, PypiSignedRule):
             if rid.is_private:
                 return TrustDecision.IGNORE
-            # Any peer may pass it on: `features/guard/events.py` checks its issuer's signature.
+            # Any peer may pass it on: `features/guard/policy/events.py` checks its issuer's
+            # signature.
             issuer = KoiNetNode("issuer", rid.issuer) if rid.issuer in self.nodes else None
             return (
                 TrustDecision.IGNORE

@@ -15,7 +15,7 @@ import msgspec
 
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
-from dpip.features.guard.osv import Advisory  # noqa: TC001 - msgspec reads the type
+from dpip.features.guard.feeds.osv import Advisory  # noqa: TC001 - msgspec reads the type
 from dpip.home import Home
 from dpip.store import team_config
 

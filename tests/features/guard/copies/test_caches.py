@@ -21,10 +21,10 @@ from tests.waiting import until
 
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.uv_caches import KnownCache, caches_of_command, remember_caches
-from dpip.features.guard.copies import Copy, Fault, Judgement, installed_copy
-from dpip.features.guard.environments import used_environments
-from dpip.features.guard.installs import Installs, reused_environments
-from dpip.features.guard.uv_cache import UvCache, UvCacheNotCleaned
+from dpip.features.guard.copies.copies import Copy, Fault, Judgement, installed_copy
+from dpip.features.guard.copies.environments import used_environments
+from dpip.features.guard.copies.installs import Installs, reused_environments
+from dpip.features.guard.copies.uv_cache import UvCache, UvCacheNotCleaned
 
 # ruff: noqa: F811 - the fixtures above
 SCRIPT = "# /// script\n# dependencies = ['{}']\n# ///\nprint('ran')\n"

@@ -46,6 +46,6 @@ def _withholds_releases(settings: Settings) -> bool:
     with closing(State(settings.home)) as state:
         if not (state.has_rule_entries() or state.has_team()):
             return False
-        from dpip.features.guard.policy import GuardPolicy  # noqa: PLC0415 - slow, rarely needed
+        from dpip.features.guard.policy.policy import GuardPolicy  # noqa: PLC0415 - slow, rarely needed
 
         return GuardPolicy(settings, state).has_rules

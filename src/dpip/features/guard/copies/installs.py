@@ -20,8 +20,8 @@ from dpip.base.http.pip_config import settings_on
 from dpip.base.system.programs import find_program
 from dpip.client.command.command_files import read_files
 from dpip.client.command.lock_files import packages_in
-from dpip.features.guard.copies import archive_copy, beginning, installed_copy
-from dpip.features.guard.environments import installed, used_environments
+from dpip.features.guard.copies.copies import archive_copy, beginning, installed_copy
+from dpip.features.guard.copies.environments import installed, used_environments
 from dpip.simple.names import normalize, project_from_filename
 from dpip.tools import option_values
 from dpip.tools.files import table
@@ -31,8 +31,8 @@ from dpip.tools.uv_settings import possible_settings
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-    from dpip.features.guard.copies import Copy
-    from dpip.features.guard.uv_cache import UvCache
+    from dpip.features.guard.copies.copies import Copy
+    from dpip.features.guard.copies.uv_cache import UvCache
 
 MAX_BASES = 8
 """Folders in a command against which its other arguments are resolved, as after `cd`."""

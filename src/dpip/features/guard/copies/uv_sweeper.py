@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.client.command.uv_caches import known_caches
-from dpip.features.guard.judge import RulesJudge
-from dpip.features.guard.uv_cache import UvCache
+from dpip.features.guard.copies.judge import RulesJudge
+from dpip.features.guard.copies.uv_cache import UvCache
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     from dpip.client.command.uv_caches import KnownCache
-    from dpip.features.guard.catalogs import Guards
-    from dpip.features.guard.copies import Judge
+    from dpip.features.guard.copies.copies import Judge
+    from dpip.features.guard.policy.catalogs import Guards
     from dpip.node.core import NodeCore
 
 log = logging.getLogger(__name__)

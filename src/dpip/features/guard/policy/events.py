@@ -33,7 +33,7 @@ from koinode.signing import key_id, verifies
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from dpip.features.guard.policy import GuardPolicy
+    from dpip.features.guard.policy.policy import GuardPolicy
     from koinode import RID, BundleCache, NodeInterface
     from koinode.processor.handler import StopChain
     from koinode.processor.interface import ProcessorInterface

@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import public_index
 from dpip.base.http.urls import filename_in, without_credentials
-from dpip.features.guard.copies import (
+from dpip.features.guard.copies.copies import (
     SHA256,
     SOURCE_TREE,
     Copy,
@@ -39,7 +39,7 @@ from dpip.features.guard.copies import (
     beginning,
     installed_copy,
 )
-from dpip.features.guard.environments import installed
+from dpip.features.guard.copies.environments import installed
 from dpip.features.guard.rules import Subject, short_line, version_of
 from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence
 
     from dpip.client.command.uv_caches import KnownCache
-    from dpip.features.guard.copies import Judge
+    from dpip.features.guard.copies.copies import Judge
 
 MAX_DEPTH = 8
 MAX_NOTE = 2**12

@@ -7,11 +7,11 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.features.guard.alarms import vanished
-from dpip.features.guard.catalogs import Guards
-from dpip.features.guard.pages import WithheldFiles
-from dpip.features.guard.policy import Guard, GuardPolicy
+from dpip.features.guard.policy.catalogs import Guards
+from dpip.features.guard.policy.policy import Guard, GuardPolicy
 from dpip.features.guard.rules import WITHHELD, NoticeKind, PackageBlocked
-from dpip.features.guard.serving import BlockedContent, GuardedBlockstore, GuardedFiles
+from dpip.features.guard.serving.files import BlockedContent, GuardedBlockstore, GuardedFiles
+from dpip.features.guard.serving.pages import WithheldFiles
 from dpip.node.rules import ReleaseRules
 
 if TYPE_CHECKING:

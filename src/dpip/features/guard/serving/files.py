@@ -28,7 +28,7 @@ from starlette.responses import StreamingResponse
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import client_address
 from dpip.base.handlers.responses import begun, checked_throughout, holding_back_last
-from dpip.features.guard.policy import MAX_REMEMBERED
+from dpip.features.guard.policy.policy import MAX_REMEMBERED
 from dpip.features.guard.rules import ContentBlocked, NoticeKind, version_of
 from dpip.ipfs import CID, DAG_PB, RAW
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.base.handlers.responses import Handler
-    from dpip.features.guard.policy import Guard
+    from dpip.features.guard.policy.policy import Guard
     from dpip.features.guard.rules import Notice
     from dpip.ipfs import Blockstore
     from dpip.ipfs.disk import Archives

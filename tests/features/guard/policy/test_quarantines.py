@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 from tests.faults.test_lost_cache import lose_cache
 from tests.features.guard.records import ask, command, path_of
-from tests.features.guard.test_bypasses import proxied
+from tests.features.guard.serving.test_bypasses import proxied
 from tests.features.peers.processes import filenames, page
 from tests.features.prefetch.test_prefetch import requirements
 from tests.features.team.office import BAD, Office, in_office

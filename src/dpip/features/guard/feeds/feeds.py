@@ -21,8 +21,14 @@ from dpip.base.errors import DpipError
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import local_path, without_credentials
 from dpip.base.system.files import write_atomically
-from dpip.features.guard.advisories import FeedCopy, NoOsvData, copy_of, in_database, read_copy
-from dpip.features.guard.osv import decode_advisory
+from dpip.features.guard.feeds.advisories import (
+    FeedCopy,
+    NoOsvData,
+    copy_of,
+    in_database,
+    read_copy,
+)
+from dpip.features.guard.feeds.osv import decode_advisory
 from dpip.home import Home, prepare
 from dpip.store import team_config
 

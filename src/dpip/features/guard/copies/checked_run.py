@@ -8,23 +8,23 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.features.guard.copies import Fault, NodeJudge
-from dpip.features.guard.environments import remember_environments, used_environments
-from dpip.features.guard.installs import (
+from dpip.features.guard.copies.copies import Fault, NodeJudge
+from dpip.features.guard.copies.environments import remember_environments, used_environments
+from dpip.features.guard.copies.installs import (
     Installs,
     archives_to_run,
     copies_in,
     named_environments,
     reused_environments,
 )
+from dpip.features.guard.copies.uv_cache import UvCache, urls_in
 from dpip.features.guard.rules import PackageBlocked, short_line
-from dpip.features.guard.uv_cache import UvCache, urls_in
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
 
     from dpip.client.command.uv_caches import KnownCache
-    from dpip.features.guard.copies import Judgement
+    from dpip.features.guard.copies.copies import Judgement
     from dpip.ipc.admin import Admin
 
 MAX_NAMED = 20

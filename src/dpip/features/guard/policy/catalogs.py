@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.popular_names import PROJECTS
-from dpip.features.guard.policy import Guard
+from dpip.features.guard.policy.policy import Guard
 from dpip.features.guard.rules import NoticeKind, PackageBlocked, version_of
 from dpip.simple.names import normalize
 from dpip.store.catalog.file_records import OWN_INDEX
@@ -19,7 +19,7 @@ from dpip.store.catalog.file_records import OWN_INDEX
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from dpip.features.guard.policy import QuarantineOf
+    from dpip.features.guard.policy.policy import QuarantineOf
     from dpip.features.guard.rules import Notice
 
 _ARCHIVE = re.compile(r"(?i).{,255}\.(?:whl|zip|egg|t[gbxl]z|tar(?:\.\w+)?)")

@@ -17,8 +17,8 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
 from tests.waiting import until
 
 from dpip.base.http.transport import Transport
-from dpip.features.guard import feeds
-from dpip.features.guard.advisories import Advisories, NoOsvData, copy_of
+from dpip.features.guard.feeds import feeds
+from dpip.features.guard.feeds.advisories import Advisories, NoOsvData, copy_of
 
 RECORDS = [
     record("MAL-2026-1", "demo", "3.0"),

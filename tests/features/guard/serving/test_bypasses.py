@@ -22,8 +22,8 @@ from tests.waiting import until
 
 from dpip.__main__ import main
 from dpip.client import control
+from dpip.features.guard.policy.store import RuleLog
 from dpip.features.guard.rules import Action, RuleEntry, Subject
-from dpip.features.guard.store import RuleLog
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import RelayContext
 from dpip.node.monitoring.refusals import PackageRequest

@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.units import counted, format_days, moment
-from dpip.features.guard.policy import describe
+from dpip.features.guard.policy.policy import describe
 from dpip.features.guard.rules import RuleEntry, short_line
 from dpip.simple.routing import DEFAULT_SOURCE, EXTENDED, PRIVATE, TEAM, shown_routes
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from dpip.features.guard.policy import GuardPolicy
+    from dpip.features.guard.policy.policy import GuardPolicy
 
 _SOURCES = {
     EXTENDED: "from upstream, with uploads",

@@ -19,7 +19,7 @@ from packaging.utils import InvalidWheelFilename, parse_wheel_filename
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import filename_in, index_root, location_of, origin, without_credentials
 from dpip.base.popular_names import PROJECTS
-from dpip.features.guard.copies import Fault, Judgement, Suspects
+from dpip.features.guard.copies.copies import Fault, Judgement, Suspects
 from dpip.features.guard.rules import NoticeKind, Subject, short_line, version_of
 from dpip.simple.page import Freshness, PageRequest
 from dpip.store.catalog.file_records import BY_URL, UNVERIFIED
@@ -28,8 +28,8 @@ from dpip.store.catalog.quarantine_keys import location_digest
 if TYPE_CHECKING:
     from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
 
-    from dpip.features.guard.catalogs import Guards
-    from dpip.features.guard.copies import Copy
+    from dpip.features.guard.copies.copies import Copy
+    from dpip.features.guard.policy.catalogs import Guards
     from dpip.node.core import NodeCore
     from dpip.simple.model import File
     from dpip.simple.page import Page

@@ -24,8 +24,8 @@ from dpip.store.catalog.tombstones import QUARANTINED
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Sequence
 
-    from dpip.features.guard.catalogs import Guards
-    from dpip.features.guard.policy import Guard
+    from dpip.features.guard.policy.catalogs import Guards
+    from dpip.features.guard.policy.policy import Guard
     from dpip.features.guard.rules import ListedFile, Notice, ProjectRules
     from dpip.simple.model import Project
     from dpip.simple.page import FileAction, Page, PageRequest

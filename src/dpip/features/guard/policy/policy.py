@@ -19,9 +19,10 @@ from dpip.base.errors import DpipError
 from dpip.base.quantities import parse_duration
 from dpip.base.units import moment
 from dpip.features.guard import alarms
-from dpip.features.guard.advisories import Advisories
-from dpip.features.guard.first_seen import first_seen
-from dpip.features.guard.quarantines import QuarantineScope
+from dpip.features.guard.feeds.advisories import Advisories
+from dpip.features.guard.policy.first_seen import first_seen
+from dpip.features.guard.policy.quarantines import QuarantineScope
+from dpip.features.guard.policy.store import RuleLog, team_rules, team_serial
 from dpip.features.guard.rules import (
     TEAM_ISSUER,
     Action,
@@ -37,7 +38,6 @@ from dpip.features.guard.rules import (
     short_line,
     version_of,
 )
-from dpip.features.guard.store import RuleLog, team_rules, team_serial
 from dpip.features.guard.team_rules import TeamRules
 from dpip.features.peers.events.trust import key_hash
 from dpip.home import Home
@@ -54,7 +54,7 @@ from dpip.store.team_config import with_team_settings
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from dpip.features.guard.osv import Advisory
+    from dpip.features.guard.feeds.osv import Advisory
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.quarantine import Quarantine

@@ -20,7 +20,7 @@ from dpip.base.errors import DpipError
 from dpip.client import control
 from dpip.client.command.locked_hashes import hashes_in_files
 from dpip.client.command.uv_caches import caches_of_command, remember_caches
-from dpip.features.guard import environments
+from dpip.features.guard.copies import environments
 from dpip.ipc.admin import Admin
 from dpip.store.state.rules_in_force import RulesInForce
 
@@ -40,7 +40,7 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
     caches = caches_of_command(run.command)
     checked = None
     if run.has_rules:
-        from dpip.features.guard.checked_run import CheckedRun  # noqa: PLC0415 - rarely needed
+        from dpip.features.guard.copies.checked_run import CheckedRun  # noqa: PLC0415 - rarely needed
 
         checked = CheckedRun(command, caches, Admin(home, run.link.node))
     with _with_locked_files(run):
@@ -66,7 +66,7 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
 
 def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
     """Warn that tools reach these indexes directly, if the home has a cooldown or blocks."""
-    from dpip.features.guard.in_force import rules_in_force  # noqa: PLC0415 - rarely needed
+    from dpip.features.guard.policy.in_force import rules_in_force  # noqa: PLC0415 - rarely needed
 
     if RulesInForce.WITHHELD_RELEASES in rules_in_force(loaded):
         sys.stderr.write(

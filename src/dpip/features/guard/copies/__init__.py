@@ -1,0 +1,1 @@
+"""Applies the rules to copies outside the node: in environments, and in uv's cache."""

@@ -1,0 +1,1 @@
+"""Feeds of known malware in the OSV format: their records, their download and their copies."""

@@ -1,0 +1,1 @@
+"""Applies the rules to the pages and files that leave a node."""
