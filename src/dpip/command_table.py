@@ -41,7 +41,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "resolve": ("features.resolve.commands", "Resolve requirements and write a lock file"),
     "prefetch": ("features.prefetch.commands", "Fetch what projects need to be installed offline"),
     "snapshot": (
-        "features.published.commands.snapshot",
+        "features.snapshots.commands",
         "Carry a project's packages to a machine without a network",
     ),
     "pack": ("features.pack.commands", "Create an executable file from an application"),
@@ -318,7 +318,7 @@ def root_at_address(settings: Settings, archives: Archives, address: str, *, fet
 
 def open_snapshots(settings: Settings) -> AbstractContextManager[SnapshotFiles | None]:
     """Open the snapshots that a home uses, for `dpip prefetch`, which cannot import them."""
-    from dpip.features.published import stored_snapshots
+    from dpip.features.snapshots import stored as stored_snapshots
 
     return stored_snapshots.open_snapshots(settings)
 
@@ -356,7 +356,7 @@ def compare_index(
     """
     import asyncio
 
-    from dpip.features.published.comparison import compare
+    from dpip.features.published.following.comparison import compare
 
     report = asyncio.run(compare(settings, index, names, complete=complete, progress=progress))
     return report, report.describe_missing()

@@ -22,7 +22,7 @@ from dpip.features.peers.discovery.koi import PeerGraph
 from dpip.features.peers.koi_node import KoiConnection
 from dpip.features.peers.service import PeerSources, PeersService
 from dpip.features.private.service import PrivateService, PrivateSource
-from dpip.features.published.layer import FollowedLayer, SnapshotFilter
+from dpip.features.published.following.layer import FollowedLayer, SnapshotFilter
 from dpip.features.published.service import PublishedService
 from dpip.features.team.service import TeamService, TeamSource, choose_team
 from dpip.features.web.service import WebService

@@ -16,8 +16,8 @@ import pytest
 from tests.features.guard.records import ask
 from tests.features.guard.test_guarantees import DPIP, CachedIndex
 from tests.features.guard.test_guarantees import index as public  # noqa: F401 - a fixture
-from tests.features.published.test_snapshot import export, state
-from tests.features.published.test_snapshot_commands import locked_project
+from tests.features.snapshots.test_commands import locked_project
+from tests.features.snapshots.test_snapshot import export, state
 from tests.features.team.office import JSON
 from tests.node.nodes import AnyNode, dpip, node
 from tests.node.uploading import token, upload
@@ -26,8 +26,8 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.timeouts import expiring
 
 from dpip.client.setup.shell_files import script_path
-from dpip.features.published.followed import FollowedIndex
-from dpip.features.published.snapshot_rules import YANK_REASON, of_other_releases
+from dpip.features.published.following.followed import FollowedIndex
+from dpip.features.published.following.snapshot_rules import YANK_REASON, of_other_releases
 from dpip.settings import find_home
 from dpip.simple.model import File
 

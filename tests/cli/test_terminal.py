@@ -148,7 +148,7 @@ def test_a_refreshed_index_fits(
 ) -> None:
     name, root = "k51".ljust(62, "q"), "bafy".ljust(59, "b")
     row = {"kind": "followed", "name": name, "root": root}
-    monkeypatch.setattr("dpip.features.published.refresh_heads.heads", lambda _: [row])
+    monkeypatch.setattr("dpip.features.published.following.refresh_heads.heads", lambda _: [row])
     assert main(["index", "refresh", "--wait"]) == 0
     assert capsys.readouterr().out == f"{name}  {root}\n"
     screen = attach(monkeypatch)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from tests.features.guard.records import aged, ask, command, path_of
 from tests.features.peers.processes import page
-from tests.features.published.test_following import follow, run, sync
+from tests.features.published.following.test_following import follow, run, sync
 from tests.node.nodes import LocalNode, dpip, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel

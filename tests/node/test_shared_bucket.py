@@ -7,7 +7,7 @@ import urllib.error
 from pathlib import Path
 
 import pytest
-from tests.features.published.test_following import ask, get, run
+from tests.features.published.following.test_following import ask, get, run
 from tests.ipfs.s3 import s3_server
 from tests.ipfs.stores import leaf_cids
 from tests.node.nodes import node

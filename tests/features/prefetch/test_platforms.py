@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.features.pack.packing import tagged
 from tests.features.prefetch.test_prefetch import PYTHON, add_source, prefetch
-from tests.features.published.test_snapshot_commands import create
+from tests.features.snapshots.test_commands import create
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 

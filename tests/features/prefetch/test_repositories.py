@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from tests.air_gap.forge import Forge
 from tests.air_gap.world import ON_PYPI, sources_of
-from tests.features.published.test_snapshot import export
+from tests.features.snapshots.test_snapshot import export
 from tests.node.nodes import dpip, node
 from tests.parity.indexes import Gate, Index, Wheel
 from tests.parity.network import COMPANY, FORGE, LOOPBACK, Certificates, Network

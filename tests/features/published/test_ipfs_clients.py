@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 from tests import programs
-from tests.features.published.test_following import ask, get, run
+from tests.features.published.following.test_following import ask, get, run
 from tests.ipfs import kubo as scratch
 from tests.ipfs.gateway.asking import Reply
 from tests.node.nodes import node

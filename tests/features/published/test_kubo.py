@@ -18,7 +18,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from tests import programs
-from tests.features.published.test_following import ask, run
+from tests.features.published.following.test_following import ask, run
 from tests.ipfs import kubo as scratch
 from tests.ipfs.kubo_client import KuboClient
 from tests.ipfs.swarms import pair

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from tests.features.published.test_snapshot import export
+from tests.features.snapshots.test_snapshot import export
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 

@@ -11,7 +11,7 @@ from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import pytest
-from tests.features.published.test_following import ask, get, run
+from tests.features.published.following.test_following import ask, get, run
 from tests.ipfs.trees import has_all
 from tests.node.nodes import node
 from tests.ports import free_port
@@ -213,7 +213,7 @@ def test_a_block_that_nobody_has_is_waited_for_only_once(gateway: Gateway, tmp_p
     index = f"only:{gateway.root}@{gateway.url}"
     variables = {"DPIP_FOLLOWED_INDEXES": index, **expiring(page_retry=0)}
     with (
-        patch("dpip.features.published.missing_blocks.LONG_SEARCH", 0),
+        patch("dpip.features.published.following.missing_blocks.LONG_SEARCH", 0),
         patch.object(GatewayClient, "get", search),
         node(tmp_path, "--index-url", f"{gateway.url}/404/", **variables) as follower,
     ):

@@ -17,8 +17,8 @@ from dpip.base.system.files import is_private
 from dpip.cache.sharing import UpstreamSharing
 from dpip.compose import CompleteNode
 from dpip.features.private.packages import PrivatePackages
-from dpip.features.published.commands import snapshot
 from dpip.features.published.kubo import _PublicContent
+from dpip.features.snapshots import commands as snapshot
 from dpip.features.team.stored_rules import leave_team
 from dpip.settings import Settings
 from dpip.simple.page import Freshness, PageRequest

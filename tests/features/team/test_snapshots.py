@@ -7,7 +7,7 @@ import json
 from typing import Any
 
 from tests.features.private.test_public_names import TOOL, upload
-from tests.features.published.test_snapshot import export
+from tests.features.snapshots.test_snapshot import export
 from tests.features.team.office import Office, dpip, in_office
 from tests.features.team.test_public_hosts import ask
 from tests.node.as_proxy import relay

@@ -14,7 +14,7 @@ from dpip.features.mirror.sync.sync import Sync, SyncLimits
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from dpip.features.published.layer import FollowedLayer
+    from dpip.features.published.following.layer import FollowedLayer
     from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
 

@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 from dpip.features.peers.events.index_heads import IndexHeads
 from dpip.features.published import ipfs_content
 from dpip.features.published.content_routing import own_provider
+from dpip.features.published.following.keep_tasks import KEEP_INTERVAL, ReplicatorTasks
 from dpip.features.published.indexes import ipns_names
-from dpip.features.published.keep_tasks import KEEP_INTERVAL, ReplicatorTasks
 from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
 from dpip.features.published.own_index import RENEWAL_INTERVAL, renew
 from dpip.home import Home
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from dpip.base.handlers.responses import Handler
-    from dpip.features.published.layer import FollowedLayer
+    from dpip.features.published.following.layer import FollowedLayer
     from dpip.ipfs import CID
     from dpip.node.access.policy import View
     from dpip.node.core import NodeCore

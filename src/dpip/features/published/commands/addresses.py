@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.cli.output import Progress
-from dpip.features.published import reading
+from dpip.features.published.following import reading
 
 if TYPE_CHECKING:
     from dpip.ipfs import CID

@@ -19,8 +19,9 @@ from dpip.cli.commands.config import apply, change
 from dpip.cli.output import Progress
 from dpip.client import control
 from dpip.features.peers.configuration import check_settings
-from dpip.features.published import kubo, reading
-from dpip.features.published import refresh_heads as refresh
+from dpip.features.published import kubo
+from dpip.features.published.following import reading
+from dpip.features.published.following import refresh_heads as refresh
 from dpip.features.published.indexes import Subscription, check_followed_indexes
 from dpip.features.published.keep import release
 from dpip.home import Home, prepare

@@ -23,13 +23,13 @@ from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary, terminal_of
-from dpip.features.published import reading
-from dpip.features.published import refresh_heads as refresh
 from dpip.features.published.commands import following
+from dpip.features.published.following import reading
+from dpip.features.published.following import refresh_heads as refresh
+from dpip.features.published.following.refresh_heads import with_key
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.ipfs_content import keys
 from dpip.features.published.own_index import publish
-from dpip.features.published.refresh_heads import with_key
 from dpip.home import check_format, prepare
 from dpip.ipfs import ipns
 from dpip.store.archives.content_store import ipfs_errors

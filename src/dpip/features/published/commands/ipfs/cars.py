@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base import output
-from dpip.features.published import ipfs_content, kubo, reading
+from dpip.features.published import ipfs_content, kubo
 from dpip.features.published.commands.ipfs.output import (
     action,
     group,
@@ -15,6 +15,7 @@ from dpip.features.published.commands.ipfs.output import (
     print_value,
     resolve_path,
 )
+from dpip.features.published.following import reading
 from dpip.ipfs import car, unixfs
 
 if TYPE_CHECKING:

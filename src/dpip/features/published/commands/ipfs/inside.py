@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip.cli.text import printable
 from dpip.features.published.commands.ipfs.output import home_settings, print_value, resolve_path
-from dpip.features.published.reading import split_gateways
+from dpip.features.published.following.reading import split_gateways
 from dpip.ipfs import DAG_PB, RAW, recipes, unixfs
 from dpip.simple.model import SDIST_SUFFIXES
 from dpip.store.archives.content_store import NotInStore, opened

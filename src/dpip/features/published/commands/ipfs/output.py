@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_json
-from dpip.features.published import reading
+from dpip.features.published.following import reading
 from dpip.home import prepare
 
 if TYPE_CHECKING:

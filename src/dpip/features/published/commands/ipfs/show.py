@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
-from dpip.features.published import reading
 from dpip.features.published.commands.ipfs import inside
 from dpip.features.published.commands.ipfs.output import (
     action,
@@ -13,6 +12,7 @@ from dpip.features.published.commands.ipfs.output import (
     print_value,
     resolve_path,
 )
+from dpip.features.published.following import reading
 from dpip.ipfs import recipes, unixfs
 from dpip.ipfs.unixfs import Kind
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from dpip.features.prefetch.stored_packages import team_snapshots
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content
-from dpip.features.published import snapshot_rules as rules
+from dpip.features.published.following import snapshot_rules as rules
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import find_project, read_page
 from dpip.ipfs import CID

@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING
 from dpip.cache.files.fetchers import FilesByScheme
 from dpip.cache.sharing import UpstreamSharing
 from dpip.features.peers.peer_blocks import PeerBlockstore
-from dpip.features.published.fallback_files import fallback_files, fallback_names
-from dpip.features.published.followed import FollowedIndex
+from dpip.features.published.following.fallback_files import fallback_files, fallback_names
+from dpip.features.published.following.followed import FollowedIndex
+from dpip.features.published.following.missing_blocks import WaitOnceBlockstore
+from dpip.features.published.following.refresh_heads import refresh
+from dpip.features.published.following.snapshot_pages import SnapshotPages
+from dpip.features.published.following.snapshot_rules import for_exact_version, with_added
+from dpip.features.published.following.subscribed import CACHE
 from dpip.features.published.indexes import Subscription, ipns_names
 from dpip.features.published.keep import Replicator
-from dpip.features.published.missing_blocks import WaitOnceBlockstore
 from dpip.features.published.project_page import SCHEME
-from dpip.features.published.refresh_heads import refresh
 from dpip.features.published.remotes import TeamGatewayHttp, open_remotes
-from dpip.features.published.snapshot_pages import SnapshotPages
-from dpip.features.published.snapshot_rules import for_exact_version, with_added
-from dpip.features.published.subscribed import CACHE
 from dpip.ipfs import CID, CachedBlockstore, FailoverBlockstore
 from dpip.ipfs.errors import InvalidCid
 from dpip.ipfs.remote import GatewayClient, Remote, in_thread

@@ -8,7 +8,7 @@ import json
 from typing import Any
 
 import aiohttp
-from tests.features.published.test_snapshot import export
+from tests.features.snapshots.test_snapshot import export
 from tests.features.team.office import JSON, Member, Office, in_office
 from tests.ports import free_port
 from tests.simple.fixture_index import Archive, sdist, wheel

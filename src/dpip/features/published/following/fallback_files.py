@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from dpip.cache.protocols import PageFetcher
-    from dpip.features.published.subscribed import PublishedIndex
+    from dpip.features.published.following.subscribed import PublishedIndex
     from dpip.node.index import FallbackFiles
     from dpip.simple.model import Project
 

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.features.published import ipfs_content
+from dpip.features.published.following.refresh_heads import refresh, with_key
+from dpip.features.published.following.subscribed import IndexUnavailable
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.keep import Replicator, fetch_dag
-from dpip.features.published.refresh_heads import refresh, with_key
 from dpip.features.published.remotes import open_remotes
-from dpip.features.published.subscribed import IndexUnavailable
 from dpip.ipfs import FailoverBlockstore, unixfs
 from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.ipfs.errors import ContentMismatch, IpfsError, NotFound, Unavailable

@@ -10,8 +10,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.features.published import merged
-from dpip.features.published.subscribed import PublishedIndex
+from dpip.features.published.following import merged
+from dpip.features.published.following.subscribed import PublishedIndex
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.unixfs import changed_entries
 from dpip.simple.model import Project

@@ -28,8 +28,8 @@ from urllib.parse import quote
 from msgspec import structs
 
 from dpip.cache.protocols import is_filtering
-from dpip.features.published import snapshot_rules as rules
-from dpip.features.published.merged import OUTAGE, upstream_etag
+from dpip.features.published.following import snapshot_rules as rules
+from dpip.features.published.following.merged import OUTAGE, upstream_etag
 from dpip.features.published.project_page import SCHEME
 from dpip.simple.client import Fetched
 from dpip.simple.model import Project, with_files
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
     from dpip.base.errors import DpipError
     from dpip.cache.protocols import PageFetcher
-    from dpip.features.published.followed import FollowedIndex
+    from dpip.features.published.following.followed import FollowedIndex
     from dpip.simple.model import File, ProjectEntry
     from dpip.simple.page import Page
     from dpip.store.catalog.catalog import Catalog

@@ -40,8 +40,8 @@ from dpip.base.system.files import write_atomically
 from dpip.cache.files.fetchers import FilesByUrl
 from dpip.cache.pages.available import UNAVAILABLE
 from dpip.cache.protocols import ONLY_FILES_AT, is_filtering
+from dpip.features.published.following.subscribed import NoHead
 from dpip.features.published.project_page import SCHEME
-from dpip.features.published.subscribed import NoHead
 from dpip.simple.client import Fetched
 from dpip.simple.model import Project, versions_of
 from dpip.simple.names import project_from_filename
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.cache.protocols import FileFetcher, PageFetcher
-    from dpip.features.published.subscribed import PublishedIndex
+    from dpip.features.published.following.subscribed import PublishedIndex
     from dpip.simple.client import FileStream
     from dpip.simple.model import ProjectEntry
     from dpip.store.catalog.catalog import Catalog

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests import programs
-from tests.features.published.test_following import ask, get, run, sync
+from tests.features.published.following.test_following import ask, get, run, sync
 from tests.features.published.test_kubo import install, mounted
 from tests.ipfs import swarms
 from tests.ipfs.kubo_client import KuboClient

@@ -10,8 +10,8 @@ from concurrent.futures import Future, wait
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.features.published.reading import keep_whole
-from dpip.features.published.subscribed import NoHead
+from dpip.features.published.following.reading import keep_whole
+from dpip.features.published.following.subscribed import NoHead
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.remote import in_thread
 from dpip.simple.repository import UpstreamInvalid
@@ -19,8 +19,8 @@ from dpip.simple.repository import UpstreamInvalid
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from dpip.features.published.following.layer import FollowedLayer
     from dpip.features.published.keep import Replicator
-    from dpip.features.published.layer import FollowedLayer
     from dpip.ipfs import CID
     from dpip.store.catalog.file_records import FileRecord
 

@@ -6,7 +6,7 @@
     dpip snapshot list
     dpip snapshot remove shop.car
 
-A snapshot is named by its file or by its CID. The format is in `published/snapshot.py`.
+A snapshot is named by its file or by its CID. The format is in `snapshots/snapshot.py`.
 """
 
 from __future__ import annotations
@@ -40,22 +40,23 @@ from dpip.features.prefetch.project_tools import tool_of
 from dpip.features.prefetch.stored_packages import project_for_hash
 from dpip.features.private.changes import add_upload
 from dpip.features.private.packages import PrivatePackages
-from dpip.features.published import ipfs_content, kubo, reading
+from dpip.features.published import ipfs_content, kubo
 from dpip.features.published.commands import following
+from dpip.features.published.following import reading
 from dpip.features.published.indexes import Subscription
-from dpip.features.published.snapshot import PIN, SnapshotFile, blocks_of, make_snapshot, write_car
-from dpip.features.published.snapshot_checks import (
+from dpip.features.snapshots.checks import (
     SnapshotComparison,
     check_private_names,
     compare_with_index,
 )
-from dpip.features.published.snapshot_import import (
+from dpip.features.snapshots.importing import (
     BadSnapshot,
     files_of,
     root_of,
     store_index,
     verified,
 )
+from dpip.features.snapshots.snapshot import PIN, SnapshotFile, blocks_of, make_snapshot, write_car
 from dpip.home import check_format, prepare
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ArchiveBlockstore
@@ -73,7 +74,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
     from dpip.features.prefetch.projects import InstallTask
-    from dpip.features.published.snapshot_import import VerifiedFile, VerifiedIndex
+    from dpip.features.snapshots.importing import VerifiedFile, VerifiedIndex
     from dpip.ipfs import Blockstore
     from dpip.ipfs.disk import Archives
     from dpip.settings import Settings

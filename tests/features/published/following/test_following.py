@@ -25,7 +25,7 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.client import control
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_environment import environment_through_node
-from dpip.features.published.comparison import IndexComparison
+from dpip.features.published.following.comparison import IndexComparison
 from dpip.ipc.relay_protocol import RELAY
 from dpip.simple.model import File
 

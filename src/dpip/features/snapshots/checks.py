@@ -16,8 +16,8 @@ from dpip.base.git_sources import is_repository_archive
 from dpip.cache.configured import ConfiguredIndex
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.private.public_names import NOT_CHECKED, check_route, is_served, listed_by
-from dpip.features.published.comparison import WORKERS, upstream_files
-from dpip.features.published.snapshot_import import ORIGIN
+from dpip.features.published.following.comparison import WORKERS, upstream_files
+from dpip.features.snapshots.importing import ORIGIN
 from dpip.simple.repository import AccessDenied, UpstreamUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
 from dpip.store.stores import saved_index_url
@@ -25,7 +25,7 @@ from dpip.store.stores import saved_index_url
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
-    from dpip.features.published.snapshot import SnapshotFile
+    from dpip.features.snapshots.snapshot import SnapshotFile
     from dpip.settings import Settings
     from dpip.store.databases import Databases
 

@@ -23,11 +23,11 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import without_credentials
 from dpip.base.system.files import write_atomically
 from dpip.base.system.processes import DETACHED
+from dpip.features.published.following.merged import SavedListings
+from dpip.features.published.following.subscribed import NoHead
 from dpip.features.published.indexes import LINK, Subscription
 from dpip.features.published.ipfs_content import records
-from dpip.features.published.merged import SavedListings
 from dpip.features.published.remotes import open_remotes
-from dpip.features.published.subscribed import NoHead
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs import CID, ipns
 from dpip.ipfs.errors import IpfsError
@@ -82,7 +82,13 @@ def start(settings: Settings) -> bool:
     except Timeout:
         return False
     child = subprocess.Popen(
-        [sys.executable, "-P", "-m", "dpip.features.published.refresh_heads", str(settings.home)],
+        [
+            sys.executable,
+            "-P",
+            "-m",
+            "dpip.features.published.following.refresh_heads",
+            str(settings.home),
+        ],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,

@@ -24,18 +24,18 @@ from dpip import settings
 from dpip.__main__ import main
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content
-from dpip.features.published.fallback_files import fallback_files
+from dpip.features.published.following.fallback_files import fallback_files
+from dpip.features.published.following.subscribed import PublishedIndex
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.own_index import publish
-from dpip.features.published.snapshot import (
+from dpip.features.published.tree import FILE_LIST
+from dpip.features.snapshots.snapshot import (
     Snapshot,
     SnapshotFile,
     blocks_of,
     make_snapshot,
     write_car,
 )
-from dpip.features.published.subscribed import PublishedIndex
-from dpip.features.published.tree import FILE_LIST
 from dpip.home import Home
 from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
@@ -317,7 +317,7 @@ def test_a_wheel_without_readable_metadata_has_no_metadata_file(
     use: Use, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     forged = b"Name: lamp\nRequires-Dist: oil\n"
-    monkeypatch.setattr("dpip.features.published.snapshot.read_metadata", lambda *_: forged)
+    monkeypatch.setattr("dpip.features.snapshots.snapshot.read_metadata", lambda *_: forged)
     export(tmp_path / "a.car", [Archive(LAMP.filename, b"no zip file")])
     assert f"{LAMP.filename}.metadata does not match" in use(tmp_path / "a.car", code=1)
 
@@ -468,7 +468,7 @@ def test_remove_says_what_goes_and_what_stays(
         assert main(["snapshot", "remove", str(tmp_path / name)]) == code
         return "".join(capsys.readouterr())
 
-    monkeypatch.setattr("dpip.features.published.commands.snapshot.print_summary", print)
+    monkeypatch.setattr("dpip.features.snapshots.commands.print_summary", print)
     export(tmp_path / "a.car", [LAMP])
     export(tmp_path / "b.car", [LAMP], [SECRET])
     use(tmp_path / "b.car", "--include-private")

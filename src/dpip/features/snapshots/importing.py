@@ -26,8 +26,8 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DiskFull, DpipError
 from dpip.base.git_sources import is_repository_archive
 from dpip.features.published.keep import IMPORTED
-from dpip.features.published.snapshot import SnapshotFile, root_files
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
+from dpip.features.snapshots.snapshot import SnapshotFile, root_files
 from dpip.home import disk_errors
 from dpip.ipfs import car, unixfs
 from dpip.ipfs.archive import is_sha256
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
 
     from dpip.cache.files.restricted_files import PrivateFiles
-    from dpip.features.published.snapshot import ShowProgress
+    from dpip.features.snapshots.snapshot import ShowProgress
     from dpip.ipfs import CID, Blockstore
     from dpip.ipfs.disk import Archives
     from dpip.store.catalog.catalog import Catalog

@@ -9,8 +9,8 @@ from tests.ipfs.stores import delete
 from tests.timeouts import patient
 
 from dpip.base.errors import DpipError
+from dpip.features.published.following.subscribed import PublishedIndex
 from dpip.features.published.publish import ProjectChange, PublishedHead, Publisher
-from dpip.features.published.subscribed import PublishedIndex
 from dpip.features.published.tree import PublishedFile, put_file
 from dpip.ipfs import ipns
 from dpip.ipfs.blockstore import MemoryBlockstore

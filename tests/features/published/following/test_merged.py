@@ -13,14 +13,14 @@ from tests.cache.homes import Mirror
 from tests.timeouts import patient
 
 from dpip.cache.pages.storing import store_page
-from dpip.features.published.merged import (
+from dpip.features.published.following.merged import (
     MergedFiles,
     MergedPages,
     PublisherTimeout,
     SavedListings,
     merge,
 )
-from dpip.features.published.subscribed import PublishedIndex
+from dpip.features.published.following.subscribed import PublishedIndex
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.simple.client import Fetched
 from dpip.simple.model import File, Project

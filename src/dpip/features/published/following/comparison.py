@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.units import counted
 from dpip.cache.configured import ConfiguredIndex
-from dpip.features.published import reading, refresh_heads
+from dpip.features.published.following import reading, refresh_heads
+from dpip.features.published.following.subscribed import CACHE, PublishedIndex
 from dpip.features.published.indexes import Subscription
-from dpip.features.published.subscribed import CACHE, PublishedIndex
 from dpip.ipfs import CachedBlockstore
 from dpip.ipfs.disk import FileFinding
 from dpip.ipfs.remote import in_thread

@@ -7,8 +7,8 @@ import pytest
 from tests.cache.fakes import FakeIndex
 
 from dpip.cache.files.fetchers import FilesByScheme
-from dpip.features.published.merged import ClosedPages, PublisherTimeout
-from dpip.features.published.subscribed import NoHead
+from dpip.features.published.following.merged import ClosedPages, PublisherTimeout
+from dpip.features.published.following.subscribed import NoHead
 from dpip.simple.client import Fetched
 from dpip.simple.page import Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable

@@ -1,0 +1,1 @@
+"""Uses other people's indexes and snapshots beside upstream. Start with `layer.py`."""
