@@ -236,7 +236,9 @@ class FileChange(NamedTuple):
     action: FileAction
     """REMOVED also for a file that the step has but does not add."""
     file: File
+    """As the page lists it, or would have listed it."""
     why: StepReason
+    """The name of the step, and its reason for this file."""
 
 
 class PageStep(NamedTuple):
