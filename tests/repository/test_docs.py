@@ -57,16 +57,26 @@ def test_decisions_have_consecutive_numbers_a_date_a_status_and_a_subject() -> N
         assert re.match(rf"# {number}\. .+\n\n{head}", path.read_text("utf-8")), path.name
 
 
-def test_what_architecture_names_exists() -> None:
-    text = (ROOT / "ARCHITECTURE.md").read_text("utf-8")
-    named = set(re.findall(r"`((?:[a-z_]+/)+[a-z_]+\.py)`", text))
-    missing = [name for name in sorted(named) if not _exists(name)]
+@pytest.mark.parametrize("page", ["ARCHITECTURE.md", "docs/development/code.md"])
+def test_what_the_map_names_exists(page: str) -> None:
+    named = set(re.findall(r"`((?:[a-z_]+/)+[a-z_]+\.py)`", (ROOT / page).read_text("utf-8")))
     assert len(named) > 10
+    assert not [name for name in sorted(named) if not _exists(name)]
+
+
+def test_what_the_docstrings_of_packages_name_exists() -> None:
+    missing = [
+        f"{path.relative_to(ROOT)}: {name}"
+        for path in (ROOT / "src" / "dpip").rglob("__init__.py")
+        for name in re.findall(r"`([a-z_]+(?:/[a-z_]+)*\.py)`", path.read_text("utf-8"))
+        if not _exists(name, path.parent, path.parent.parent)
+    ]
     assert not missing
 
 
-def _exists(name: str) -> bool:
-    return any((base / name).exists() for base in (ROOT / "src" / "dpip", ROOT, Path(ROOT, "src")))
+def _exists(name: str, *folders: Path) -> bool:
+    bases = (ROOT / "src" / "dpip", ROOT, ROOT / "src", *folders)
+    return any((base / name).exists() for base in bases)
 
 
 def test_every_cell_of_the_comparison_has_its_evidence() -> None:

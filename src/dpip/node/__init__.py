@@ -1,1 +1,12 @@
-"""The node: a server for package tools, which relays their requests and keeps the answers."""
+"""The node: a server for package tools, which relays their requests and keeps the answers.
+
+ARCHITECTURE.md has the ways of a page and of a file. These are the other subjects:
+
+- Background tasks and the shutdown: `lifecycle.py`, `supervisor.py`. Whether a node is ready:
+  `readiness.py`.
+- Private packages: `access/private_packages.py`, and `access/decoys.py` for how their names look
+  unknown to strangers. In a project's lock file: `private_index.py`.
+- A team with several servers: `team_database.py`, `forgotten_database.py`.
+- Lost uploads: `losses.py`. The size limit of the store: `maintenance/default_limit.py`.
+- Why a command has failed: `monitoring/refusals.py`.
+"""

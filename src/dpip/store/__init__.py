@@ -1,1 +1,14 @@
-"""What a home keeps: its two databases, the archives and backups."""
+"""What a home keeps: its two databases, the archives and backups.
+
+`databases.py` opens the two databases for the node and for commands, and `stores.py` adds the
+archives for a node. `state/` has what cannot be fetched again, `catalog/` the pages, and
+`archives/` the files, which may be in an object store (`bucket.py`). `checks/` finds damage, and
+`backup/` writes and restores backups.
+
+Losing `cache.db` must allow nothing that was refused before (decision 53). So quarantines are a
+part of the state (`quarantine.py`), and so are the pages of pinned and prefetched files
+(`kept_pages.py`). `failures.py` notes what could not be stored.
+
+For a team with several servers, `move_to_postgres.py` moves the state into their database, and
+`team_config.py` has their common settings.
+"""

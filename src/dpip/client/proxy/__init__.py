@@ -1,1 +1,7 @@
-"""The proxy through which package tools reach the node. Start with `proxy.py`."""
+"""The proxy through which package tools reach the node. Start with `proxy.py`.
+
+`environment.py` points a tool at the proxy, which lasts as long as the tool's programs
+(`process.py`). `server.py` accepts their connections, and `connections.py` sends their requests.
+The node proves itself on each connection (`base/http/node_proof.py`). `report.py` collects what the
+user is told afterwards.
+"""

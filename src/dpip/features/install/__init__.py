@@ -15,4 +15,10 @@ it is not, it raises `FallbackToPip`, which it can do until the last step (decis
 
 The search for pip's choice of files is in the resolver (`resolver/search/like_pip.py`), and so is
 the installer of wheels (`installer/wheel_install.py`).
+
+On the fast path, pip builds paths, URLs and source archives, and hands the wheels over
+(`builds.py`). `fetching.py` fetches and verifies the others, and `preparing.py` unpacks and
+compiles all in a staging folder. `placing.py` then removes old versions and moves the new ones into
+place, in pip's order. The journal of `staging.py` undoes that after an error or a kill (decision
+61).
 """

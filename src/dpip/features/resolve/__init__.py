@@ -1,1 +1,13 @@
-"""`dpip resolve`: the command around the resolver library."""
+"""`dpip resolve`: the command around the resolver library.
+
+1. `commands.py` or `api.py` collects the `ResolveOptions`, and both go on in `run_resolver.py`.
+   `inputs.py` turns the options into a `ResolveRequest`.
+2. `resolver/resolve.py` reads the indexes at their own URLs. If the home has stored packages or
+   rules, the command's proxy is in between (`indexes.py`), as for any tool.
+3. `resolver/search/session.py` runs the solver as far as the known facts go, and
+   `resolver/fetcher.py` fetches those that it lacks: pages, metadata, and builds where nothing else
+   will do.
+4. `resolver/locking.py` has the steps that write the pins. If there are none,
+   `resolver/search/report.py` explains why, and `resolver/search/diagnosis.py` finds out what to
+   change.
+"""

@@ -1,1 +1,9 @@
-"""Snapshots: the packages of a project in one file, for a machine without a network."""
+"""Snapshots: the packages of a project in one file, for a machine without a network.
+
+`commands.py` lets `features/prefetch/` fetch what the projects need, and `snapshot.py` writes that
+as a published index in a CAR file. On the other machine, `importing.py` verifies and stores it, and
+`checks.py` says what is in it.
+
+From then on, the node follows it like any index (`features/published/following/`), and so do the
+members of its team (decision 58). `stored.py` reads snapshots without a node.
+"""
