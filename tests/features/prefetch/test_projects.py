@@ -56,13 +56,15 @@ def test_projects_are_found_and_environments_skipped(tmp_path: Path) -> None:
         "c/.venv/requirements.txt", "c/node_modules/x/requirements.txt", "c/env/pyvenv.cfg",
         "c/env/requirements.txt", ".hidden/requirements.txt", "a/dev-requirements.in",
         "d/requirements.in", "d/MANIFEST.in", "e/setup.py", "e/requirements-dev.txt", "f/Pipfile",
+        "c/src/c/__init__.py", "c/src/c/setup.py", "g/__init__.py",
     ):  # fmt: skip
         write(tmp_path / name)
+    (tmp_path / "g/setup.py").write_text("from setuptools import setup")
 
     found = [each.path.relative_to(tmp_path).as_posix() for each in projects.find([tmp_path])]
     plain = ["a/uv.lock", "a/dev-requirements.txt", "b/requirements/test.txt", "c/pyproject.toml"]
     plain += ["d/requirements.in", "e/setup.py", "e/requirements-dev.txt", "f/Pipfile"]
-    assert sorted(found) == sorted(plain)
+    assert sorted(found) == sorted([*plain, "g/setup.py"])
 
 
 def test_too_large_folder_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

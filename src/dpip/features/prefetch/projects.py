@@ -63,7 +63,7 @@ from dpip.resolver.markers.environment import ALIASES, current_target
 from dpip.resolver.project_files import ProjectFiles, declared_indexes, repository_of
 from dpip.resolver.without_builds import LockedPackage, read_everything, read_lock
 from dpip.tools import IndexChoice, Tool, is_lock
-from dpip.tools.files import read_toml
+from dpip.tools.files import read_toml, text_of
 from dpip.tools.pdm import pdm_sources
 from dpip.tools.pipenv import PIPENV
 from dpip.tools.uv import UV
@@ -381,6 +381,10 @@ def _named(folder: Path, files: Sequence[str]) -> list[str]:
     if folder.name != "requirements":
         texts = [name for name in texts if "requirements" in name]
     unlocked = [name for name in (PIPENV.project_file, *PROJECT_FILES[:2]) if name in files][:1]
+    # Inside a package, setup.py is usually an ordinary module.
+    is_in_package = unlocked == ["setup.py"] and "__init__.py" in files
+    if is_in_package and not re.search("setuptools|distutils", text_of(folder / "setup.py")):
+        unlocked = []
     return [*(locks or unlocked), *texts]
 
 
