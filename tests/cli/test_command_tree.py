@@ -130,6 +130,11 @@ def test_an_unknown_subcommand_or_option_gets_a_suggestion(
     assert f"did you mean `{meant}`?" in capsys.readouterr().err
 
 
+def test_pips_options_before_a_command_of_dpip(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["--python", "env/bin/python", "resolve", "flask"]) == 2
+    assert "begin with `dpip resolve`" in capsys.readouterr().err
+
+
 def test_options_may_stand_anywhere(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     home = ["--home", str(tmp_path)]
 

@@ -144,12 +144,19 @@ def _dispatch(argv: list[str], table: CommandTable) -> int:
     if table.print_cached_result(argv):
         return 0
     if argv[0] not in table.COMMANDS or _is_for_pip(argv):
+        from dpip.base.errors import UsageError
         from dpip.cli.commands import pip
         from dpip.client.command import pip_commands
 
+        own = next((arg for arg in argv if arg in table.COMMANDS), "")
+        if own and not pip_commands.command_name(argv):
+            # As in `dpip --python PATH resolve`, of which pip would say "unknown command".
+            raise UsageError(
+                f"only the commands of pip take options such as {argv[0]} before their name",
+                hint=f"begin with `dpip {own}`; `dpip help {own}` lists its options",
+            )
         if pip_commands.is_command(argv):
             return pip.run_raw(argv, table)
-        from dpip.base.errors import UsageError
         from dpip.cli.command_tree import hint_for
 
         hint = hint_for(argv, pip_commands.LOCAL | pip_commands.REMOTE, table)
