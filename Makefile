@@ -40,7 +40,7 @@ $(STAMP): $(VENV)/.complete pyproject.toml setup.py koinode/pyproject.toml
 
 environment: $(STAMP) ## Create .venv, with dpip and the tools for development
 
-demo: $(STAMP) ## Show the whole system, in under a minute
+demo: $(STAMP) ## Show the whole system, in about a minute
 	@$(BIN)/python -m demo
 
 # The lower bounds in pyproject.toml are a promise, but the locks have only the newest releases.

@@ -35,6 +35,7 @@ jobs:
       - name: Run all tests, each night in another order
         run: |
           git config --global --add safe.directory "$PWD"
+          make test-data
           PATH="$PATH:$MAMBA_ROOT_PREFIX/envs/tools/bin" SEED="$GITHUB_RUN_NUMBER" .ci/run ${{ matrix.level }}
   oracle:
     # `dpip install` accepts pips that are newer than itself, so a difference must be found early.
