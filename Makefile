@@ -25,6 +25,13 @@ VENV_PACKAGE = $(shell "$(PYTHON)" -c 'import importlib.util, sys; \
 NO_VENV = $(PYTHON) cannot create virtual environments; on Debian or Ubuntu, run: \
 	sudo apt install $(VENV_PACKAGE)
 
+# `make test PYTHON=python3.15` must not test with the environment of another Python.
+ifeq ($(origin PYTHON),command line)
+ifneq ($(shell "$(PYTHON)" --version),$(shell $(BIN)/python --version 2>/dev/null))
+.PHONY: $(VENV)/.complete
+endif
+endif
+
 $(VENV)/.complete: $(LOCKS)/dev.txt
 	$(if $(PYTHON),,$(error Python 3.11 or later is needed; name one with PYTHON=))
 	$(if $(VENV_PACKAGE),$(error $(NO_VENV)))
@@ -48,7 +55,7 @@ LOWEST := build/lowest
 demo-lowest: $(STAMP) ## The same with the lowest versions of the dependencies that dpip allows
 	mkdir -p $(LOWEST)
 	VIRTUAL_ENV=$(VENV) $(BIN)/dpip resolve --quiet --upgrade --resolution lowest-direct \
-		--only-binary :all: --generate-hashes --no-emit-package dpip --output $(LOWEST)/lowest.txt .
+		--only-binary :all: --generate-hashes --output $(LOWEST)/lowest.txt -r pyproject.toml
 	LOCKS=$(LOWEST) .ci/environment $(LOWEST)/venv lowest $(BIN)/python
 	$(LOWEST)/venv/bin/python -m pip install --quiet --no-deps .
 	@$(LOWEST)/venv/bin/python -m demo
