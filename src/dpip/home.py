@@ -286,17 +286,16 @@ def check_format(home: Path) -> None:
 
 def _check_sqlite() -> None:
     """Refuse an old SQLite at once, because it would fail only at the first statement it lacks."""
-    try:
-        import sqlite3  # noqa: PLC0415 - see `_format_of`
-    except ImportError:
-        # pyenv builds such a Python if SQLite's headers are not installed.
-        found = "was built without it"
-    else:
-        if sqlite3.sqlite_version_info >= OLDEST_SQLITE:
-            return
-        found = f"has {sqlite3.sqlite_version}"
+    import sqlite3  # noqa: PLC0415 - see `_format_of`
+
+    if sqlite3.sqlite_version_info < OLDEST_SQLITE:
+        raise unusable_sqlite(f"has {sqlite3.sqlite_version}")
+
+
+def unusable_sqlite(found: str) -> SqliteTooOld:
+    """Return the error for dpip's Python. `found` says what it has, as in "has 3.26.0"."""
     needed = ".".join(map(str, OLDEST_SQLITE))
-    raise SqliteTooOld(
+    return SqliteTooOld(
         f"dpip needs SQLite {needed} or later, but its Python {found}; install dpip with another"
         " Python, for example by `uv tool install --managed-python --reinstall .` in its clone"
     )

@@ -108,6 +108,11 @@ def _as_known_error(error: Exception, argv: Sequence[str]) -> DpipError | None:
         and error.object[error.start] in "".join(argv)
     ):
         return UsageError("an argument is not valid UTF-8")
+    if isinstance(error, ModuleNotFoundError) and error.name == "_sqlite3":
+        # pyenv builds such a Python if SQLite's headers are not installed.
+        from dpip.home import unusable_sqlite
+
+        return unusable_sqlite("was built without it")
     return error if isinstance(error, DpipError) else None
 
 

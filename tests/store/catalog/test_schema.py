@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip
+from tests.node.nodes import dpip, dpip_process
 
 from dpip.base.errors import DpipError, HomeTooOld
 from dpip.features.peers.events.database import PeerDatabase
@@ -85,3 +85,12 @@ def test_an_old_sqlite_is_refused_in_one_sentence(
     assert "needs SQLite 3.34 or later, but its Python has 3.26.0; install dpip with" in line
     assert done.returncode == 3
     assert not (tmp_path / "home").exists()
+
+
+@pytest.mark.process
+def test_a_python_without_sqlite_is_refused_likewise(tmp_path: Path) -> None:
+    (tmp_path / "sitecustomize.py").write_text("import sys; sys.modules['_sqlite3'] = None")
+    for command in (["doctor"], ["node", "start"]):
+        said = dpip_process(*command, PYTHONPATH=str(tmp_path)).stderr
+        assert "its Python was built without it; install dpip with" in said
+        assert "Traceback" not in said
