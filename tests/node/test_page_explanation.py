@@ -90,6 +90,9 @@ def test_a_mirror_names_its_rule(index: FixtureIndex, home: Path) -> None:
         assert explained(running) == {"1.0": left_out, "2.0": left_out, "3.0": "served"}
         assert "mirror.toml" in command(home, "rules", "explain", "lamp==1.0")
         assert "'desk' is not mirrored: not on the list" in dpip("rules", "explain", "desk").stderr
+    with node(home, "--offline"):
+        said = dpip("rules", "explain", "lamp==1.0").stderr
+        assert "what a mirror or a followed index has left out" in said
 
 
 def test_a_deleted_file_comes_back_if_it_is_pinned(index: FixtureIndex, home: Path) -> None:
@@ -111,6 +114,42 @@ def test_uploads_beside_the_files_of_upstream(index: FixtureIndex, home: Path) -
         index.add("lamp", wheel("lamp", "4.0"))
         assert explained(running)["3.0+acme1"] == "served upload"
         assert explained(running)["4.0"] == "left out upload, served"
+
+
+def test_a_yanked_upload_and_one_without_upstream(index: FixtureIndex, home: Path) -> None:
+    with node(home, DPIP_COOLDOWN="7 days") as running:
+        command(home, "private", "extend", "lamp")
+        secret = token(running)
+        for version in ("1.0+acme1", "2.0+acme1"):
+            assert upload(running, secret, wheel("lamp", version))[0] == 200
+        command(home, "private", "yank", "lamp==1.0+acme1", "--reason", "broken")
+        assert "yanked (upload): broken\n" in command(home, "rules", "explain", "lamp==1.0+acme1")
+        del index.projects["lamp"]
+        assert "it was uploaded" in command(home, "rules", "explain", "lamp==2.0+acme1")
+
+
+def test_a_name_that_is_listed_twice(index: FixtureIndex, home: Path) -> None:
+    index.add("lamp", wheel("lamp", "3.0", size=1))
+    with node(home, DPIP_LOG_LEVEL="debug") as running:
+        command(home, "block", "lamp==2.0", "--why", "steals")
+        assert explained(running) == {"1.0": "served", "2.0": "blocked", "3.0": "served, served"}
+
+
+def test_another_index_and_a_url(index: FixtureIndex, home: Path, tmp_path: Path) -> None:
+    desk, shelf = wheel("desk", "1.0"), wheel("shelf", "1.0")
+    with FixtureIndex() as extra, node(home):
+        extra.add("desk", desk, wheel("desk", "2.0"))
+        extra.add("shelf", shelf)
+        url = f"{extra.origin}/packages/{shelf.filename}"
+        done = dpip("download", "-d", str(tmp_path), "-i", extra.url, "desk==1.0", url)
+        assert done.returncode == 0, done.stderr
+        assert "offline" not in command(home, "rules", "explain", "shelf")
+        said = command(home, "rules", "explain", "desk==2.0")
+        assert said.startswith("served")
+        assert f"source: the index {extra.url}; this is its stored page" in said
+    with node(home, "--offline"):
+        assert command(home, "rules", "explain", "desk==2.0").startswith("left out (outage)")
+    assert index.count("/simple/desk") == 0
 
 
 def test_a_private_name_says_why_upstreams_release_is_missing(

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from dpip.simple.page import Page, PageRequest, PageSource
     from dpip.simple.routing import Routes
 
+UPLOADED = "it was uploaded, so no cooldown applies"
 ONLY_IF_PINNED = "a patch of your team, which uv takes from this index only if you name its version"
 
 
@@ -90,7 +91,7 @@ def _why(action: FileAction, _filename: str) -> StepReason:
         )
     if action is FileAction.YANKED:
         return StepReason("upload", ONLY_IF_PINNED)
-    return StepReason("upload", "it was uploaded, so no cooldown applies")
+    return StepReason("upload", UPLOADED)
 
 
 def _yanked_if_local(file: File) -> File:

@@ -1,8 +1,8 @@
 """Why each file is on a page or not: the answer of `dpip rules explain`.
 
 Nothing here knows what a step does. The page is made as for an installer, by the real steps, and
-each of them says what it has changed and why (`PageStep`). So the explanation cannot differ from
-the page, and a new step is explained without a line here.
+each of them says what it has changed and why (`PageStep`). So the explanation follows the page,
+and a new step is explained without a line here.
 
 Layers, such as the rules of a mirror, change a page before it is stored, and the stored page does
 not tell what they have removed. So they are run once more, on a page that is fetched for this.
@@ -20,7 +20,7 @@ from dpip.base.http.urls import without_credentials
 from dpip.node.extended_pages import ExtendedPages
 from dpip.simple.codecs import file_key
 from dpip.simple.page import FileAction, Freshness, PageRequest, Purpose, StepReason
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from dpip.node.core import NodeCore
     from dpip.simple.model import File
-    from dpip.simple.page import Page, PageStep
+    from dpip.simple.page import FileChange, Page, PageStep
 
 _NAMED_SOURCES = {PRIVATE: "the uploads to this node", TEAM: "the team's server"}
 
@@ -47,8 +47,9 @@ class PageExplanation(NamedTuple):
     source: str
     """Where the page comes from, in words: "the upstream index https://…"."""
     files: dict[tuple[str, str], FileOutcome]
-    problem: str = ""
-    """Why there is no page, or why it may lack files of which nothing is known here."""
+    remark: str = ""
+    """Why there is no page, or what the explanation cannot know."""
+    has_page: bool = True
 
 
 async def explain_page(core: NodeCore, name: str, index_url: str) -> PageExplanation:
@@ -62,10 +63,19 @@ async def explain_page(core: NodeCore, name: str, index_url: str) -> PageExplana
         page = await _as_for_installer(core, name, index_url)
         files = (await page.decode()).files
     except DpipError as error:
-        return PageExplanation(source, {}, error.message)
-    steps = [*await _steps_of_layers(core, page), *page.steps()]
-    problem = "it cannot be reached, so its last stored page is used" if page.is_outage else ""
-    return PageExplanation(source, await asyncio.to_thread(outcomes, files, steps), problem)
+        return PageExplanation(source, {}, error.message, has_page=False)
+    of_layers = await _steps_of_layers(core, page)
+    remarks = []
+    if page.is_outage:
+        remarks.append("it cannot be reached, so its last stored page is used")
+    elif index_url != OWN_INDEX:
+        remarks.append("this is its stored page; while it is down, tools get only stored files")
+    if of_layers is None:
+        remarks.append("what a mirror or a followed index has left out of that is not known now")
+    steps = [*(of_layers or ()), *await _steps_of_uploads(core, page), *page.steps()]
+    return PageExplanation(
+        source, await asyncio.to_thread(outcomes, files, steps), "; ".join(remarks)
+    )
 
 
 def outcomes(
@@ -80,45 +90,66 @@ def outcomes(
         for change in changes
         if change.action is FileAction.REMOVED
     }
-    reasons = {c.file.filename: c.why for c in changes if c.action is not FileAction.REMOVED}
+    changed = {c.file.filename: c for c in changes if c.action is not FileAction.REMOVED}
     for file in served:
-        why = reasons.get(file.filename)
         if file.yanked is None:
-            outcome = FileOutcome(file, "served", why)
+            change = changed.get(file.filename)
+            outcome = FileOutcome(file, "served", change.why if change else None)
         else:
-            by_index = StepReason("index", file.yanked or "its index gives no reason")
-            outcome = FileOutcome(file, "yanked", why or by_index)
+            outcome = FileOutcome(file, "yanked", _why_yanked(file, changed.get(file.filename)))
         by_file[file_key(file), file.filename] = outcome
     return by_file
 
 
-async def _as_for_installer(core: NodeCore, name: str, index_url: str) -> Page:
-    """Return the page that the owner's pip or uv would get, if it had no lock file."""
-    request = PageRequest(
+def _why_yanked(file: File, change: FileChange | None) -> StepReason:
+    reason = file.yanked or "no reason is given"
+    if change is None:
+        return StepReason("index", reason)
+    if change.action is FileAction.ADDED:
+        # The step says why the file is there, but its publisher may have yanked it.
+        return change.why._replace(text=reason)
+    return change.why
+
+
+def _request(name: str) -> PageRequest:
+    """Return the request of the owner's pip or uv, if that has no lock file."""
+    return PageRequest(
         name, Freshness.CONFIRMED, Purpose.INSTALL, prefers_unyanked=True, is_for_explanation=True
     )
+
+
+async def _as_for_installer(core: NodeCore, name: str, index_url: str) -> Page:
+    request = _request(name)
     if index_url == OWN_INDEX:
         return await ExtendedPages(core.pages, core.index.routes).get(request)
 
     async def stored() -> Page:
-        # The node has no credentials for this index, so its cache takes it for unreachable.
+        # Only tools have credentials for this index, so its cache takes it for unreachable.
         page = await core.pages.of_index(index_url).get(request)
-        return replace(page, is_outage=core.settings.offline or core.index.upstream.health.is_down)
+        return replace(page, is_outage=core.settings.offline)
 
     return await core.pages.filter(stored(), index_url, request)
 
 
-async def _steps_of_layers(core: NodeCore, page: Page) -> Sequence[PageStep]:
-    """Return what the layers do to a page; nothing if they cannot get it now."""
+async def _steps_of_uploads(core: NodeCore, page: Page) -> Sequence[PageStep]:
+    """Return what the filters have done to the uploads to a public project, on their own page."""
+    if page.index_url == OWN_INDEX and core.index.routes().extends(page.name):
+        with contextlib.suppress(DpipError):
+            uploads = await core.pages.get(_request(uploads_of(page.name)))
+            return await asyncio.to_thread(uploads.steps)
+    return ()
+
+
+async def _steps_of_layers(core: NodeCore, page: Page) -> Sequence[PageStep] | None:
+    """Return what the layers do to a page; None if they cannot get it now."""
     index = core.index
-    is_layered = (
-        page.index_url == OWN_INDEX and index.routes().source_of(page.name) == DEFAULT_SOURCE
-    )
-    can_fetch = not page.is_outage or any(layer.has_own_pages for layer in index.layers)
-    if is_layered and index.is_composed and can_fetch:
+    is_of_upstream = index.routes().source_of(page.name) == DEFAULT_SOURCE
+    if not (index.is_composed and page.index_url == OWN_INDEX and is_of_upstream):
+        return ()
+    if not page.is_outage or any(layer.has_own_pages for layer in index.layers):
         with contextlib.suppress(DpipError):
             return (await core.pages.upstream.client.source.fetch(page.name)).steps
-    return ()
+    return None
 
 
 async def _source_of(core: NodeCore, name: str, index_url: str) -> str:

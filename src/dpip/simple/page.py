@@ -4,7 +4,7 @@ Most pages pass unchanged, and a large one takes a tenth of a second to decode. 
 its content in the form in which it arrived or was stored, and decodes it only for those who read
 `project`. A filter is a function from a project to a project, and is put off in the same way.
 
-Whatever adds, removes or yanks files is a `PageStep`, and has to give its name and its reason.
+Whatever adds, removes or yanks files records a `PageStep`, with its name and its reason.
 Which files it has changed is computed only for `dpip rules explain` and for the debug log.
 """
 
@@ -234,7 +234,7 @@ class FileChange(NamedTuple):
     """A file that a step has added, removed or yanked."""
 
     action: FileAction
-    """REMOVED also for a file that the step has but does not add."""
+    """One of `PageStep.candidates` that was not added counts as REMOVED."""
     file: File
     """As the page lists it, or would have listed it."""
     why: StepReason
@@ -255,15 +255,14 @@ class PageStep(NamedTuple):
 
     def changes(self) -> Iterator[FileChange]:
         """Yield the differences between the two pages. This takes time for a large page."""
-        before = {file.filename: file for file in self.before.files}
-        after = {file.filename: file for file in self.after.files}
+        before, after = _by_name(self.before), _by_name(self.after)
         for file in (*self.before.files, *self.candidates):
-            if not _is_same(file, after.get(file.filename)):
+            if _same_file(file, after) is None:
                 yield self._change(FileAction.REMOVED, file)
-        for name, file in after.items():
-            if not _is_same(file, before.get(name)):
+        for file in self.after.files:
+            if (earlier := _same_file(file, before)) is None:
                 yield self._change(FileAction.ADDED, file)
-            elif file.yanked is not None and before[name].yanked is None:
+            elif file.yanked is not None and earlier.yanked is None:
                 yield self._change(FileAction.YANKED, file)
 
     def _change(self, action: FileAction, file: File) -> FileChange:
@@ -271,9 +270,19 @@ class PageStep(NamedTuple):
         return FileChange(action, file, why)
 
 
-def _is_same(file: File, other: File | None) -> bool:
-    """Return whether two files of one name are the same. A step may supply a missing hash."""
-    return other is not None and len({file.sha256, other.sha256} - {None}) < 2
+def _by_name(page: Project) -> dict[str, list[File]]:
+    """Return the files of a page by name. Nothing keeps an index from listing a name twice."""
+    files: dict[str, list[File]] = {}
+    for file in page.files:
+        files.setdefault(file.filename, []).append(file)
+    return files
+
+
+def _same_file(file: File, page: dict[str, list[File]]) -> File | None:
+    """Return the entry of a file on another page. A step may have supplied a missing hash."""
+    named = page.get(file.filename, ())
+    same = (each for each in named if len({file.sha256, each.sha256} - {None}) < 2)
+    return file if file in named else next(same, None)
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,9 @@ from dpip.features.guard.copies.environments import installations
 from dpip.features.guard.policy.quarantines import describe_quarantine
 from dpip.features.guard.policy.store import GuardHistory
 from dpip.features.guard.rules import DAY, WITHHELD, NoticeKind, Subject, listed_files, version_of
-from dpip.simple.routing import project_of
+from dpip.node.extended_pages import UPLOADED
+from dpip.simple.routing import project_of, uploads_of
+from dpip.store.catalog.file_records import BY_URL
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -204,7 +206,7 @@ class Watch:
             name, _ = _files(guard, subject)
             # Upstream must not learn a name that only a company's index has.
             is_secret = guard is self._guard and self._guards.is_only_on_extra_index(name)
-            if name and not is_secret:
+            if name and not is_secret and guard.catalog.index_url not in BY_URL:
                 pages.append((name, guard.catalog.index_url))
         return pages
 
@@ -229,9 +231,7 @@ class Watch:
         quarantines = self._guard.policy.quarantines.of_project(subject.name)
         return report | {
             "quarantines": list(map(describe_quarantine, quarantines)),
-            "sources": [
-                {"source": page.source, "problem": page.problem} for page in pages.values()
-            ],
+            "sources": [{"source": page.source, "remark": page.remark} for page in pages.values()],
         }
 
     def _explain(
@@ -240,6 +240,7 @@ class Watch:
         name, known = _files(guard, subject)
         rules, listed = guard.rules(name), listed_files(guard.catalog.project(name))
         decided = {notice.filename: notice for notice in guard.decide(rules, listed)}
+        uploads = {file.key for file in listed_files(guard.catalog.project(uploads_of(name)))}
         outcomes = page.files if page else {}
         # The catalog does not know a file that a layer has removed before the page was stored.
         known += [
@@ -256,7 +257,11 @@ class Watch:
         for key, sha256, filename in known:
             notice = guard.about_file(key, filename) or decided.get(filename)
             reason = age_unknown(name).message if filename in unknown else usual
+            if key in uploads:
+                reason = UPLOADED
             row = _decision(outcomes.get((key, filename)), notice, reason)
+            if row["decision"] == "unlisted" and page and not page.has_page:
+                row |= {"decision": "left out", "reason": page.remark}
             files.append({"filename": filename, "sha256": sha256, **row})
         names = {"", *(row["filename"] for row in files)}
         block = rules.block(subject.version, "", subject.sha256)
@@ -313,8 +318,11 @@ class Watch:
 def _decision(outcome: FileOutcome | None, notice: Notice | None, usual: str) -> dict[str, str]:
     """Return a row of `explain`. `usual` is why a file that nothing concerns is served."""
     why = outcome and outcome.why
-    # A block also refuses the download of a file that is on no page. The other notices, such as
-    # an exception from the cooldown, matter only if no step has changed the file.
+    if why and why.step in WITHHELD:
+        return {"decision": why.step, "step": "", "reason": why.text, "hint": why.hint}
+    # A block also refuses the download of a file that is on no page, or that has the hash of a
+    # blocked one. The other notices, such as an exception from the cooldown, matter only if no step
+    # has changed the file.
     if notice and (notice.kind in WITHHELD or not why):
         return {"decision": notice.kind, "step": "", "reason": notice.message, "hint": notice.hint}
     if outcome is None:

@@ -36,11 +36,14 @@ class StoredSnapshots:
     """The `SnapshotFiles` of a home. `files_of` returns the files that they have of a project."""
 
     files_of: Callable[[str], Sequence[File]]
+    is_mirror: bool
 
     def offline_page(self, page: Project, catalog: Catalog) -> Project:
         """Return a stored page with the files that `SnapshotPages` adds to it during an outage."""
         files, listed = self.files_of(page.name), [file.filename for file in page.files]
         page = rules.with_added(page, rules.of_other_releases(page.name, files, listed))
+        if self.is_mirror:
+            return page  # as in `SnapshotFilter`: its rules may be why a file is not on the page
         stored = catalog.stored_keys({file.sha256 for file in page.files if file.sha256})
         added = rules.for_request(page, files, with_local=True, stored_in_outage=stored)
         return rules.with_added(page, added)
@@ -77,4 +80,4 @@ def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots | None]:
                         break
             return files
 
-        yield StoredSnapshots(files_of)
+        yield StoredSnapshots(files_of, databases.home.mirror_config.is_file())

@@ -74,7 +74,7 @@ def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
     lines += explanation.get("quarantines", ())
     lines += [f"alarm ({alarm['kind']}): {alarm['message']}" for alarm in explanation["alarms"]]
     sources = [
-        f"source: {each['source']}" + (f"; {each['problem']}" if each["problem"] else "")
+        f"source: {each['source']}" + (f"; {each['remark']}" if each["remark"] else "")
         for each in explanation["sources"]
     ]
     if not lines:

@@ -363,7 +363,7 @@ class MergedPages:
             if action is not FileAction.REMOVED:
                 verb = "lists" if action is FileAction.ADDED else "has yanked"
                 return StepReason(_STEP, f"an index that you follow {verb} it", _HINT)
-            return StepReason(_STEP, left_out[filename], _HINT)
+            return StepReason(_STEP, left_out.get(filename, "its name is listed twice"), _HINT)
 
         step = PageStep(fetched.project, page, why)
         return replace(fetched.after(step), validators=validators, left_out=left_out)
