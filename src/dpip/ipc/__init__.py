@@ -1,8 +1,8 @@
 """How the processes of one home find and trust each other.
 
-Apart from the requests of its proxy, a command has one channel to its node, `/admin/`: `admin.py`
-sends, and `node/admin/application.py` receives. It takes a token that is valid for one process of
-the node, and is given to no tool or browser.
+Apart from requests for packages and health checks, a command reaches its node by `/admin/` only:
+`admin.py` sends, and `node/admin/application.py` receives. It takes a token that is valid for one
+process of the node, and is given to no tool or browser.
 
 A change of `state.db` is a function, as in `features/private/changes.py`. The node runs it, and
 applies the result before it answers; without a node, the command runs it itself

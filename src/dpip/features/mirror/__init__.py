@@ -6,5 +6,5 @@
 3. `sync/sync.py` stores each due page as the rules filter it, and then its files. It runs in the
    node, which `sync_node.py` starts if necessary.
 
-Unlike other features, a mirror has `layer.py` and `operations.py` in the place of a service.
+`layer.py` and `operations.py` are its parts in a running node.
 """

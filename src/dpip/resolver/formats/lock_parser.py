@@ -543,7 +543,11 @@ def parse(filename: str, text: str) -> UvLock | Pylock | PoetryLock | PdmLock | 
                 return msgspec.convert(_load_toml(text), PdmLock)
             case "pipenv":
                 return _parse_pipenv(text)
-            case _:
+            case "pylock" | "":
                 return parse_pylock(text)
+            case other:
+                raise NotImplementedError(
+                    f"a tool names the lock format {other!r}, which has no schema"
+                )
     except (ValueError, msgspec.MsgspecError, RecursionError) as error:
         raise BadLockFile(f"{filename} is invalid: {str(error) or 'nested too deeply'}") from None

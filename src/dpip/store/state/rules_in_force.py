@@ -1,8 +1,7 @@
 """The one answer to "has this home rules?": which kinds are in force, and what follows from them.
 
 A command reads them from the home (`features/guard/policy/in_force.py`), and a running node knows
-its own (`Index.rules_in_force`). Callers ask the result for a property, and do not list kinds
-themselves.
+its own (`Index.rules_in_force`). What follows from them is a property of the result.
 
 A new shell has to know the answer even after dpip was uninstalled, so `mark_for_shells` keeps it in
 a file, which `client/setup/shell_check.py` reads (decision 60).
@@ -55,8 +54,9 @@ class RulesInForce(enum.Flag):
 def mark_for_shells(home: Home, rules: RulesInForce | None, *, may_create: bool = False) -> None:
     """Record whether uv may bypass the node once dpip has been uninstalled. Blocks.
 
-    `rules` is None if they cannot be read. Only a command may create the mark, because a running
-    node may be about to get a rule from a command, or have other settings than the home.
+    With None for `rules`, the mark is removed: they cannot be read, or no shell is set up. Only a
+    command may create it, because a running node may be about to get a rule from a command, or have
+    other settings than the home.
     """
     with contextlib.suppress(OSError):
         if rules is None or rules.forbids_bypass:
