@@ -91,7 +91,7 @@ def test_the_migration_of_a_later_release_runs_on_both(team: Team) -> None:
     new = replace(old, version=version, migrations={**old.migrations, version: Migration(sql)})
     team.enter_context(patch.dict(state_schema.SQL_BY_FORMAT, {version: sql}))
     for module in ("state", "postgres.schema", "postgres.database"):
-        team.enter_context(patch(f"dpip.store.{module}.FORMAT", new))
+        team.enter_context(patch(f"dpip.store.state.{module}.FORMAT", new))
     with closing(State(team.folder / "first")) as state:
         state.write("UPDATE routes SET rank=rank+1")
         assert state.read("SELECT pattern, rank FROM routes") == [("acme", 8)]
