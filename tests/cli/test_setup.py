@@ -451,7 +451,7 @@ def test_a_person_is_asked_where_only_the_key_can_serve(
     user: Path, typed: str, is_written: bool
 ) -> None:
     # As on Windows, no shell has a startup file.
-    code = "from dpip.client import shell_files as s; s.startup_files = lambda *_: []; "
+    code = "from dpip.client.setup import shell_files as s; s.startup_files = lambda *_: []; "
     code += "from dpip.__main__ import entry; entry()"
     keyboard, terminal = os.openpty()
     with os.fdopen(keyboard, "r+b", 0) as person, os.fdopen(terminal, "r+b", 0) as tty:
