@@ -196,3 +196,28 @@ def test_the_debug_log_names_what_a_step_has_removed(index: FixtureIndex, home: 
         assert f"page of lamp: removed {TWO.filename} (blocked): " in (home / "node.log").read_text(
             "utf-8"
         )
+
+
+def test_upstream_does_not_hear_of_a_name_while_pip_has_another_index(
+    index: FixtureIndex, monkeypatch: pytest.MonkeyPatch, home: Path
+) -> None:
+    monkeypatch.delenv("DPIP_INDEX_URL")
+    with node(home, "--index-url", index.url), FixtureIndex() as company:
+        said = dpip("rules", "explain", "lamp", PIP_INDEX_URL=company.url).stderr
+    assert "it was not asked, because pip has another index" in said
+    assert index.count("/simple/lamp") == 0
+
+
+def test_a_file_name_stands_for_its_release(index: FixtureIndex, home: Path) -> None:
+    with node(home):
+        assert command(home, "rules", "explain", TWO.filename, "--json")["subject"] == "lamp==2.0"
+
+
+def test_no_copy_is_promised_of_a_deleted_file_that_was_never_stored(
+    index: FixtureIndex, home: Path
+) -> None:
+    with node(home) as running:
+        download(running, ONE)
+        index.projects["lamp"] = [THREE]
+        assert "get the stored copy" in command(home, "rules", "explain", "lamp==1.0")
+        assert "get the stored copy" not in command(home, "rules", "explain", "lamp==2.0")

@@ -52,13 +52,19 @@ class PageExplanation(NamedTuple):
     has_page: bool = True
 
 
-async def explain_page(core: NodeCore, name: str, index_url: str) -> PageExplanation:
+async def explain_page(
+    core: NodeCore, name: str, index_url: str, *, asks_upstream: bool
+) -> PageExplanation:
     """Return the outcome for each file of a project, on the index with this key in the catalog.
 
     The node's own index is asked for its current page. Of another index, which only tools can ask,
-    the stored page counts.
+    the stored page counts. Without `asks_upstream`, upstream does not learn the name.
     """
     source = await _source_of(core, name, index_url)
+    route = core.index.routes().source_of(name) if index_url == OWN_INDEX else None
+    if route == DEFAULT_SOURCE and not asks_upstream:
+        remark = "it was not asked, because pip has another index here, such as by PIP_INDEX_URL"
+        return PageExplanation(source, {}, remark, has_page=False)
     try:
         page = await _as_for_installer(core, name, index_url)
         files = (await page.decode()).files
@@ -67,9 +73,11 @@ async def explain_page(core: NodeCore, name: str, index_url: str) -> PageExplana
     of_layers = await _steps_of_layers(core, page)
     remarks = []
     if page.is_outage:
-        remarks.append("it cannot be reached, so its last stored page is used")
+        remarks.append("it cannot be reached, so only what is stored is used")
     elif index_url != OWN_INDEX:
         remarks.append("this is its stored page; while it is down, tools get only stored files")
+    if route == TEAM:
+        remarks.append("it leaves out the files that the team has blocked (see `dpip rules`)")
     if of_layers is None:
         remarks.append("what a mirror or a followed index has left out of that is not known now")
     steps = [*(of_layers or ()), *await _steps_of_uploads(core, page), *page.steps()]

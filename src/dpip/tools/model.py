@@ -63,6 +63,8 @@ class Tool:
     """The variables with the seconds for which it waits for data."""
     index_variables: tuple[str, ...] = ()
     """The variables with URLs of indexes."""
+    clear_cache_command = ""
+    """The command that empties its cache of packages, if that is neither pip's nor uv's."""
     is_set_up = False
     """Whether `dpip setup` always makes it use the node."""
     needs_dpip_run = False

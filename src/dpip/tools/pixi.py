@@ -23,6 +23,7 @@ class _Pixi(Tool):
 
     programs = ("pixi",)
     needs_dpip_run = True
+    clear_cache_command = "pixi clean cache --pypi"
     agents = ("pixi",)
     lock_name = "pixi.lock"
     project_file = "pixi.toml"

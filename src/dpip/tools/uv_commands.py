@@ -45,6 +45,8 @@ SUBCOMMANDS = {
             *("pip install", "pip sync", "pip uninstall", "pip list", "pip freeze", "pip show"),
             *("pip tree", "pip check", "pip debug"),
             # `uvx` starts `uv tool uvx`, and has the name "uvx" in the User-Agent.
+            # With `--preview`, uv keeps a lock file in a tool's own folder. Only uv reads it, and
+            # it has the hash of each file, so a wrong URL in it cannot bring a stranger's file.
             *("uvx", "tool uvx", "tool run", "tool install", "tool upgrade", "tool uninstall"),
             *("tool list", "tool audit", "tool dir", "tool update-shell"),
             *("init", "venv", "build", "publish", "format", "workspace dir", "workspace list"),

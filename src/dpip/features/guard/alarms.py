@@ -29,12 +29,13 @@ def malware_served(block: Notice, holders: Sequence[str]) -> Notice:
     return Notice(NoticeKind.MALWARE_SERVED, block.project, block.version, "", message, hint)
 
 
-def vanished(name: str, filename: str, *, is_kept: bool = False) -> Notice:
+def vanished(name: str, filename: str, *, is_stored: bool = True, is_kept: bool = False) -> Notice:
     """Return the alarm for a file that upstream deleted or replaced.
 
     `is_kept`: it was deleted and is stored, so that a pin would put it back on its page.
     """
-    message = f"{filename} has vanished from upstream; lock files still get the stored copy"
+    message = f"{filename} has vanished from upstream; "
+    message += "lock files still get the stored copy" if is_stored else "no copy is stored here"
     if is_kept:
         message += f", and exact versions do after `dpip store pin {filename}`"
     version = version_of(name, filename)

@@ -212,12 +212,17 @@ class GuardService(Service, Explainer):
             "alarms": alarms,
         }
 
-    async def _explain(self, subject: str) -> dict[str, Any]:
-        """Return the decisions and alarms about a subject, after asking its index."""
+    async def _explain(self, subject: str, other_index: str = "") -> dict[str, Any]:
+        """Return the decisions and alarms about a subject, after asking its index.
+
+        `other_index` is not empty if the caller's pip has another index than upstream.
+        """
         wanted = Subject.parse(subject)
         await self.policy.wait_for_feeds()
         pages = {
-            index_url: await explain_page(self._core, name, index_url)
+            index_url: await explain_page(
+                self._core, name, index_url, asks_upstream=not other_index
+            )
             for name, index_url in await asyncio.to_thread(self.watch.pages_of, wanted)
         }
         with contextlib.suppress(DpipError):

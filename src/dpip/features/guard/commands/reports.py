@@ -12,13 +12,15 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.units import moment
+from dpip.cache.upstream_index import is_upstream
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
 from dpip.features.guard.copies.environments import remember_environments, used_environments
-from dpip.features.guard.rules import Subject, short_line
+from dpip.features.guard.rules import Subject, short_line, version_of
 from dpip.installer.places import cache as launcher_cache
 from dpip.ipc.admin import Admin
+from dpip.simple.names import project_from_filename
 from dpip.simple.repository import FileNotFound
 from dpip.tools.uv import uv_tools
 
@@ -57,8 +59,11 @@ def run(args: argparse.Namespace) -> int:
 
 def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
     """Say why a release is served or not, with its alarms."""
-    subject = Subject.parse(args.subject)
-    explanation = Admin(loaded.home, control.ensure_running(loaded)).get("explain", subject=subject)
+    subject, node = _release_or_subject(args.subject), control.ensure_running(loaded)
+    admin = Admin(loaded.home, node)
+    # With PIP_INDEX_URL, the name may be one that only a company's index should hear of.
+    has_other_index = not is_upstream(loaded, node.url, admin.get("upstream"))
+    explanation = admin.get("explain", subject=subject, other_index="1" if has_other_index else "")
     groups: dict[tuple[str, str, str], list[str]] = {}
     for file in explanation["files"]:
         decision = f"{file['decision']} ({file['step']})" if file["step"] else file["decision"]
@@ -79,8 +84,17 @@ def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
     ]
     if not lines:
         message = "\n".join([f"no file of {subject} is known", *sources])
-        raise FileNotFound(message, hint="check the name and the version")
+        has_remark = any(each["remark"] for each in explanation["sources"])
+        hint = "if that is not the reason, " * has_remark + "check the name and the version"
+        raise FileNotFound(message, hint=hint)
     return explanation, [*lines, *sources]
+
+
+def _release_or_subject(text: str) -> Subject:
+    """Take a file name for its release. It would be a valid name of a project too."""
+    if text.endswith((".whl", ".tar.gz", ".zip")) and (name := project_from_filename(text)):
+        return Subject(name, version_of(name, text))
+    return Subject.parse(text)
 
 
 def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:

@@ -19,6 +19,7 @@ from dpip.features.guard.copies.installs import (
 )
 from dpip.features.guard.copies.uv_cache import UvCache, urls_in
 from dpip.features.guard.rules import PackageBlocked, short_line
+from dpip.tools import package_tool
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
@@ -77,10 +78,13 @@ class CheckedRun:
             # The user's own project may be the mended fork of a blocked release.
             if fault is Fault.BLOCKED and not copy.is_own_build:
                 name = short_line(copy.project)
+                of_tool = package_tool(self._command).clear_cache_command
+                clear = (
+                    f"`{of_tool}`" if of_tool else f"`uv cache clean {name}` or `pip cache purge`"
+                )
                 return PackageBlocked(
                     f"the command has got a blocked release of {name} without the node",
-                    hint="remove it; if a tool had it in its cache, clear that, as with"
-                    f" `uv cache clean {name}` or `pip cache purge`",
+                    hint=f"remove it; if a tool had it in its cache, clear that, as with {clear}",
                 )
         return None
 

@@ -325,15 +325,15 @@ class Guard:
             each for each in self.catalog.tombstones(name) if has_vanished(each.reason, each.detail)
         ]
         # No pin is recommended for a file that only a lock file names: it may be a stranger's.
-        kept = self.catalog.stored_keys(
-            each.key
-            for each in gone
-            if each.reason is Reason.DELETED and each.detail != NEVER_LISTED
-        )
+        deleted = (t for t in gone if t.reason is Reason.DELETED and t.detail != NEVER_LISTED)
+        stored = self.catalog.stored_keys(each.key for each in gone)
+        kept = {each.key for each in deleted if each.key in stored}
         # A release has one alarm: the last. That should be about the file that the node has.
         gone.sort(key=lambda each: each.key in kept)
         notices = [
-            alarms.vanished(name, each.filename, is_kept=each.key in kept)
+            alarms.vanished(
+                name, each.filename, is_stored=each.key in stored, is_kept=each.key in kept
+            )
             for each in gone
             if self._is_from_index(name)
         ]
@@ -385,6 +385,7 @@ class Guard:
             # Clients choose the file name, and must not learn from it which names are private.
             project = project if self.is_public(project) else ""
             names[project, filename] = None, ""
+        stored = None
         with contextlib.suppress(DpipError):
             # It may have come from another index, under another name than the client uses.
             if stored := self.catalog.archive(sha256):
@@ -397,7 +398,7 @@ class Guard:
             if rules and (notice := rules.block(version_of(project, listed), listed, sha256)):
                 return notice
             if has_vanished(reason, detail) and self._is_from_index(project):
-                warning = alarms.vanished(project, listed)
+                warning = alarms.vanished(project, listed, is_stored=stored is not None)
         return warning
 
     def _is_from_index(self, name: str) -> bool:

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from dpip.simple.model import File, Project
 
-YANK_REASON = "it comes from a snapshot, and the index does not have it"
+YANK_REASON = "it comes from a snapshot, and the index is not known to have it"
 LEFT_OUT = "it is from a snapshot, and the index has this release itself"
 
 
