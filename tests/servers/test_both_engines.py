@@ -4,21 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import closing
-from dataclasses import replace
-from unittest.mock import patch
 
 import pytest
 from tests.features.private.test_packages import *  # noqa: F403 - they run here with this `private`
 from tests.features.private.test_packages import NOW, upload
 from tests.servers.teams import Team
+from tests.store.state.later_release import change_each_table, later_release, use_new_columns
 
-from dpip.base.system.databases import Migration
 from dpip.features.peers.events.trust import BlockedNodes
 from dpip.features.private.packages import ImportedFile, PrivatePackages
 from dpip.store.quarantine import Quarantine
-from dpip.store.state import schema as state_schema
 from dpip.store.state.notes import Note, Notes
 from dpip.store.state.quarantine_table import Quarantines
+from dpip.store.state.roles import Role, role_of
 from dpip.store.state.state import State
 from koinode.signing import PrivateKey
 
@@ -84,14 +82,23 @@ def test_of_two_notes_the_later_one_stays(state: State) -> None:
     assert [note.subject for note in notes.read()] == ["south"]
 
 
-def test_the_migration_of_a_later_release_runs_on_both(team: Team) -> None:
+def test_each_table_gets_a_new_column_on_servers(
+    team: Team, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DPIP_DATABASE_URL", team.database_url)
+    monkeypatch.setenv("DPIP_ARCHIVE_URL", team.archive_url)
     team.run("first", "rules", "route", "set", "acme", "private")
-    old, sql = state_schema.FORMAT, "ALTER TABLE routes ADD COLUMN rank INTEGER DEFAULT 7;"
-    version = old.version + 1
-    new = replace(old, version=version, migrations={**old.migrations, version: Migration(sql)})
-    team.enter_context(patch.dict(state_schema.SQL_BY_FORMAT, {version: sql}))
-    for module in ("state", "postgres.schema", "postgres.database"):
-        team.enter_context(patch(f"dpip.store.state.{module}.FORMAT", new))
-    with closing(State(team.folder / "first")) as state:
-        state.write("UPDATE routes SET rank=rank+1")
-        assert state.read("SELECT pattern, rank FROM routes") == [("acme", 8)]
+    team.run("second", "block", "lamp==2.0", "--why=broken")
+    with later_release():
+        # The first one upgrades the database, and the new one has no earlier copy.
+        use_new_columns(team.folder / "first")
+        for home in ("first", "second", "new"):
+            assert role_of(team.folder / home) is Role.SERVER
+            with closing(State(team.folder / home)) as state:
+                assert state.read("SELECT pattern, rank FROM routes") == [("acme", 8)]
+                assert state.check_copy() == []
+        change_each_table(team.folder / "second")
+        team.run("new", "node", "backup", str(team.folder / "backup.tar"))
+        with closing(State(team.folder / "first")) as state:
+            assert state.routes() == {"acme": "private", "tool": "private"}
+            assert state.check_copy() == []

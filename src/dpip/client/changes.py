@@ -2,6 +2,9 @@
 
 Each is a function of the databases and of arguments that JSON can carry, and returns such a value.
 The node must know it by its name: see `StateChanges` in `node/admin/operations.py`.
+
+Leave it to the function to find that there is nothing to do. On a team with several servers, that
+answer too must hold on all of them, and `change` waits until it does (`State.command`).
 """
 
 from __future__ import annotations
@@ -11,9 +14,9 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
 from dpip.client.control import restart_if_outdated
-from dpip.home import Home
 from dpip.ipc.admin import Admin
 from dpip.store.databases import Databases
+from dpip.store.state.roles import Role, role_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -28,12 +31,13 @@ def change(home: Path, function: Callable[..., Any], /, **arguments: object) -> 
     # Older code may not know this change, or may not enforce it as this code promises.
     restart_if_outdated(home)
     # In a home that machines share, the nodes of the others have to find the change there.
-    is_shared = Home(home).has_secondaries()
+    role = role_of(home)
+    is_shared = role in {Role.PRIMARY, Role.SECONDARY}
     if not is_shared and (admin := Admin.find(home)) is not None:
         return admin.post(function.__name__, **arguments)
     with (
         Databases(home) as databases,
-        databases.state.passing_on() if databases.home.is_secondary else nullcontext(),
+        databases.state.passing_on() if role is Role.SECONDARY else nullcontext(),
     ):
         result = databases.state.run_command(lambda: function(databases, **arguments))
     if (admin := Admin.find(home)) is not None:

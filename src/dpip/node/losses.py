@@ -67,7 +67,7 @@ class LossWatch:
         if stored is not None and self._verified.get(sha256) == (stored.size, stored.modified):
             return
         # A bucket verifies what is read from it, so its files need not be downloaded twice.
-        is_in_bucket = self._state.is_shared if stored is None else stored.path is None
+        is_in_bucket = self._state.is_in_postgres if stored is None else stored.path is None
         if lost := await to_storage_thread(self._lost, sha256, is_in_bucket=is_in_bucket):
             self._note(lost)
             raise UploadLost(f"the server has lost {lost[0]}", hint=REPAIR_HINT)

@@ -44,6 +44,7 @@ from dpip.store.state.postgres.model import (
 from dpip.store.state.schema import FORMAT
 from dpip.store.state.sql import insert_into
 from dpip.store.state.state import LostUpload, State, StateLost
+from dpip.store.state.tables import OnServers, on_servers
 from koinode.errors import UnreadableKey
 from koinode.signing import PrivateKey
 
@@ -96,14 +97,14 @@ def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
     database_id = secrets.token_hex(16)
     bucket = open_team_bucket(settings)
     with closing(State(home.root, without_database=True)) as state, ipfs_errors():
-        if state.is_shared and not state.database_id():
+        if state.is_in_postgres and not state.database_id():
             raise StateLost(
                 "this server has lost its copy of the team's state",
                 hint="run this on another server, or run `dpip node restore FILE`",
             )
-        if state.is_shared:
+        if state.is_in_postgres:
             _check_copy(state, settings)
-        is_new_team = not (state.is_shared or state.has_decisions())
+        is_new_team = not (state.is_in_postgres or state.has_decisions())
         key = team_config.read_file(state, Home.node_key) or _key_of(home)
         team_id = team_id_of(key)
         bucket.check()
@@ -213,7 +214,7 @@ def _copy_uploads(
     source = open_uploads_at(
         settings._replace(
             archive_url=earlier_bucket,
-            database_url=settings.database_url if state.is_shared else "",
+            database_url=settings.database_url if state.is_in_postgres else "",
         )
     )
     checked = check_home(
@@ -263,13 +264,13 @@ def _fill(state: State, settings: Settings, database_id: str, key: bytes) -> Non
             insert_into("dpip_team", ["database_id", "team_id", "created", "format", "bucket"]),
             (database_id, team_id_of(key), time.time(), FORMAT.version, bucket),
         )
-        if state.is_shared:
+        if state.is_in_postgres:
             cached, _ = read_cached_position(local)
             origin = (cached.database_id, cached.change_number)
             database.execute("INSERT INTO dpip_copied_from VALUES (?,?)", origin)
         else:
             _store_config(local, settings, home, key)
-        for table in (*schema.CACHED_TABLES, "notes"):
+        for table in on_servers(OnServers.CACHED, OnServers.UNCACHED):
             database.execute(f"DELETE FROM {table}")  # Migrations insert some rows.
             statement = insert_into(table, columns(local, table))
             rows = local.execute(f"SELECT * FROM {table}")

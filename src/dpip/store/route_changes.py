@@ -31,7 +31,6 @@ def set_route(databases: Databases, pattern: str, source: str, user: str = "") -
             hint="change it on the team server",
         )
     if state.routing_table().get(pattern) == source:
-        state.wait_for_servers()
         return False
     if source != PRIVATE:
         _check_not_uploaded(databases, pattern)

@@ -31,7 +31,7 @@ def saved_settings(state: State) -> dict[str, Any]:
 
 def with_team_settings(settings: Settings, state: State) -> Settings:
     """Return the settings in force. On one of several servers, its own make no rules."""
-    if not state.is_shared:
+    if not state.is_in_postgres:
         return settings
     defaults = {name: Settings._field_defaults[name] for name in OF_THE_TEAM}
     saved = {name: coerce(name, value) for name, value in saved_settings(state).items()}

@@ -77,7 +77,7 @@ class GuardService(Service, Explainer):
         self.guard = rules.guards.main
         self.policy = self.guard.policy
         self.events = SignedRuleEvents(self.policy, self.is_private)
-        of_team = TeamDownloads(core.stored) if core.stored.state.is_shared else None
+        of_team = TeamDownloads(core.stored) if core.stored.state.is_in_postgres else None
         self.watch = Watch(self.guards, core.settings, of_team)
         core.changes.after_reloading(self._spread_rules)
         self._sweeper = UvSweeper(self.guards, core)
@@ -132,7 +132,7 @@ class GuardService(Service, Explainer):
         # For signed rules of peers, new caches, and rules that were made without a node.
         supervisor.start("guard: caches of uv", self._sweeper.sweep_if_due, every=INTERVAL)
         # Another server of the team may add a feed later.
-        if self.policy.settings.osv_feeds or self._core.stored.state.is_shared:
+        if self.policy.settings.osv_feeds or self._core.stored.state.is_in_postgres:
             supervisor.start("guard: OSV feeds", self._follow_feeds, longest_backoff=60.0)
 
     async def aclose(self) -> None:

@@ -82,26 +82,33 @@ def add_upload(databases: Databases, path: str, project: str, filename: str, sha
 
 
 def yank_uploads(databases: Databases, filenames: list[str], reason: str | None, user: str) -> str:
-    """Yank files of a project, or undo that for None; return its page. Raises NoSuchFile."""
-    return PrivatePackages(databases.state).yank(filenames, reason, user)
+    """Yank files of a project, or undo that for None; return its page, or "" without files.
+
+    Raises NoSuchFile.
+    """
+    return PrivatePackages(databases.state).yank(filenames, reason, user) if filenames else ""
 
 
 def delete_uploads(databases: Databases, filenames: list[str], user: str) -> None:
     """Delete uploaded files, all or none. Raises NoSuchFile."""
-    with open_uploads(databases.home.root).deleting(databases.state):
-        PrivatePackages(databases.state).delete(filenames, user)
+    if filenames:
+        with open_uploads(databases.home.root).deleting(databases.state):
+            PrivatePackages(databases.state).delete(filenames, user)
 
 
-def extend_project(databases: Databases, project: str, user: str) -> str:
+def extend_project(
+    databases: Databases, project: str, user: str, *, is_checked: bool = True
+) -> str:
     """Let uploads stand beside upstream's files; return their page, or "" if they do already.
 
-    The caller has checked that upstream has the name. Raises UsageError.
+    `is_checked`: the caller knows that upstream has the name. Raises UsageError.
     """
     routes = databases.routes()
     name = own_name(routes, project)
     if routes.extends(name):
-        databases.state.wait_for_servers()
         return ""
+    if not is_checked:
+        raise UsageError(f"the extension of {name} was undone just now", hint="try again")
     is_public = routes.source_of(name) == DEFAULT_SOURCE
     PrivatePackages(databases.state).extend(name, user, is_public=is_public)
     return uploads_of(name)

@@ -37,8 +37,8 @@ from dpip.store.state import owner_log
 from dpip.store.state.from_cache import copy_quarantines
 from dpip.store.state.owner_log import Step
 from dpip.store.state.restores import MEMBERS_MARK, note_restore
-from dpip.store.state.schema import FORMAT
 from dpip.store.state.state import State, StateLost, database_url_missing
+from dpip.store.state.tables import TABLES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -133,8 +133,7 @@ def _fill(
     state: State, home: Home, user: str, progress: Callable[[int, int, str], object]
 ) -> Recovered:
     if home.state.exists():
-        # Without `known_serials`, a team's server asks each member to return its rules.
-        tables = [table for table in FORMAT.tables if table != "known_serials"]
+        tables = [table.name for table in TABLES if table.is_salvaged]
         with state.connection() as connection:
             salvage(home.state, connection, tables)
     with state.local_transaction() as database:

@@ -85,7 +85,7 @@ class RulesIssuer:
             return True
         if await asyncio.to_thread(self._teams.knows_serial, serial):
             return True
-        if not self._state.is_shared:
+        if not self._state.is_in_postgres:
             return False
         # A member can bring a serial from another server before this one has looked at the
         # database again. That must not pass for a loss, after which the whole team would wait.
@@ -155,7 +155,12 @@ class RulesIssuer:
         built_from = (state_version, digest)
         last = self._teams.last_issued()
         is_unchanged = self._issue is not None and self._issue.built_from == built_from
-        if last and is_unchanged and self._state.is_shared and self._state.version == state_version:
+        if (
+            last
+            and is_unchanged
+            and self._state.is_in_postgres
+            and self._state.version == state_version
+        ):
             # Another server has issued rules from the same state. They can differ only in what
             # each server has for itself, such as snapshots. Two would outbid each other for ever.
             serial = last[1]
@@ -169,7 +174,7 @@ class RulesIssuer:
         policy = self._guard.policy
         # The rules must lack nothing that is stored, even if the node has not applied it yet.
         policy.reload()
-        if self._state.is_shared:
+        if self._state.is_in_postgres:
             self._core.defaults.reload_public_hosts()
         sources = self._core.stored.routes().patterns().items()
         rule_entries = [

@@ -80,8 +80,10 @@ def attention(state: State, settings: Settings) -> dict[str, Any]:
     }
 
 
-def resume_team(databases: Databases, seen: dict[str, Any], user: str) -> None:
+def resume_team(databases: Databases, seen: dict[str, Any] | None, user: str) -> None:
     """End the wait. `seen` is the `Recovery` that the owner is shown; what came since is kept."""
+    if seen is None:
+        return  # The owner has seen no wait, so one that has begun since goes on.
     shown = msgspec.convert(seen, Recovery)
     with databases.state.transaction(even_if_behind=True) as database:
         database.execute(

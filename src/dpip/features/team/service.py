@@ -135,7 +135,7 @@ class TeamService(Service, Explainer):
         self._team_key: PrivateKey | None = None
         self.members = (
             SharedMembers(core.stored, core.stop)
-            if self._state.is_shared
+            if self._state.is_in_postgres
             else Members(core.stored.catalog, core.stop)
         )
         self._issuer = RulesIssuer(core, guard)
@@ -183,7 +183,7 @@ class TeamService(Service, Explainer):
 
     async def _key(self) -> PrivateKey:
         """Return the key by which members know the team. A single server uses its node's."""
-        if not self._state.is_shared:
+        if not self._state.is_in_postgres:
             return await self._node_key()
         if self._team_key is None:
             if not self._state.database_id():
@@ -223,7 +223,7 @@ class TeamService(Service, Explainer):
         """Start the background tasks."""
         supervisor = self._core.supervisor
         supervisor.start("members of the team", self.members.save, every=SAVE_INTERVAL)
-        if self._state.is_shared:
+        if self._state.is_in_postgres:
             supervisor.start(
                 "servers of the team", self._work_with_other_servers, every=EXCHANGE_INTERVAL
             )

@@ -106,10 +106,9 @@ def _resume(loaded: settings.Settings, *, as_json: bool) -> None:
     home = loaded.home
     with Databases(home) as databases:
         recovery = pending(databases.state)
-        if recovery is None:
-            databases.state.wait_for_servers()
     seen = msgspec.to_builtins(recovery)
     if recovery is None:
+        changes.change(home, resume_team, seen=None, user=changes.user_name())
         lines = ["Nothing has changed: this node is not waiting after a restore"]
     else:
         Home(home).require_primary("this change")

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.simple.routing import TEAM
 from dpip.store.state import owner_log
 from dpip.store.state.owner_log import Step
+from dpip.store.state.sql import upsert_into
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 
 SETTING_LOST = "this node has the rules of a team, but the setting team is missing"
 SETTING_LOST_HINT = "run `dpip join` with your invitation, or end the rules with `dpip leave`"
+_KEEP_RULES = upsert_into("teams", "key", "is_joined", "serial", "confirmed_at", "routes", "rules")
 _ADD_SERIAL = "INSERT INTO known_serials (highest, lowest) VALUES (?,?) ON CONFLICT DO NOTHING"
 _LAST_ISSUED = (
     "SELECT digest, serial FROM own_rules WHERE serial=(SELECT MAX(highest) FROM known_serials)"
@@ -86,8 +88,7 @@ class Teams:
                 if database.execute(newer, (key, serial)).fetchall():
                     return False
                 database.execute("UPDATE teams SET is_joined=0")
-                row = (key, serial, now, json.dumps(routes), rules)
-                database.execute("REPLACE INTO teams VALUES (?,1,?,?,?,?)", row)
+                database.execute(_KEEP_RULES, (key, 1, serial, now, json.dumps(routes), rules))
             return True
 
         return self._state.even_if_full(write)
@@ -116,7 +117,7 @@ class Teams:
         with self._state.transaction() as database:
             if (last := database.execute(_LAST_ISSUED).fetchone()) and last[0] == digest:
                 return int(last[1])
-            if self._state.is_shared and self._state.version != built_from:
+            if self._state.is_in_postgres and self._state.version != built_from:
                 raise RulesOutdated
             query = "SELECT COALESCE(MAX(highest), 0) FROM known_serials"
             highest: int = database.execute(query).fetchone()[0]

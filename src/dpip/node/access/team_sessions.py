@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 def owner_of(home: Path, state: State) -> Owner:
     """Return what makes and checks the owner's credentials, for one server or for several."""
-    return _TeamOwner(home, state) if state.is_shared else Owner(home)
+    return _TeamOwner(home, state) if state.is_in_postgres else Owner(home)
 
 
 class _TeamOwner(Owner):

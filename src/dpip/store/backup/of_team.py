@@ -12,12 +12,13 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from dpip.base import toml_files
+from dpip.base.system.databases import columns
 from dpip.home import Home
 from dpip.settings import OF_THE_TEAM
-from dpip.store.state import notes
 from dpip.store.state.postgres.model import DatabaseUnavailable
 from dpip.store.state.sql import insert_into
 from dpip.store.state.state import State
+from dpip.store.state.tables import OnServers, on_servers
 
 OF_THIS_SERVER = (Home.koi, Home.bucket_lists, Home.uploads / "buckets")
 """Its identity as a peer, and its claims in the bucket. A restored copy must have neither."""
@@ -39,14 +40,18 @@ def as_single_server(home: Home, copy_of_state: Path) -> dict[Path, bytes]:
             config.pop(name, None)
         for name, value in copy.execute("SELECT name, value FROM team_settings").fetchall():
             config[name] = json.loads(value)
-        for table in ("team_files", "team_settings", "notes"):
+        # These two have just become files.
+        copy.execute("DELETE FROM team_files")
+        copy.execute("DELETE FROM team_settings")
+        for table in on_servers(OnServers.UNCACHED):
+            names = columns(copy, table)
             copy.execute(f"DELETE FROM {table}")
-        # During an outage a backup is needed most, and it can do without the notes.
-        with (
-            closing(State(home.root)) as state,
-            suppress(DatabaseUnavailable),
-            state.transaction_for_notes() as database,
-        ):
-            rows = database.execute(f"SELECT {', '.join(notes.COLUMNS)} FROM notes").fetchall()
-            copy.executemany(insert_into("notes", notes.COLUMNS), rows)
+            # During an outage a backup is needed most, and it can do without these rows.
+            with (
+                closing(State(home.root)) as state,
+                suppress(DatabaseUnavailable),
+                state.transaction_for_notes() as database,
+            ):
+                rows = database.execute(f"SELECT {', '.join(names)} FROM {table}").fetchall()
+                copy.executemany(insert_into(table, names), rows)
     return files | {Home.config: toml_files.encode(config)}

@@ -29,7 +29,6 @@ from dpip.base.system.files import open_shared
 from dpip.base.units import counted
 from dpip.base.unpack import unpack_tar
 from dpip.home import Home, belongs_to_process, from_os
-from dpip.settings import has_database
 from dpip.store import team_config
 from dpip.store.archives.content_store import ipfs_errors, open_uploads
 from dpip.store.backup import of_team
@@ -48,7 +47,9 @@ from dpip.store.backup.manifest import (
 )
 from dpip.store.checks.home_check import check_home
 from dpip.store.sqlite import from_sqlite
-from dpip.store.state.state import LISTED_UPLOADS, State, UploadRecord, database_url_missing
+from dpip.store.state.roles import Role, role_of
+from dpip.store.state.state import LISTED_UPLOADS, State, UploadRecord
+from dpip.store.state.tables import TABLES, UPLOADS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -75,39 +76,6 @@ Keys and settings are in none of them, and tokens are deleted from the copy.
 DISPOSABLE = (Home.whole_archives, Home.blocks, Home.resolver_cache, Home.guard, Home.tools)
 """The folders in which an unreadable file does not stop a backup."""
 TRIES = 5
-
-_UPLOADS = (
-    "the upload",
-    "SELECT sha256, filename FROM uploads WHERE deleted=0",
-    "SELECT sha256 FROM uploads",
-)
-"""A description, a query for the keys and names in a backup, and one for the keys a home knows."""
-_DECISIONS = (
-    (
-        "a rule about",
-        "SELECT topic, substr(topic, instr(topic, ' False ') + 7) FROM rulings",
-        "SELECT topic FROM rulings",
-    ),
-    # Before format 4, a token or a route was removed without an entry in the log.
-    (
-        "the token",
-        "SELECT id, name FROM tokens, pragma_user_version WHERE user_version>3",
-        "SELECT id FROM tokens UNION SELECT subject FROM owner_log",
-    ),
-    (
-        "the route for",
-        (
-            "SELECT pattern, pattern FROM routes, pragma_user_version WHERE user_version>3"
-            # The marks of extended projects are no names, and the log does not have them.
-            " AND pattern NOT GLOB '*[^a-z0-9*-]*'"
-        ),
-        (
-            "SELECT pattern FROM routes UNION SELECT subject FROM owner_log"
-            " UNION SELECT project FROM uploads"
-        ),
-    ),
-)
-"""Like `_UPLOADS`."""
 
 
 class BackupWouldLoseData(BackupFailed):
@@ -136,12 +104,11 @@ def backup(
     Raises BackupFailed, BackupWouldLoseData, DiskFull, OutputNotWritable and the errors of `State`.
     An earlier file is unchanged then.
     """
-    if has_database(home):
-        # A nightly job may have an empty home, which this fills.
+    if role_of(home) is Role.SERVER:
+        # A nightly job may have an empty home, which this fills. If the job lacks the setting
+        # `database_url`, this fails, because the copy may be months old.
         with closing(State(home)) as state:
             state.require_good_copy()
-    elif Home(home).cache_mark.exists():
-        raise database_url_missing(home)  # The cache may be months old.
     if not home.is_dir():
         raise BackupFailed(f"data directory not found: {home}")
     if target.resolve().is_relative_to(home.resolve()):
@@ -238,15 +205,16 @@ def _only_in(earlier: Home, home: Home, *, packages_only: bool) -> Iterator[str]
 
     Nothing is damaged in such a home. It is new, was recovered, or is from a still older backup.
     """
-    for description, in_backup, in_home in [_UPLOADS] if packages_only else [_UPLOADS, *_DECISIONS]:
+    tables = [UPLOADS] if packages_only else TABLES
+    for needed in filter(None, (table.needed_in_backup for table in tables)):
         known = set()
         if home.has_state():
             with closing(State(home.root)) as state:
-                known = {key for (key,) in state.read(in_home)}
+                known = {key for (key,) in state.read(needed.in_home)}
         with suppress(sqlite3.Error), closing(sqlite3.connect(earlier.state)) as database:
-            for key, name in database.execute(in_backup):
+            for key, name in database.execute(needed.in_backup):
                 if key not in known:
-                    yield f"{description} {name}"
+                    yield f"{needed.description} {name}"
     for path in (earlier.node_key, *earlier.keys.glob("*.pem")):
         name = path.relative_to(earlier.root)
         if (key := _read_key(path)) and key != _current_key(home, name):
@@ -266,6 +234,13 @@ def _read_key(path: Path) -> bytes:
         return path.read_bytes()
     except OSError:
         return b""
+
+
+def _delete_secrets(copy_of_state: Path) -> None:
+    deletions = "".join(f"DELETE FROM {table.name};" for table in TABLES if table.has_secrets)
+    with closing(sqlite3.connect(copy_of_state)) as database:
+        # Deleted rows stay readable in the file's free pages until it is rewritten.
+        database.executescript(f"{deletions} VACUUM;")
 
 
 def _uploads_in(copy_of_state: Path) -> list[UploadRecord]:
@@ -319,8 +294,7 @@ class _Writer:
                 databases.snapshot(self._home.state, copy)
                 team_files = of_team.as_single_server(self._home, copy)
                 if self._packages_only:
-                    with closing(sqlite3.connect(copy)) as database:
-                        database.executescript("DELETE FROM tokens; DELETE FROM notes; VACUUM;")
+                    _delete_secrets(copy)
                 uploads = _uploads_in(copy)
             except sqlite3.Error as error:
                 raise from_sqlite(error, self._home.state) from None

@@ -1,7 +1,8 @@
 """The state: what a home cannot fetch again, in SQLite or PostgreSQL. Start with `state.py`.
 
-`schema.py` has the tables and their migrations, and `sql.py` what a change may expect of either
-database. `postgres/` is for a team with several servers, and `shared_state.py` for a home that
-several machines share (decision 47). `restores.py`, `lost_names.py` and `lost_changes.py` are about
-a state that has gone back in time.
+`schema.py` has the SQL of the tables and their migrations, `tables.py` says whom each table is
+shared with, and `sql.py` what a change may expect of either database. `roles.py` tells how a home
+shares its state: `postgres/` is for a team with several servers, and `shared_state.py` for a home
+that several machines share (decision 47). `restores.py`, `lost_names.py` and `lost_changes.py` are
+about a state that has gone back in time.
 """

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 
     from dpip.store.state.state import State
 
-COLUMNS = ("kind", "subject", "at", "body")
-_INSERT = f"{insert_into('notes', COLUMNS)} ON CONFLICT (kind, subject)"
+_COLUMNS = ("kind", "subject", "at", "body")
+_INSERT = f"{insert_into('notes', _COLUMNS)} ON CONFLICT (kind, subject)"
 
 
 class Note(NamedTuple):

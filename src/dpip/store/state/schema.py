@@ -4,7 +4,8 @@ A new database gets the tables of the oldest format and then the SQL of every mi
 home and an upgraded one cannot differ.
 
 To change a table, add a migration under the next number, and never edit one that was released. Then
-keep a home and a backup of the new format for the tests: see `tests/contract/make_home.py`.
+keep a home and a backup of the new format for the tests: see `tests/contract/make_home.py`. A new
+table also needs an entry in `tables.py`.
 
 PostgreSQL runs the same SQL (`postgres/schema.py`), but not the functions in `then`.
 """
@@ -85,11 +86,6 @@ CREATE TABLE cached_database (
   change_id TEXT NOT NULL, rules_number BIGINT NOT NULL
 );
 """
-
-OF_EACH_SERVER = (
-    "teams", "lost_uploads", "prefetches", "prefetch_trials", "kept_pages", "cached_database",
-)  # fmt: skip
-"""The tables about one home and its cache. PostgreSQL lacks them: see `local_transaction`."""
 
 
 def _carry_over_from_cache(state: sqlite3.Connection, folder: Path) -> None:

@@ -8,6 +8,10 @@ writers, and nothing needs a lock that reaches other machines.
 
 A secondary reads the files before the database, and the primary deletes them after its commit. So
 no change is missed, but one may be applied twice, which does no harm.
+
+The machines may run different releases of dpip, and a file may wait through an upgrade. So it names
+its format and its columns, and a column that it lacks keeps its value or gets its default. Only a
+change that uses a new column stops a machine with an earlier release, until that is updated.
 """
 
 from __future__ import annotations
@@ -17,7 +21,8 @@ import os
 import sqlite3
 import time
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NoReturn
+from operator import itemgetter
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 from dpip.base import output
 from dpip.base.cache_directory import state
@@ -25,24 +30,38 @@ from dpip.base.system.databases import columns, copied, create_or_migrate, versi
 from dpip.base.system.locks import writing
 from dpip.home import Home, disk_errors
 from dpip.store.disk_reserve import with_room
-from dpip.store.sqlite import format_errors
+from dpip.store.sqlite import DatabaseTooNew, format_errors
 from dpip.store.state.schema import FORMAT
+from dpip.store.state.sql import insert_into
+from dpip.store.state.tables import OnSecondaries, Table, on_secondaries
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
-_PASSED_ON = ("rulings", "routes", "owner_log", "quarantines")
-"""The tables that a secondary may change. Their rows need nothing else, and have keys."""
-_PREFETCHES = ("prefetches", "prefetch_trials")
-"""The tables in which a secondary has the primary's rows beside its own."""
-_OF_EACH_NODE = ("teams", "own_rules", "known_serials", "kept_pages", "notes", *_PREFETCHES)
-"""The tables that each node writes for itself."""
+_PASSED_ON = on_secondaries(OnSecondaries.PASSED_ON)
+_COPIED = on_secondaries(OnSecondaries.COPIED, OnSecondaries.PASSED_ON)
 FROM_PRIMARY = "keeper:"  # stored rows keep the earlier word
 """Before the key of a team, in a secondary's table `teams`: the row with the primary's rules."""
 _Row = tuple[Any, ...]
-_Change = dict[str, tuple[list[_Row], list[_Row]]]
-"""By table: the rows that were removed, and those that were added."""
+
+
+class _ChangedRows(NamedTuple):
+    columns: list[str]
+    removed: list[_Row]
+    added: list[_Row]
+
+
+class _Change(NamedTuple):
+    """The content of a file in `changes`, as MessagePack."""
+
+    format: int
+    """That of the `state.db` in which the change was made."""
+    tables: dict[str, _ChangedRows]
+
+
+_UnnamedChange = dict[str, tuple[list[_Row], list[_Row]]]
+"""What such a file had at first: by table, the removed rows and the added ones."""
 
 
 def rules_version(home: Home) -> str:
@@ -54,12 +73,15 @@ def rules_version(home: Home) -> str:
 
 
 def take_in(home: Home, database: sqlite3.Connection) -> None:
-    """Move the changes of secondaries into `state.db`. Raises OSError and sqlite3.Error."""
+    """Move the changes of secondaries into `state.db`.
+
+    Raises OSError, sqlite3.Error and DatabaseTooNew.
+    """
     if not _waiting(home):
         return
     with database:
         database.execute("BEGIN IMMEDIATE")
-        changes = _read(home)
+        changes = _read(home, database)
         for change in changes.values():
             _apply(change, database)
     for path in changes:
@@ -67,12 +89,12 @@ def take_in(home: Home, database: sqlite3.Connection) -> None:
 
 
 def copy_in(home: Home, database: sqlite3.Connection) -> None:
-    """Bring a secondary's database up to date. Raises OSError and sqlite3.Error."""
+    """Bring a secondary's database up to date. Raises the same errors as `take_in`."""
     with writing(home.changes_lock):
         version = rules_version(home)
         if home.state_version.exists() and home.state_version.read_text() == version:
             return
-        changes = _read(home)
+        changes = _read(home, database)
         with _database_of_primary(home) as source, database:
             database.execute("BEGIN IMMEDIATE")
             if source is not None:
@@ -95,37 +117,60 @@ def passing_on(home: Home, database: sqlite3.Connection) -> Iterator[None]:
         home.state_version.unlink(missing_ok=True)
         yield
         after = _rows(database)
-        change = _difference(before, after)
+        change = _difference(before, after, database)
         try:
-            if change.keys() - _PASSED_ON:
+            if change.tables.keys() - {table.name for table in _PASSED_ON}:
                 home.require_primary("this change")
-            if change:
-                with_room(home.shared.root, lambda: _write(home, change))
+            if change.tables:
+                with_room(home.shared.root, lambda: _write(home, change, database))
         except BaseException:
             # The node of this machine reads the same database, and a copy removes no rule entries.
             with database:
                 database.execute("BEGIN IMMEDIATE")
-                _apply(_difference(after, before), database, tables=before)
+                _apply(_difference(after, before, database), database, _COPIED)
             raise
 
 
-def _difference(old: dict[str, set[_Row]], new: dict[str, set[_Row]]) -> _Change:
-    return {
-        table: (list(old[table] - rows), list(rows - old[table]))
-        for table, rows in new.items()
-        if rows != old[table]
+def _difference(
+    old: dict[str, set[_Row]], new: dict[str, set[_Row]], database: sqlite3.Connection
+) -> _Change:
+    tables = {
+        name: _ChangedRows(columns(database, name), list(old[name] - rows), list(rows - old[name]))
+        for name, rows in new.items()
+        if rows != old[name]
     }
+    return _Change(FORMAT.version, tables)
 
 
-def _write(home: Home, change: _Change) -> None:
+def _without_unused_columns(
+    table: str, rows: _ChangedRows, database: sqlite3.Connection
+) -> _ChangedRows:
+    """Leave out the columns that have only their default, which an earlier release may lack."""
+    every_row, used = [*rows.removed, *rows.added], []
+    for at, _, _, _, expression, is_in_key in database.execute(f"PRAGMA table_info({table})"):
+        (default,) = database.execute(f"SELECT {expression or 'NULL'}").fetchone()
+        if is_in_key or any(row[at] != default for row in every_row):
+            used.append(at)
+    return _ChangedRows(
+        columns=[rows.columns[at] for at in used],
+        removed=[tuple(row[at] for at in used) for row in rows.removed],
+        added=[tuple(row[at] for at in used) for row in rows.added],
+    )
+
+
+def _write(home: Home, change: _Change, database: sqlite3.Connection) -> None:
     import msgspec  # noqa: PLC0415 - slow, rarely needed
 
+    tables = {
+        name: _without_unused_columns(name, rows, database) for name, rows in change.tables.items()
+    }
+    content = msgspec.msgpack.encode(change._replace(tables=tables))
     with disk_errors(home.changes):
         home.changes.mkdir(mode=0o700, exist_ok=True)
         # After all that are waiting, even if the clocks of the machines differ.
         times = [int(path.name.partition("-")[0]) + 1 for path in _waiting(home)]
         name = f"{max([time.time_ns(), *times]):020}-{os.urandom(8).hex()}.change"
-        output.write(home.changes / name, msgspec.msgpack.encode(change), private=True)
+        output.write(home.changes / name, content, private=True)
 
 
 def _waiting(home: Home) -> list[Path]:
@@ -133,31 +178,78 @@ def _waiting(home: Home) -> list[Path]:
     return sorted(home.changes.glob("[0-9]*.change")) if home.changes.is_dir() else []
 
 
-def _read(home: Home) -> dict[Path, _Change]:
-    import msgspec  # noqa: PLC0415 - slow, rarely needed
-
+def _read(home: Home, database: sqlite3.Connection) -> dict[Path, _Change]:
     changes = {}
     for path in _waiting(home):
         try:
-            changes[path] = msgspec.msgpack.decode(path.read_bytes(), type=_Change)
-        except msgspec.DecodeError as error:
-            raise sqlite3.DatabaseError(f"{path} is damaged: {error}") from None
+            content = path.read_bytes()
         except OSError:
             # If it is gone, the primary has just taken it in. NFS has several errors for that.
             if path in _waiting(home):
                 raise
+        else:
+            changes[path] = _decode(content, path, database)
     return changes
 
 
+def _decode(content: bytes, path: Path, database: sqlite3.Connection) -> _Change:
+    import msgspec  # noqa: PLC0415 - slow, rarely needed
+
+    try:
+        decoded = msgspec.msgpack.decode(content)
+        change: _Change | _UnnamedChange = (
+            # A later release may add fields.
+            msgspec.convert(decoded[: len(_Change._fields)], _Change)
+            if isinstance(decoded, list)
+            else msgspec.convert(decoded, _UnnamedChange)
+        )
+    except msgspec.DecodeError as error:
+        raise sqlite3.DatabaseError(f"{path} is damaged: {error}") from None
+    if isinstance(change, dict):
+        # Migrations add columns at the end, so such rows have the first ones.
+        tables = {
+            name: _ChangedRows(
+                columns(database, name)[: len([*removed, *added][0])], removed, added
+            )
+            for name, (removed, added) in change.items()
+        }
+        return _Change(FORMAT.version, tables)
+    known = {table.name: set(columns(database, table.name)) for table in _PASSED_ON}
+    for name, rows in change.tables.items():
+        # To leave out a part could change the meaning of a rule.
+        if not known.get(name, set()).issuperset(rows.columns):
+            raise DatabaseTooNew(
+                f"{path} has a change of format {change.format} from another machine, but this"
+                f" release reads formats up to {FORMAT.version} only",
+                hint="update dpip on this machine",
+            )
+    return change
+
+
 def _apply(
-    change: _Change, database: sqlite3.Connection, tables: Iterable[str] = _PASSED_ON
+    change: _Change, database: sqlite3.Connection, tables: Iterable[Table] = _PASSED_ON
 ) -> None:
     for table in tables:
-        removed, added = change.get(table, ([], []))
-        names = columns(database, table)
-        condition = " AND ".join(f"{name} IS ?" for name in names)
-        database.executemany(f"DELETE FROM {table} WHERE {condition}", removed)
-        database.executemany(f"REPLACE INTO {table} VALUES ({_marks(names)})", added)
+        if rows := change.tables.get(table.name):
+            _apply_rows(rows, table, database)
+
+
+def _apply_rows(rows: _ChangedRows, table: Table, database: sqlite3.Connection) -> None:
+    removed, insert = rows.removed, insert_into(table.name, rows.columns)
+    if table.is_append_only:
+        # Unlike an update, this gives the row a new rowid, by which a running node notices it.
+        insert = insert.replace("INSERT", "REPLACE", 1)
+    elif table.key:
+        # A changed row is both removed and added. It is updated, to keep the columns that it lacks.
+        key_of = itemgetter(*map(rows.columns.index, table.key))
+        updated = set(map(key_of, rows.added))
+        removed = [row for row in removed if key_of(row) not in updated]
+        updates = ", ".join(f"{name}=excluded.{name}" for name in rows.columns)
+        insert += f" ON CONFLICT ({', '.join(table.key)}) DO UPDATE SET {updates}"
+    # By all columns, so that a row which another machine has changed meanwhile stays.
+    condition = " AND ".join(f"{name} IS ?" for name in rows.columns)
+    database.executemany(f"DELETE FROM {table.name} WHERE {condition}", removed)
+    database.executemany(insert, rows.added)
 
 
 @contextlib.contextmanager
@@ -183,17 +275,17 @@ def _database_of_primary(home: Home) -> Iterator[sqlite3.Connection | None]:
 
 
 def _copy_rows(source: sqlite3.Connection, database: sqlite3.Connection) -> None:
-    for table in _shared_tables(database):
-        names = columns(database, table)
-        # A running node notices new rule entries by the growth of their log.
-        if table != "rulings":
-            database.execute(f"DELETE FROM {table}")
-        rows = source.execute(f"SELECT {','.join(names)} FROM {table}")
-        database.executemany(f"INSERT OR IGNORE INTO {table} VALUES ({_marks(names)})", rows)
-    for table in _PREFETCHES:
-        rows = source.execute(f"SELECT * FROM {table}")
-        marks = _marks(columns(database, table))
-        database.executemany(f"REPLACE INTO {table} VALUES ({marks})", rows)
+    def copy(table: Table, verb: str) -> None:
+        names = columns(database, table.name)
+        rows = source.execute(f"SELECT {','.join(names)} FROM {table.name}")
+        database.executemany(insert_into(table.name, names).replace("INSERT", verb, 1), rows)
+
+    for table in _COPIED:
+        if not table.is_append_only:
+            database.execute(f"DELETE FROM {table.name}")
+        copy(table, "INSERT OR IGNORE")
+    for table in on_secondaries(OnSecondaries.MERGED):
+        copy(table, "REPLACE")
     _copy_teams(source, database)
 
 
@@ -221,15 +313,5 @@ def _copy_teams(source: sqlite3.Connection, database: sqlite3.Connection) -> Non
             database.execute(statement, team | {"is_joined": is_joined[key]})
 
 
-def _shared_tables(database: sqlite3.Connection) -> list[str]:
-    tables = database.execute("SELECT name FROM sqlite_master WHERE type='table'").fetchall()
-    return [name for (name,) in tables if name not in _OF_EACH_NODE]
-
-
 def _rows(database: sqlite3.Connection) -> dict[str, set[_Row]]:
-    tables = _shared_tables(database)
-    return {table: set(database.execute(f"SELECT * FROM {table}")) for table in tables}
-
-
-def _marks(names: list[str]) -> str:
-    return ",".join("?" * len(names))
+    return {table.name: set(database.execute(f"SELECT * FROM {table.name}")) for table in _COPIED}

@@ -41,8 +41,10 @@ from dpip.store.sqlite import DatabaseDamaged, from_sqlite, open_database
 from dpip.store.state import owner_log, shared_state
 from dpip.store.state.owner_log import Step
 from dpip.store.state.postgres.model import DatabaseUnavailable, WrongDatabase
+from dpip.store.state.roles import Role, role_of
 from dpip.store.state.route_rows import write_route
 from dpip.store.state.schema import FORMAT
+from dpip.store.state.tables import TABLES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -118,6 +120,7 @@ class State:
         uses_database = not without_database and settings.has_database(home)
         self.database = self._team_database(paths, for_node=for_node) if uses_database else None
         self._home, self._path, self._lock = paths, paths.state, threading.Lock()
+        self._thread = threading.local()  # A node runs the commands of several people at once.
         prepare(home)
         paths.claim_databases()
         is_cache = uses_database and paths.cache_mark.exists()
@@ -149,12 +152,20 @@ class State:
             if not paths.state_mark.exists():
                 paths.state_mark.write_text(_MARK)
         try:
-            self.is_shared = uses_database or paths.cache_mark.exists() or bool(self.database_id())
+            self.is_in_postgres = self._is_copy_of_postgres(without_database=without_database)
             """Whether PostgreSQL has the state, even if this process lacks its URL."""
             self._catch_up_at_start(for_node=for_node)
         except BaseException:
             self.close()
             raise
+
+    def _is_copy_of_postgres(self, *, without_database: bool) -> bool:
+        # A copy's rows come before its mark, and a process may have been killed in between.
+        if self.database is not None or self.database_id():
+            return True
+        if without_database:
+            return self._home.cache_mark.exists()
+        return role_of(self._home.root) is Role.SERVER
 
     def _team_database(self, home: Home, *, for_node: bool) -> TeamDatabase:
         home.require_primary("the setting database_url")
@@ -173,7 +184,7 @@ class State:
                 hint="move them to an empty database with `dpip node migrate`,"
                 " or use a new data directory",
             )
-        if for_node and self.is_shared and self.database is None:
+        if for_node and self.is_in_postgres and self.database is None:
             raise database_url_missing(self._home.root)
         try:
             self.catch_up()
@@ -208,7 +219,9 @@ class State:
 
         Returns none without PostgreSQL. Raises DatabaseUnavailable.
         """
-        return self.even_if_full(self._configured_database().check_copy) if self.is_shared else []
+        return (
+            self.even_if_full(self._configured_database().check_copy) if self.is_in_postgres else []
+        )
 
     def require_good_copy(self) -> None:
         """Like `check_copy`, before the state is written elsewhere, which an outage must not stop.
@@ -278,9 +291,10 @@ class State:
         With PostgreSQL, `read` may be used inside, and shows the state from before.
         `even_if_behind` is that of `TeamDatabase.transaction`.
         """
-        if self.is_shared:
+        if self.is_in_postgres:
             with self._configured_database().transaction(even_if_behind=even_if_behind) as database:
                 yield database
+            self._thread.has_waited = True
             self.catch_up()
         else:
             with self.local_transaction() as connection:
@@ -289,33 +303,45 @@ class State:
                     raise database_url_missing(self._home.root)
                 yield connection
 
-    def wait_for_servers(self) -> None:
-        """Wait until all servers on PostgreSQL have all changes. Raises DatabaseUnavailable.
-
-        Call it before answering that a change has been made already: the attempt that made it may
-        have lost the database before the other servers had fetched it.
-        """
-        if self.database is not None:
-            with self.transaction():
-                pass
-
     def run_command(self, change: Callable[[], T]) -> T:
         """Make the change of a command, even on a full disk, and return its result.
 
-        Raises the errors of the change, and DatabaseUnavailable.
+        Raises the errors of the change and of `command`.
         """
-        try:
+        with self.command():
             return self.even_if_full(change)
+
+    @contextlib.contextmanager
+    def command(self) -> Iterator[None]:
+        """Return the context of a command's change. At its end, what it saw holds on all servers.
+
+        A transaction waits for the servers by itself. But a command may find nothing to do, because
+        an earlier attempt made the change and lost the database before the other servers had
+        fetched it. So a command without a transaction waits too. Raises DatabaseUnavailable.
+        """
+        self._thread.has_waited = False
+        try:
+            yield
         except DatabaseUnavailable:
             raise
         except DpipError:
             # Whoever repeats a failed revocation takes "no such token" to mean that it is revoked.
-            self.wait_for_servers()
+            self._wait_for_servers()
             raise
+        if not self._thread.has_waited:
+            self._wait_for_servers()
+
+    def _wait_for_servers(self) -> None:
+        def change_nothing() -> None:
+            with self.transaction():
+                pass
+
+        if self.is_in_postgres:
+            self.even_if_full(change_nothing)
 
     @contextlib.contextmanager
     def local_transaction(self) -> Iterator[sqlite3.Connection]:
-        """Like `transaction`, for the tables that stay in this file (`OF_EACH_SERVER`)."""
+        """Like `transaction`, for the tables that stay in this file (`OnServers.LOCAL`)."""
         with self.connection() as connection, connection:
             connection.execute("BEGIN IMMEDIATE")
             yield connection
@@ -333,7 +359,7 @@ class State:
 
     def transaction_for_notes(self) -> contextlib.AbstractContextManager[SqlConnection]:
         """Return a transaction for the table `notes`: see `notes.py`."""
-        if self.is_shared:
+        if self.is_in_postgres:
             return self._configured_database().for_notes()
         return self.local_transaction()
 
@@ -479,7 +505,7 @@ class State:
 
     def has_decisions(self) -> bool:
         """Return whether there is anything that people have made: tokens, uploads or rules."""
-        tables = ("tokens", "uploads", "routes", "rulings", "owner_log")
+        tables = (table.name for table in TABLES if table.has_decisions)
         return any(self.read(f"SELECT 1 FROM {table} LIMIT 1") for table in tables)
 
     def has_rule_entries(self) -> bool:

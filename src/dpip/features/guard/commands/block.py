@@ -118,7 +118,7 @@ def _add(entry: RuleEntry, home: Path, *, is_member: bool) -> list[str]:
     if action is not Action.ALLOW and not is_member:
         with Databases(home) as databases:
             is_restored = restores.is_waiting(databases.state)
-            has_other_servers = databases.state.is_shared
+            has_other_servers = databases.state.is_in_postgres
         if is_restored:
             lines.append("This node was restored: members get this only after `dpip team resume`.")
         elif (admin := Admin.find(home)) is None:

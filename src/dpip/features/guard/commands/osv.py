@@ -14,8 +14,8 @@ from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
 from dpip.features.guard.feeds import feeds
 from dpip.features.guard.feeds.advisories import NoOsvData
-from dpip.home import Home
 from dpip.ipc.admin import Admin
+from dpip.store.state.roles import Role, role_of
 from dpip.store.state.state import State
 from dpip.store.team_config import with_team_settings
 
@@ -38,7 +38,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Load the feeds; returns the exit code. Raises NoOsvData."""
     loaded = settings.load()
-    if not (loaded.database_url or Home(loaded.home).cache_mark.exists()):
+    if role_of(loaded.home) is not Role.SERVER:
         return _update(args, loaded, None)
     with closing(State(loaded.home)) as shared:
         return _update(args, with_team_settings(loaded, shared), shared)

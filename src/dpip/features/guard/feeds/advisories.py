@@ -77,7 +77,7 @@ class Advisories:
     """The records of all feeds. Other threads may read while one reloads."""
 
     def __init__(self, home: Path, feeds: Sequence[str], stored: State | None = None) -> None:
-        self._shared = stored if stored is not None and stored.is_shared else None
+        self._shared = stored if stored is not None and stored.is_in_postgres else None
         self._paths = [copy_of(home, feed) for feed in feeds]
         self._advisories: dict[str, list[Advisory]] | NoOsvData = {}
         self.version: tuple[str, ...] = ()

@@ -12,6 +12,7 @@ from dpip.base.quantities import parse_duration
 from dpip.home import Home
 from dpip.settings import ONLY
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.state.roles import Role, role_of
 from dpip.store.state.routing_table import routes_at
 from dpip.store.state.rules_in_force import RulesInForce
 
@@ -26,7 +27,7 @@ def rules_in_force(settings: Settings) -> RulesInForce:
         rules |= RulesInForce.CLOSED_INDEX if index.startswith(ONLY) else RulesInForce.OPEN_INDEX
     if home.mirror_config.is_file():
         rules |= RulesInForce.MIRROR
-    if settings.database_url or home.cache_mark.exists():
+    if role_of(settings.home) is Role.SERVER:
         # Another server may make a rule at any moment.
         return rules | RulesInForce.ROUTES | RulesInForce.WITHHELD_RELEASES
     if routes_at(settings.home).sources != {DEFAULT_SOURCE}:

@@ -225,12 +225,8 @@ def _yank(home: Path, subject: str, reason: str | None, user: str) -> None:
         release = f"{chosen[0].project}=={chosen[0].version}"
         others = (file.filename for file in of_release(release, files) if file not in chosen)
         not_yanked = [name for name in others if private.is_yanked_for(name, None)]
-        if not names:
-            databases.state.wait_for_servers()
+    changes.change(home, private_changes.yank_uploads, filenames=names, reason=reason, user=user)
     if names:
-        changes.change(
-            home, private_changes.yank_uploads, filenames=names, reason=reason, user=user
-        )
         print_summary(f"{'Unyanked' if reason is None else 'Yanked'} {', '.join(names)}")
     else:
         state = "not yanked" if reason is None else "already yanked"

@@ -35,7 +35,8 @@ def run(home: Path, args: argparse.Namespace) -> int:
     names = [file.filename for file in chosen]
     if not args.dry_run:
         with Progress("deleting") as progress:
-            for done in range(0, len(names), BATCH):
+            # Even without names: see `client/changes.py`.
+            for done in range(0, len(names) or 1, BATCH):
                 progress.show(len(names), done)
                 batch = names[done : done + BATCH]
                 changes.change(home, delete_uploads, filenames=batch, user=changes.user_name())

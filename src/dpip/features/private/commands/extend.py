@@ -34,19 +34,19 @@ def run(config: Settings, args: argparse.Namespace) -> int:
         page = changes.change(config.home, undo_extension, project=name, user=user)
         result = "is private" if page == name else "comes from upstream alone"
         print_summary(f"Undid the extension of {name}: it {result} again")
-    elif routes.extends(name):
-        with Databases(config.home) as databases:
-            databases.state.wait_for_servers()
-        sys.stderr.write(f"Nothing has changed: {name} is already extended\n")
-    else:
+        return 0
+    # A repeated command needs no upstream.
+    if is_new := not routes.extends(name):
         require_at_upstream(config, name)
-        changes.change(config.home, extend_project, project=name, user=user)
-        print_summary(f"Extended {name}: it comes from upstream, and readers also get its uploads")
-        if routes.source_of(name) == PRIVATE:
-            sys.stderr.write(
-                f"warning: {name} is no longer private, and upstream's files win over yours\n"
-                f"hint: if that is a stranger's project, run `dpip private extend --undo {name}`\n"
-            )
+    if not changes.change(config.home, extend_project, project=name, user=user, is_checked=is_new):
+        sys.stderr.write(f"Nothing has changed: {name} is already extended\n")
+        return 0
+    print_summary(f"Extended {name}: it comes from upstream, and readers also get its uploads")
+    if routes.source_of(name) == PRIVATE:
+        sys.stderr.write(
+            f"warning: {name} is no longer private, and upstream's files win over yours\n"
+            f"hint: if that is a stranger's project, run `dpip private extend --undo {name}`\n"
+        )
     return 0
 
 

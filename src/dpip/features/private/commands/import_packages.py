@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from contextlib import aclosing
+from contextlib import aclosing, nullcontext
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
@@ -32,10 +32,15 @@ if TYPE_CHECKING:
 
 def run(config: Settings, args: argparse.Namespace) -> int:
     """Import; the exit code is 1 if a project has a problem."""
-    with Databases(config.home) as databases:
-        results = asyncio.run(_import(config, databases, args))
-        if not args.dry_run and any(result.present for result in results):
-            databases.state.wait_for_servers()
+    with (
+        Databases(config.home) as databases,
+        nullcontext() if args.dry_run else databases.state.command(),
+    ):
+        # In this context, so that the report is not lost if the team's database fails at its end.
+        return _report(asyncio.run(_import(config, databases, args)), args)
+
+
+def _report(results: list[ProjectResult], args: argparse.Namespace) -> int:
     for result in results:
         for filename in result.left_out:
             text = f"{filename} is left out: it is not a wheel or sdist of {result.name}"

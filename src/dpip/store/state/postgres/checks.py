@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.store.state.postgres.model import incomplete
 from dpip.store.state.postgres.schema import CACHED_TABLES
 from dpip.store.state.schema import SQL_BY_FORMAT
+from dpip.store.state.tables import OnServers, on_servers
 
 if TYPE_CHECKING:
     import sqlite3
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
 
 BATCH = 500
 """Rows in one statement, so that even a large table stays within the time limit of each."""
-_WITH_KEY = ("dpip_team", "dpip_changes", "dpip_copied_from", "notes")
+_WITH_KEY = ("dpip_team", "dpip_changes", "dpip_copied_from", *on_servers(OnServers.UNCACHED))
 """The tables without a trigger. Their primary key is restored after their rows."""
 _UNFINISHED = """
 SELECT name FROM unnest(?::text[]) AS name WHERE NOT EXISTS (

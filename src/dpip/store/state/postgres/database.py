@@ -36,6 +36,7 @@ from dpip.store.state.postgres.model import (
 from dpip.store.state.postgres.witness import Witness
 from dpip.store.state.schema import FORMAT
 from dpip.store.state.sql import insert_into
+from dpip.store.state.tables import TABLES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -60,8 +61,7 @@ SELECT set_config('synchronous_commit', 'on', true)
   WHERE current_setting('synchronous_commit')='off'
 """
 _POSITION = ", ".join(Position._fields)
-_SERIALS = frozenset({"own_rules", "known_serials"})
-"""These tables only number the rules, so a server has nothing to apply when they change."""
+_SERIALS = frozenset(table.name for table in TABLES if table.only_numbers_rules)
 _INSTANCE = """
 SELECT to_regproc('dpip_note_change')::oid, to_regclass('dpip_team')::oid,
   oid, pg_postmaster_start_time() FROM pg_database WHERE datname=current_database()

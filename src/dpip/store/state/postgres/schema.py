@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from dpip.store.state.schema import FORMAT, OF_EACH_SERVER, SQL_BY_FORMAT
+from dpip.store.state.schema import FORMAT, SQL_BY_FORMAT
+from dpip.store.state.tables import OnServers, on_servers
 
 if TYPE_CHECKING:
     from dpip.store.state.sql import SqlConnection
 
-CACHED_TABLES = tuple(name for name in FORMAT.tables if name not in {*OF_EACH_SERVER, "notes"})
-"""The tables that each server has in its `state.db` too. Notes change too often for that."""
+CACHED_TABLES = on_servers(OnServers.CACHED)
+"""The tables that each server has in its `state.db` too."""
 
 _TRANSLATION = {
     "BLOB": "BYTEA",
@@ -67,7 +68,7 @@ def upgrade(database: SqlConnection, from_format: int) -> None:
     script = "".join(sql for number, sql in SQL_BY_FORMAT.items() if number > from_format)
     script = re.sub(rf"\b({'|'.join(_TRANSLATION)})\b", lambda word: _TRANSLATION[word[0]], script)
     for statement in filter(str.strip, script.split(";")):
-        if set(re.findall(r"\w+", statement)).isdisjoint(OF_EACH_SERVER):
+        if set(re.findall(r"\w+", statement)).isdisjoint(on_servers(OnServers.LOCAL)):
             database.execute(statement)
         created = re.search(r"CREATE TABLE (\w+)", statement)
         if created and created[1] in CACHED_TABLES:
