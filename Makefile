@@ -134,7 +134,8 @@ unit-koinode: $(STAMP)
 test-short: $(STAMP) ## Run a few tests that show whether dpip works with this Python
 	$(BIN)/python -m pytest -q -m "not (full or long)" \
 		tests/base/system/test_laptop.py::test_the_laptop_tutorial tests/base/system/test_read_pool.py \
-		tests/store/catalog/test_catalog.py tests/store/archives/test_content_store.py tests/store/state/test_state.py
+		tests/store/catalog/test_catalog.py tests/store/archives/test_content_store.py \
+		tests/store/state/test_state.py tests/ipfs/disk/test_collect.py
 	cd koinode && ../$(BIN)/python -m pytest -q tests/test_nodes.py
 
 test-processes: $(STAMP) ## Run the tests that start nodes and other programs
