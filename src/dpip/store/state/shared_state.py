@@ -33,7 +33,7 @@ from dpip.store.disk_reserve import with_room
 from dpip.store.sqlite import DatabaseTooNew, format_errors
 from dpip.store.state.schema import FORMAT
 from dpip.store.state.sql import insert_into
-from dpip.store.state.tables import OnSecondaries, Table, on_secondaries
+from dpip.store.state.tables import OnSecondaries, StateTable, on_secondaries
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -227,14 +227,14 @@ def _decode(content: bytes, path: Path, database: sqlite3.Connection) -> _Change
 
 
 def _apply(
-    change: _Change, database: sqlite3.Connection, tables: Iterable[Table] = _PASSED_ON
+    change: _Change, database: sqlite3.Connection, tables: Iterable[StateTable] = _PASSED_ON
 ) -> None:
     for table in tables:
         if rows := change.tables.get(table.name):
             _apply_rows(rows, table, database)
 
 
-def _apply_rows(rows: _ChangedRows, table: Table, database: sqlite3.Connection) -> None:
+def _apply_rows(rows: _ChangedRows, table: StateTable, database: sqlite3.Connection) -> None:
     removed, insert = rows.removed, insert_into(table.name, rows.columns)
     if table.is_append_only:
         # Unlike an update, this gives the row a new rowid, by which a running node notices it.
@@ -275,7 +275,7 @@ def _database_of_primary(home: Home) -> Iterator[sqlite3.Connection | None]:
 
 
 def _copy_rows(source: sqlite3.Connection, database: sqlite3.Connection) -> None:
-    def copy(table: Table, verb: str) -> None:
+    def copy(table: StateTable, verb: str) -> None:
         names = columns(database, table.name)
         rows = source.execute(f"SELECT {','.join(names)} FROM {table.name}")
         database.executemany(insert_into(table.name, names).replace("INSERT", verb, 1), rows)

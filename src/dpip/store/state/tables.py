@@ -50,7 +50,7 @@ class NeededRows:
 
 
 @dataclass(frozen=True, slots=True)
-class Table:
+class StateTable:
     """A table of `state.db`. The defaults are those of rows that hold for a whole team."""
 
     name: str
@@ -71,7 +71,7 @@ class Table:
     """Whether `dpip node recover` keeps those of its rows that can still be read."""
 
 
-UPLOADS = Table(
+UPLOADS = StateTable(
     "uploads",
     key=("filename",),
     needed_in_backup=NeededRows(
@@ -85,9 +85,9 @@ UPLOADS = Table(
 TABLES = (
     # Private packages, and who may use them.
     UPLOADS,
-    Table("upload_log", key=()),
-    Table("lost_uploads", key=("sha256",), on_servers=OnServers.LOCAL),
-    Table(
+    StateTable("upload_log", key=()),
+    StateTable("lost_uploads", key=("sha256",), on_servers=OnServers.LOCAL),
+    StateTable(
         "tokens",
         key=("id",),
         needed_in_backup=NeededRows(
@@ -100,7 +100,7 @@ TABLES = (
         has_decisions=True,
     ),
     # Rules.
-    Table(
+    StateTable(
         "rulings",
         key=("topic", "at"),
         on_secondaries=OnSecondaries.PASSED_ON,
@@ -112,7 +112,7 @@ TABLES = (
         has_decisions=True,
         is_append_only=True,
     ),
-    Table(
+    StateTable(
         "routes",
         key=("pattern",),
         on_secondaries=OnSecondaries.PASSED_ON,
@@ -126,17 +126,17 @@ TABLES = (
         ),
         has_decisions=True,
     ),
-    Table("quarantines", key=("source", "project"), on_secondaries=OnSecondaries.PASSED_ON),
-    Table("blocked_nodes", key=("node",)),
-    Table(
+    StateTable("quarantines", key=("source", "project"), on_secondaries=OnSecondaries.PASSED_ON),
+    StateTable("blocked_nodes", key=("node",)),
+    StateTable(
         "owner_log",
         key=("step", "subject", "at"),
         on_secondaries=OnSecondaries.PASSED_ON,
         has_decisions=True,
     ),
     # A team's server.
-    Table("own_rules", key=(), on_secondaries=OnSecondaries.OWN, only_numbers_rules=True),
-    Table(
+    StateTable("own_rules", key=(), on_secondaries=OnSecondaries.OWN, only_numbers_rules=True),
+    StateTable(
         "known_serials",
         key=("highest",),
         on_secondaries=OnSecondaries.OWN,
@@ -144,34 +144,34 @@ TABLES = (
         # Without these rows, a recovered server asks each member to return its rules.
         is_salvaged=False,
     ),
-    Table("team_recovery", key=("id",)),
-    Table("lost_changes", key=("description",)),
-    Table("team_settings", key=("name",)),
-    Table("team_files", key=("path",)),
-    Table(
+    StateTable("team_recovery", key=("id",)),
+    StateTable("lost_changes", key=("description",)),
+    StateTable("team_settings", key=("name",)),
+    StateTable("team_files", key=("path",)),
+    StateTable(
         "notes",
         key=("kind", "subject"),
         on_servers=OnServers.UNCACHED,
         on_secondaries=OnSecondaries.OWN,
         has_secrets=True,
     ),
-    Table("cached_database", key=("database_id",), on_servers=OnServers.LOCAL),
+    StateTable("cached_database", key=("database_id",), on_servers=OnServers.LOCAL),
     # A team's member. `shared_state.py` has a rule of its own for the primary's rows.
-    Table("teams", key=("key",), on_servers=OnServers.LOCAL, on_secondaries=OnSecondaries.OWN),
+    StateTable("teams", key=("key",), on_servers=OnServers.LOCAL, on_secondaries=OnSecondaries.OWN),
     # What prefetched and pinned files need to install.
-    Table(
+    StateTable(
         "prefetches",
         key=("install",),
         on_servers=OnServers.LOCAL,
         on_secondaries=OnSecondaries.MERGED,
     ),
-    Table(
+    StateTable(
         "prefetch_trials",
         key=("install",),
         on_servers=OnServers.LOCAL,
         on_secondaries=OnSecondaries.MERGED,
     ),
-    Table(
+    StateTable(
         "kept_pages",
         key=("project",),
         on_servers=OnServers.LOCAL,
@@ -185,6 +185,6 @@ def on_servers(*places: OnServers) -> tuple[str, ...]:
     return tuple(table.name for table in TABLES if table.on_servers in places)
 
 
-def on_secondaries(*kinds: OnSecondaries) -> tuple[Table, ...]:
+def on_secondaries(*kinds: OnSecondaries) -> tuple[StateTable, ...]:
     """Return the tables that a secondary shares in one of these ways."""
     return tuple(table for table in TABLES if table.on_secondaries in kinds)
