@@ -54,8 +54,9 @@ demo: $(STAMP) ## Show the whole system, in about a minute
 LOWEST := build/lowest
 demo-lowest: $(STAMP) ## The same with the lowest versions of the dependencies that dpip allows
 	mkdir -p $(LOWEST)
-	VIRTUAL_ENV=$(VENV) $(BIN)/dpip resolve --quiet --upgrade --resolution lowest-direct \
-		--only-binary :all: --generate-hashes --output $(LOWEST)/lowest.txt -r pyproject.toml
+	VIRTUAL_ENV=$(VENV) DPIP_HOME=$(LOWEST)/home $(BIN)/dpip resolve --quiet --upgrade \
+		--resolution lowest-direct --only-binary :all: --generate-hashes \
+		--output $(LOWEST)/lowest.txt -r pyproject.toml
 	LOCKS=$(LOWEST) .ci/environment $(LOWEST)/venv lowest $(BIN)/python
 	$(LOWEST)/venv/bin/python -m pip install --quiet --no-deps .
 	@$(LOWEST)/venv/bin/python -m demo

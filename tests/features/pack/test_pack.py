@@ -371,8 +371,10 @@ def test_wheel_swapped_after_packing_cannot_write_outside(
 
 @pytest.mark.parametrize("variables", [{}, {"XDG_DATA_HOME": "/data"}, {"DPIP_HOME": "~/other"}])
 def test_the_launcher_finds_the_home_that_dpip_finds(
-    monkeypatch: pytest.MonkeyPatch, variables: dict[str, str]
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, variables: dict[str, str]
 ) -> None:
+    # The developer's own data directory may be in use, and must not be touched.
+    monkeypatch.setenv("HOME", str(tmp_path))
     for name in ("DPIP_HOME", "XDG_DATA_HOME"):
         monkeypatch.delenv(name, raising=False)
     for name, value in variables.items():
