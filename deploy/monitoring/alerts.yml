@@ -10,6 +10,14 @@ groups:
           summary: "The node does not answer."
           description: "Run `dpip status` on its machine. If the node refuses to start, its output names the cause."
 
+      - alert: DpipProblem
+        expr: dpip_problem == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The node has a lasting problem, and its status is not ok."
+          description: "`dpip status` lists the known problems, each with what to do."
+
       - alert: DpipRestarting
         expr: changes(process_start_time_seconds{job="dpip"}[30m]) > 2
         labels: {severity: warning}

@@ -42,6 +42,7 @@ ONLY = "only:"
 """The prefix of an entry of `followed_indexes` that is the only source of its projects."""
 OF_THE_TEAM = (
     "cooldown", "cooldown_exceptions", "osv_feeds", "public_hosts", "trusted_nodes", "name",
+    "followed_indexes",
 )  # fmt: skip
 """Settings that become a team's rules. With `database_url`, the database has them."""
 _OF_THE_PRIMARY = ("host", "public_url", "tls_files")

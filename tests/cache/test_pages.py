@@ -484,8 +484,8 @@ def test_a_tool_gets_its_own_answer_while_that_of_another_is_stored(
         record = PageRecord("thing", mirror.clock(), etag=response.headers["etag"])
         return put_page(record, response.decode("thing"), None, response)
 
-    def overtaken(*arguments: object) -> Future[None]:
-        real_write(*arguments)
+    def overtaken(*arguments: object, **options: object) -> Future[None]:
+        real_write(*arguments, **options)
         return put(theirs)
 
     put(mine if write == "confirm_page" else theirs).result()

@@ -29,7 +29,7 @@ def postgres_program() -> Path:
 
 
 class Postgres:
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *, standby_of: Postgres | None = None) -> None:
         self._program = postgres_program()
         self._data = folder / "data"
         self._port = free_port()
@@ -39,9 +39,14 @@ class Postgres:
             self._options["user"] = "nobody"
             for path in (folder, folder / "password"):
                 shutil.chown(path, "nobody")
-        initdb = [str(self._program.with_name("initdb")), "data", "--no-sync", "--no-locale"]
-        options = ["--encoding=utf8", "--username=dpip", "--pwfile=password", "--auth=md5"]
-        subprocess.run([*initdb, *options], check=True, **self._options)
+        if standby_of is None:
+            initdb = [str(self._program.with_name("initdb")), "data", "--no-sync", "--no-locale"]
+            options = ["--encoding=utf8", "--username=dpip", "--pwfile=password", "--auth=md5"]
+            subprocess.run([*initdb, *options], check=True, **self._options)
+        else:
+            options = ["--pgdata=data", "--write-recovery-conf", "--no-sync", "--checkpoint=fast"]
+            copy = client("pg_basebackup", standby_of.url("postgres"), *options)
+            subprocess.run(copy, check=True, **self._options)
         self.start()
 
     def start(self) -> None:
@@ -80,23 +85,23 @@ class Postgres:
         """Create a database and return its URL. `copy_of` is the URL of another."""
         name, template = f"team_{secrets.token_hex(4)}", copy_of.rpartition("/")[2]
         connections = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
-        sql(self._url("postgres"), f"{connections} WHERE datname='{template}'")
-        sql(self._url("postgres"), f"CREATE DATABASE {name} TEMPLATE {template}")
-        return self._url(name)
+        sql(self.url("postgres"), f"{connections} WHERE datname='{template}'")
+        sql(self.url("postgres"), f"CREATE DATABASE {name} TEMPLATE {template}")
+        return self.url(name)
 
     def replace(self, url: str, other: str) -> None:
         """Put another database in the place of one, as a restore by its operator does."""
         name, other_name = url.rpartition("/")[2], other.rpartition("/")[2]
-        sql(self._url("postgres"), f"DROP DATABASE {name} WITH (FORCE)")
-        sql(self._url("postgres"), f"ALTER DATABASE {other_name} RENAME TO {name}")
+        sql(self.url("postgres"), f"DROP DATABASE {name} WITH (FORCE)")
+        sql(self.url("postgres"), f"ALTER DATABASE {other_name} RENAME TO {name}")
 
-    def _url(self, name: str) -> str:
+    def url(self, name: str) -> str:
         return f"postgresql://dpip:{PASSWORD}@127.0.0.1:{self._port}/{name}"
 
     def _answers(self) -> bool:
         assert self._process.poll() is None, "PostgreSQL has not started"
         with contextlib.suppress(psycopg.OperationalError):
-            sql(self._url("postgres"), "SELECT 1")
+            sql(self.url("postgres"), "SELECT 1")
             return True
         return False
 
@@ -139,10 +144,10 @@ def restore_entries(url: str, path: Path, entries: list[str], *options: str) -> 
 
 
 @contextlib.contextmanager
-def postgres_server() -> Iterator[Postgres]:
+def postgres_server(*, standby_of: Postgres | None = None) -> Iterator[Postgres]:
     # Not below pytest's folder, which another user cannot enter.
     with tempfile.TemporaryDirectory(prefix="dpip-postgres-", dir="/tmp") as folder:
-        server = Postgres(Path(folder))
+        server = Postgres(Path(folder), standby_of=standby_of)
         try:
             yield server
         finally:

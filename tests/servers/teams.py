@@ -46,6 +46,12 @@ class Team(contextlib.ExitStack[bool | None]):
         variables = self.variables(home) | variables
         return self.enter_context(node(self.folder / home, port=port, **variables))
 
+    def start_running(self, home: str, **variables: str) -> LocalNode:
+        """Start a server that follows the team's pins, and says so, without being told to."""
+        server = self.start(home, **variables)
+        server.schedule_tasks("watermark", "pins of the team")
+        return server
+
     def attempt(self, home: str, *argv: str, **variables: str) -> Done:
         return dpip(*argv, **self.variables(home) | variables)
 

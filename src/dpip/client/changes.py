@@ -14,6 +14,7 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
 from dpip.client.control import restart_if_outdated
+from dpip.client.servers import warn_of_missed_servers
 from dpip.ipc.admin import Admin
 from dpip.store.databases import Databases
 from dpip.store.state.roles import Role, role_of
@@ -30,8 +31,17 @@ def change(home: Path, function: Callable[..., Any], /, **arguments: object) -> 
     """
     # Older code may not know this change, or may not enforce it as this code promises.
     restart_if_outdated(home)
-    # In a home that machines share, the nodes of the others have to find the change there.
     role = role_of(home)
+    result = _make(home, role, function, arguments)
+    if role is Role.SERVER:
+        warn_of_missed_servers(home)
+    return result
+
+
+def _make(
+    home: Path, role: Role, function: Callable[..., Any], arguments: dict[str, object]
+) -> Any:
+    # In a home that machines share, the nodes of the others have to find the change there.
     is_shared = role in {Role.PRIMARY, Role.SECONDARY}
     if not is_shared and (admin := Admin.find(home)) is not None:
         return admin.post(function.__name__, **arguments)

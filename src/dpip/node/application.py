@@ -24,7 +24,7 @@ from dpip.node.shared_home import SharedHome
 from dpip.node.team_database import DatabaseFollower
 from dpip.simple.server import redirect_to_root
 from dpip.store.route_changes import remove_route, set_route
-from dpip.store.team_config import set_team_setting
+from dpip.store.team_config import change_followed_indexes, set_team_setting
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp
@@ -56,7 +56,7 @@ class NodeApplication:
             remote_blocks=extensions.remote_blocks,
             before_packages=[
                 self.shared_home.require_current,
-                core.readiness.forgotten_database.refuse_packages,
+                core.problems.forgotten_database.refuse_packages,
                 *extensions.before_packages,
             ],
         )
@@ -142,18 +142,21 @@ class NodeApplication:
             "refused_hosts": self._stats.refused_hosts.latest,
             "store": partial(asyncio.to_thread, core.maintenance.use),
             "losses": core.losses.check,
+            "servers": partial(asyncio.to_thread, core.stored.state.listed_servers),
             **extensions.queries,
         }
         commands: Operations = {
             "reload_settings": live.reload_settings,
             "stop": stop,
             "reload": self._reload,
+            "check_findings": core.losses.check_findings,
             "catch_up": self.shared_home.catch_up,
             "store_repository": repositories.store,
             "end_command": core.end_command,
             **core.changes.operation(set_route),
             **core.changes.operation(remove_route),
             **core.changes.operation(set_team_setting),
+            **core.changes.operation(change_followed_indexes),
             **extensions.commands,
         }
         return partial(answer_admin, queries, commands)

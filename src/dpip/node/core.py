@@ -18,7 +18,7 @@ from dpip.node.http.certificate import ServerCertificate
 from dpip.node.losses import LossWatch
 from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.node.pages import Pages
-from dpip.node.readiness import Readiness
+from dpip.node.problems import KnownProblems
 from dpip.node.supervisor import Supervisor
 
 if TYPE_CHECKING:
@@ -104,8 +104,8 @@ class NodeCore:
             self.downloader.after_storing(follow_up)
 
         # Upkeep
-        self.losses = LossWatch(stored, self.stop)
-        self.readiness = Readiness(settings, stored, index, self.supervisor)
+        self.losses = LossWatch(stored, self.files.damaged, self.stop)
+        self.problems = KnownProblems(settings, stored, index, self.supervisor, self.losses)
         self.maintenance = StoreMaintenance(settings, catalog)
 
     async def end_command(self, since: float) -> list[str]:

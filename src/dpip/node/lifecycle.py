@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import socket
 import time
 from functools import partial
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
+from dpip.ipfs.archive import RemoteStoreError
 from dpip.node.admin.settings import Launch
 from dpip.node.application import NodeApplication
 from dpip.node.foundation import TRAFFIC_MARK
@@ -16,9 +19,15 @@ from dpip.node.http import server
 from dpip.node.losses import HOME_CHECK_INTERVAL
 from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL
 from dpip.node.monitoring.logs import write_repeats
-from dpip.node.readiness import BUCKET_INTERVAL, CHECK_INTERVAL
-from dpip.node.team_database import COPY_CHECK_INTERVAL, FOLLOW_INTERVAL, WATERMARK_INTERVAL
+from dpip.node.problems import BUCKET_INTERVAL, CHECK_INTERVAL
+from dpip.node.team_database import (
+    COPY_CHECK_INTERVAL,
+    FOLLOW_INTERVAL,
+    SHARING_INTERVAL,
+    WATERMARK_INTERVAL,
+)
 from dpip.store.archives.content_store import ipfs_errors
+from dpip.store.checks.problems import Problem
 from dpip.store.checks.rebuild import compute_missing_cids
 from dpip.store.kept_pages import KeptPages
 from dpip.store.state.rules_in_force import mark_for_shells
@@ -58,6 +67,8 @@ class Node:
 
     def prepare(self, url: str) -> None:
         """Tell the features at which `url` the node listens, before anybody else learns that."""
+        if (database := self.stored.state.database) is not None:
+            database.describe_server(name=f"{socket.gethostname()}:{urlsplit(url).port}")
         for service in self._services:
             service.prepare(url)
 
@@ -91,8 +102,12 @@ class Node:
             start("watermark", self._http.follower.confirm_changes, every=WATERMARK_INTERVAL)
             start("check of the copy", self._http.follower.check_copy, every=COPY_CHECK_INTERVAL)
             start("marker", self._http.follower.update_marker, every=BUCKET_INTERVAL)
+            start("first pins", self._http.follower.pins.fetch)
+            start("pins of the team", self._http.follower.pins.fetch, every=SHARING_INTERVAL)
+            start("pins of this server", self._http.follower.pins.share_new, every=RELOAD_INTERVAL)
+            start("pages in the bucket", self._save_page_entries, every=SHARING_INTERVAL)
         if self.settings.archive_url:
-            start("check of the bucket", self.core.readiness.check_bucket, every=BUCKET_INTERVAL)
+            start("check of the bucket", self.core.problems.check_bucket, every=BUCKET_INTERVAL)
         if not self.settings.offline:
             start("upstream", self.index.upstream.watch)
 
@@ -107,6 +122,7 @@ class Node:
             await self._http.follower.aclose()
         await self.pages.aclose()
         await self.core.downloader.close()
+        await self._save_page_entries()
         await self._keep_pages()
         await self._save_traffic()
         for service in reversed(self._services):
@@ -150,7 +166,8 @@ class Node:
 
     async def _check_self(self) -> None:
         write_repeats(time.time())
-        await self.core.readiness.log_changes()
+        await self.core.losses.check_findings()
+        await self.core.problems.log_changes()
 
     def _restore(self) -> None:
         """Go on after somebody has emptied the store by hand."""
@@ -181,6 +198,20 @@ class Node:
             except DpipError as error:
                 # The earlier copy stays, and the next write to the catalog leads here again.
                 log.warning("cannot save the pages of pinned files: %s", error.message)
+
+    async def _save_page_entries(self) -> None:
+        """Let the other servers of the team find this one's files during an outage of upstream."""
+        # While the bucket is down, that is the problem to report. The changes wait in the catalog.
+        if self.pages.in_bucket is None or self.core.problems.is_bucket_down:
+            return
+        problem = None
+        try:
+            await self.pages.in_bucket.save()
+        except (DpipError, RemoteStoreError) as error:
+            message = "New packages will be missing on the other servers during an outage."
+            hint = "check that the credentials may write to the prefix pages/ in the bucket"
+            problem = Problem("store", message, hint, f"({error})", is_degraded=True)
+        self.core.problems.note("saving page entries", problem)
 
     async def _save_traffic(self) -> None:
         if self.core.traffic.has_changed:

@@ -1,23 +1,30 @@
-"""A running node watches what it cannot fetch again, and reports what is lost.
+"""A running node watches what it cannot fetch again, and the cached files that were found damaged.
 
-A lost upload does not make the node "not ready": a load balancer would then take away the server
-that still has all other packages. It shows in `dpip status`, `dpip doctor`, the log and a metric.
+What it finds is recorded in `state.db`, and so becomes a known problem (`problems.py`).
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from typing import TYPE_CHECKING
 
 from cachetools import LRUCache
 
+from dpip.base.errors import DpipError
 from dpip.base.storage_threads import to_storage_thread
+from dpip.ipfs.disk import LOST, FileFinding
 from dpip.simple.repository import FileUnreadable, UploadLost
+from dpip.store.archives.content_store import ipfs_errors
 from dpip.store.archives.uploads import ObjectStoreUnavailable
+from dpip.store.checks import damage
 from dpip.store.checks.home_check import REPAIR_HINT, Losses, check_uploads, current_losses
+from dpip.store.state import findings
 
 if TYPE_CHECKING:
+    from dpip.ipfs.archive import StoredArchive
+    from dpip.store.state.findings import Finding
     from dpip.store.state.state import LostUpload
     from dpip.store.stores import Stores
 
@@ -29,29 +36,58 @@ MAX_VERIFIED = 10_000
 
 
 class LossWatch:
-    """Checks the home of a node. Once `stop` is set, a running check ends early."""
+    """Checks the home of a node. Once `stop` is set, a running check ends early.
 
-    def __init__(self, stored: Stores, stop: asyncio.Event) -> None:
+    `damaged` is kept filled with the hashes of the cached files that must be fetched again.
+    """
+
+    def __init__(self, stored: Stores, damaged: set[str], stop: asyncio.Event) -> None:
+        self._stored = stored
+        self._damaged = damaged
         self._state = stored.state
         self._uploads = stored.uploads
         self._stop = stop
         self._verified: LRUCache[str, tuple[int, float]] = LRUCache(MAX_VERIFIED)
         """The size and time of change that each upload had when its hash was right."""
         self._logged: set[LostUpload] = set()
-        self.is_state_damaged = False
-        """The result of the last check."""
+        self.state_damage = ""
+        """What the last check has found to be wrong with `state.db`."""
+        self._use(findings.recorded(self._state))
 
     async def check(self) -> Losses:
         """Make a quick check of the home, and return what is lost."""
         losses = await asyncio.to_thread(
             current_losses, self._state, self._uploads, self._end_if_stopping
         )
-        if losses.state and not self.is_state_damaged:
+        if losses.state and not self.state_damage:
             log.error("%s", losses.state)
-        self.is_state_damaged = bool(losses.state)
+        self.state_damage = losses.state
         self._logged.intersection_update(losses.uploads)
         self._note(losses.uploads)
+        await self.check_findings()
         return losses
+
+    async def check_findings(self) -> None:
+        """Learn what `dpip store verify` has found, and forget what has been mended since."""
+        # The findings stay listed if they cannot be checked, and a damaged state is reported apart.
+        with contextlib.suppress(DpipError, OSError), ipfs_errors():
+            stored = self._stored
+            self._use(await asyncio.to_thread(damage.forget_mended, stored, stored.contents))
+
+    def note_damaged(self, archive: StoredArchive) -> None:
+        """Record that a cached file has the wrong hash, so that it is fetched again. Blocks."""
+        log.error("%s is damaged", archive.filename, extra={"fault": "damaged-file"})
+        self._damaged.add(archive.sha256)
+        finding = FileFinding(
+            LOST, archive.filename, "the file is damaged", {"index": archive.sha256}
+        )
+        with contextlib.suppress(DpipError):
+            damage.record(self._stored, self._stored.contents, [finding])
+
+    def _use(self, recorded: list[Finding]) -> None:
+        hashes = {each.sha256 for each in recorded if each.kind in damage.OF_COMPLETE_FILES}
+        self._damaged.intersection_update(hashes)
+        self._damaged.update(hashes)
 
     async def run_round(self) -> None:
         """Check the home, and finish the deletions that a crash or an outage has interrupted."""

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
     from dpip.cache.pages.nearest import PageCopies
     from dpip.cache.protocols import PageFetcher
+    from dpip.node.bucket_pages import BucketPages
     from dpip.node.deleted_files import FileNames
     from dpip.node.index import Index
     from dpip.node.rules import ReleaseRules
@@ -81,7 +82,9 @@ class Pages:
         self._stored = stored
         self._index = index
         self._filters = filters
-        self._remotes = remote_files
+        self.in_bucket = _bucket_pages(settings, stored, index)
+        """None unless this is one of several servers of a team."""
+        self._remotes = [*remote_files, *filter(None, [self.in_bucket])]
         self._available = AvailableFiles(
             stored.catalog, self._remote_files, time.time, settings.timeouts.available_files
         )
@@ -95,7 +98,12 @@ class Pages:
         self.deleted = DeletedFiles(stored, index, self.writes, rules, file_names)
         self.rendered = RenderedPages()
         self._peers = peers
-        self.nearest = NearestPages(index.upstream, copies)
+        self.nearest = NearestPages(
+            index.upstream,
+            copies,
+            stored.catalog,
+            self.in_bucket.page_of if self.in_bucket else None,
+        )
         client = ConfiguredClient(
             index.upstream,
             self.nearest,
@@ -210,3 +218,11 @@ class Pages:
             # They must not learn the name.
             return set()
         return set().union(*[await each.stored_files(record) for each in self._remotes])
+
+
+def _bucket_pages(settings: Settings, stored: Stores, index: Index) -> BucketPages | None:
+    if stored.state.database is None:
+        return None
+    from dpip.node.bucket_pages import BucketPages  # noqa: PLC0415 - obstore is optional
+
+    return BucketPages(settings, stored, index)

@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.settings import OF_THE_TEAM, Settings
+from dpip.store.checks.problems import Problem
 from dpip.store.state.postgres.model import LEASE, DatabaseBehind, DatabaseUnavailable, Position
-from dpip.store.team_config import with_team_settings
+from dpip.store.team_config import move_followed_indexes, with_team_settings
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -35,11 +36,13 @@ FOLLOW_INTERVAL = 0.5
 """Seconds between looks at the database without a request, for the members that wait for news."""
 WATERMARK_INTERVAL = LEASE
 """Seconds between fetches for the watermark. A writer waits this long in any case."""
+SHARING_INTERVAL = 0.5
+"""Seconds between looks for new pins of the team, and for new page entries of this server."""
 COPY_CHECK_INTERVAL = 300.0
 """Seconds between comparisons of all rows with the database."""
 QUICK_ATTEMPTS = 5
 """After this many failures to write the same watermark, the database counts as read-only."""
-SLOW_ATTEMPT_ROUNDS = 50
+SLOW_ATTEMPT_ROUNDS = 15
 """From then on, one of this many rounds tries again, because each failure costs a connection."""
 _ABOUT_THE_SERVER = frozenset({"healthz", "readyz", "metrics", "proof"})
 """The first segments of the paths that need no rules."""
@@ -67,6 +70,10 @@ class DatabaseFollower:
         self._applied: object = None
         self._applied_position = Position()
         self._applying = asyncio.Lock()
+        self._has_moved_indexes = False
+        from dpip.node.pin_follower import PinFollower  # noqa: PLC0415 - obstore is optional
+
+        self.pins = PinFollower(core, database)
 
     def around(self, handler: Handler) -> Handler:
         """Return a handler that first applies all changes, even before a token is checked."""
@@ -79,6 +86,7 @@ class DatabaseFollower:
                     await self._require_current()
             elif segment not in _ABOUT_THE_SERVER:
                 await self._require_current()
+                await self.pins.require_fetched()
             return await handler(request)
 
         return answer
@@ -122,13 +130,21 @@ class DatabaseFollower:
             self._database.write_watermark()
         except DatabaseUnavailable as error:
             if self._unconfirmed_rounds == QUICK_ATTEMPTS:
-                log.warning(
-                    "this server cannot write to the database, so changes on other servers do not"
-                    " wait for it: %s",
-                    error.message,
-                )
+                log.warning("this server cannot write to the database: %s", error.message)
+                self._note_writing(error.message)
         else:
             self._unconfirmed_rounds = 0
+            tables = ", ".join(self._database.read_only_tables)
+            self._note_writing(tables and f"its user may not change the tables {tables}")
+
+    def _note_writing(self, failure: str) -> None:
+        message = (
+            "This server cannot write to the database, so it refuses changes, and those on other"
+            " servers do not wait for it."
+        )
+        hint = "check that database_url leads to the primary, and that its user owns the tables"
+        problem = Problem("database", message, hint, f"({failure})", is_degraded=True)
+        self._core.problems.note("writing to the database", problem if failure else None)
 
     async def check_copy(self) -> None:
         """Compare the cache with the database, and apply a repair. An outage raises nothing."""
@@ -145,6 +161,7 @@ class DatabaseFollower:
 
     async def aclose(self) -> None:
         """Wait for the last watermark and the last look."""
+        await self.pins.aclose()
         await asyncio.to_thread(self._watermark_thread.shutdown)
         if self._looking is not None:
             await asyncio.gather(self._looking, return_exceptions=True)
@@ -186,8 +203,11 @@ class DatabaseFollower:
             self._applied = version
 
     def _catch_up(self) -> object:
-        with contextlib.suppress(DatabaseUnavailable):  # `Readiness` reports it
+        with contextlib.suppress(DatabaseUnavailable):  # `KnownProblems` reports it
             self._state.catch_up()
+            if not self._has_moved_indexes:
+                move_followed_indexes(self._core.stored.home, self._state)
+                self._has_moved_indexes = True
         return self._state.version
 
     def _warn_of_ignored_settings(self) -> None:
@@ -195,7 +215,9 @@ class DatabaseFollower:
         in_force = with_team_settings(own, self._state)
         # A server's own name is still the one that its peers see.
         for name in sorted(set(OF_THE_TEAM) - {"name"}):
-            if getattr(own, name) not in {Settings._field_defaults[name], getattr(in_force, name)}:
+            value, of_team = getattr(own, name), getattr(in_force, name)
+            is_included = name == "followed_indexes" and set(value) <= set(of_team)
+            if value not in {Settings._field_defaults[name], of_team} and not is_included:
                 log.warning(
                     "this server's own setting %s is ignored; change the team's with"
                     " `dpip config set %s VALUE`",

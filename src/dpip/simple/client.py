@@ -97,6 +97,8 @@ class Fetched:
     stale: bool = False
     is_outage: bool = field(default=False, kw_only=True)
     """The index cannot be reached, so the page may list files that cannot be downloaded."""
+    is_closed: bool = field(default=False, kw_only=True)
+    """It is from an index that takes the place of upstream for this project."""
     index_url: str = field(default="", compare=False)
     response: PageResponse | None = field(default=None, compare=False)
     decoded: Project | None = field(default=None, compare=False)

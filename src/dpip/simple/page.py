@@ -34,6 +34,8 @@ HEADERS = (
     "www-authenticate", "x-pypi-last-serial",
 )  # fmt: skip
 """The headers that mean something to a package tool."""
+PARTIAL_WARNING = '110 - "Response is Stale", 214 - "Transformation Applied"'
+"""The header `warning` of a page that lists only the files which a cache still has."""
 _JSON = frozenset({f"{MEDIA_PREFIX}v1+json", "application/json"})
 _HTML = frozenset({f"{MEDIA_PREFIX}v1+html", "text/html", "application/xhtml+xml"})
 _CHARSET = re.compile(r"""charset=["']?((?:utf|iso|windows|cp|latin)[\w-]{1,20})""", re.IGNORECASE)
@@ -150,6 +152,11 @@ class PageResponse(msgspec.Struct, frozen=True):
     def is_stale(self) -> bool:
         """Whether the server is a cache, such as another node, that could not ask its index."""
         return self.headers.get("warning", "").startswith("110")
+
+    @property
+    def is_partial(self) -> bool:
+        """Whether it is stale, and may also lack files that the index has listed for long."""
+        return self.headers.get("warning") == PARTIAL_WARNING
 
     @property
     def max_age(self) -> int:

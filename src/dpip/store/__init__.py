@@ -10,5 +10,6 @@ part of the state (`quarantine.py`), and so are the pages of pinned and prefetch
 (`kept_pages.py`). `failures.py` notes what could not be stored.
 
 For a team with several servers, `move_to_postgres.py` moves the state into their database, and
-`team_config.py` has their common settings.
+`team_config.py` has their common settings. What else a new server needs is in their bucket:
+`archives/team_pins.py` and `page_entries.py`.
 """

@@ -20,12 +20,12 @@ from dpip.base.errors import UsageError
 from dpip.base.system.databases import columns
 from dpip.home import Home, disk_errors
 from dpip.ipfs.archive import LocalArchives
-from dpip.settings import OF_THE_TEAM, Settings, saved
+from dpip.settings import OF_THE_TEAM, Settings, default_index, saved
 from dpip.store import team_config
 from dpip.store.archives.content_store import ipfs_errors, open_team_bucket, open_uploads_at
 from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.checks.home_check import check_home
-from dpip.store.state.postgres import schema, watermarks
+from dpip.store.state.postgres import schema, servers, watermarks
 from dpip.store.state.postgres.checks import BATCH
 from dpip.store.state.postgres.connections import Connections
 from dpip.store.state.postgres.database import (
@@ -277,13 +277,16 @@ def _fill(state: State, settings: Settings, database_id: str, key: bytes) -> Non
             while batch := rows.fetchmany(BATCH):
                 database.executemany(statement, batch)
         watermarks.remove_all(database)
+        servers.remove_all(database)
         position = read_position(database)
         write_cached_position(local, position, position.change_number)
 
 
 def _store_config(database: SqlConnection, settings: Settings, home: Home, key: bytes) -> None:
     for name in OF_THE_TEAM:
-        if getattr(settings, name) != Settings._field_defaults[name]:
+        # An empty list keeps away the default index of a distribution.
+        default = default_index() if name == "followed_indexes" else Settings._field_defaults[name]
+        if getattr(settings, name) != default:
             team_config.write_setting(database, name, getattr(settings, name))
     team_config.write_file(database, Home.node_key, key)
     for path in home.guard.glob(home.advisories("*").name):

@@ -7,19 +7,28 @@ backup has them as the files that they were. Functions raise the errors of `Stat
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import json
+import logging
 from typing import TYPE_CHECKING, Any
 
-from dpip.settings import OF_THE_TEAM, Settings, coerce
+from dpip.base import output, toml_files
+from dpip.base.errors import DpipError, UsageError
+from dpip.home import Home
+from dpip.settings import OF_THE_TEAM, Settings, coerce, has_database
+from dpip.settings import saved as saved_in_file
+from dpip.store.state.postgres.model import WrongDatabase
 from dpip.store.state.sql import upsert_into
+from dpip.store.state.state import State
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.store.databases import Databases
     from dpip.store.state.sql import SqlConnection
-    from dpip.store.state.state import State
+
+log = logging.getLogger(__name__)
 
 
 def saved_settings(state: State) -> dict[str, Any]:
@@ -34,8 +43,45 @@ def with_team_settings(settings: Settings, state: State) -> Settings:
     if not state.is_in_postgres:
         return settings
     defaults = {name: Settings._field_defaults[name] for name in OF_THE_TEAM}
+    # A server that went without a closed index would ask upstream for its names. So it keeps its
+    # own list, which a variable or its distribution may have set, until the team has one.
+    del defaults["followed_indexes"]
     saved = {name: coerce(name, value) for name, value in saved_settings(state).items()}
     return settings._replace(**defaults | saved)
+
+
+def settings_in_force(loaded: Settings) -> Settings:
+    """Like `with_team_settings`, for a command that has not opened the state."""
+    if not is_server_of_team(loaded.home):
+        return loaded
+    with contextlib.closing(State(loaded.home)) as state:
+        return with_team_settings(loaded, state)
+
+
+def is_server_of_team(home: Path) -> bool:
+    """Return whether a home's state is in PostgreSQL. Before `dpip node migrate`, it is not."""
+    if has_database(home) and not Home(home).cache_mark.exists():
+        # A new home gets the mark if the database has a team.
+        with contextlib.suppress(WrongDatabase, UsageError):
+            State(home).close()
+    return Home(home).cache_mark.exists()
+
+
+def move_followed_indexes(home: Home, state: State) -> None:
+    """Add those in a server's `config.toml` to the team's. Earlier releases kept them there."""
+    document = toml_files.read(home.config)
+    if "followed_indexes" not in document:
+        return
+    own = saved_in_file(home.root).followed_indexes
+    # An empty list counts too: it keeps away the default index of a distribution.
+    with state.transaction() as database:
+        of_team = saved_settings(state).get("followed_indexes", [])
+        write_setting(database, "followed_indexes", list(dict.fromkeys([*of_team, *own])))
+    del document["followed_indexes"]
+    try:
+        output.write(home.config, toml_files.encode(document), private=True)
+    except (OSError, DpipError) as error:
+        log.warning("remove followed_indexes from %s, as the team has it: %s", home.config, error)
 
 
 def write_setting(database: SqlConnection, name: str, value: Any) -> None:
@@ -50,6 +96,19 @@ def set_team_setting(databases: Databases, name: str, value: Any) -> None:
     """Change a setting on all servers. See `client/changes.py`."""
     with databases.state.transaction() as database:
         write_setting(database, name, value)
+
+
+def change_followed_indexes(databases: Databases, before: list[str], after: list[str]) -> list[str]:
+    """Repeat a command's change of the list on the team's present one. See `client/changes.py`.
+
+    An import takes minutes, in which a command on another server may have changed the list too.
+    """
+    with databases.state.transaction() as database:
+        present = saved_settings(databases.state).get("followed_indexes", before)
+        kept = [each for each in after if each in present or each not in before]
+        changed = kept + [each for each in present if each not in {*before, *after}]
+        write_setting(database, "followed_indexes", changed)
+    return changed
 
 
 def read_file(state: State, path: Path) -> bytes | None:

@@ -198,6 +198,30 @@ def test_no_file_vanishes_because_of_a_route(home: Path) -> None:
         assert "vanished" not in command(home, "status")
 
 
+@pytest.mark.parametrize("change", ["another upstream", "a closed index"])
+def test_no_file_vanishes_because_another_index_has_its_project(
+    home: Path, tmp_path: Path, change: str
+) -> None:
+    with node(home) as running:
+        assert ask(running.url + path_of(OLD))[0] == 200
+    with FixtureIndex() as other:
+        other.add("demo", NEW)
+        flags = ["--index-url", other.url]
+        if change == "a closed index":
+            with node(tmp_path / "publisher", *flags) as publisher:
+                assert ask(publisher.url + path_of(NEW))[0] == 200
+            root = command(tmp_path / "publisher", "index", "publish", "--json")["root"]
+            car = str(tmp_path / "index.car")
+            command(tmp_path / "publisher", "ipfs", "car", "export", root, "-o", car)
+            command(home, "ipfs", "car", "import", car)
+            command(home, "index", "use", "--only", root)
+            flags = []
+        with node(home, *flags) as running:
+            assert filenames(running.url, "demo") == [NEW.filename]
+            assert "vanished" not in command(home, "rules", "explain", "demo")
+            assert "vanished" not in command(home, "status")
+
+
 def test_alarms_in_status_metrics_and_explain(home: Path, index: FixtureIndex) -> None:
     with node(home) as running:
         assert filenames(running.url, "demo")

@@ -105,6 +105,8 @@ class Files:
         self._metadata_peers = metadata_peers
         self.used: set[str] = set()
         """The archives that were served since their use was last written."""
+        self.damaged: set[str] = set()
+        """The archives that a check has found damaged. Each is hashed before it is served again."""
         self._contents = contents
         self._archives = contents.files
         self._catalog = downloader.catalog
@@ -165,7 +167,7 @@ class Files:
         """Return a file if it is stored, and mark it as used."""
         archive = self._find_stored(key, filename)
         # Hashing a file for each request would be slow, but a truncated one shows by its size.
-        if archive is None or archive.size != self._size(archive):
+        if archive is None or self._is_suspect(archive):
             return None
         self.used.add(archive.sha256)
         return self._edition(key, archive)
@@ -211,22 +213,25 @@ class Files:
             self._sizes[archive.sha256] = known.size
         return self._sizes.get(archive.sha256, archive.size)
 
-    async def _drop_damaged(self, key: str, filename: str) -> None:
-        """Delete a stored file of the wrong size, so that it is downloaded again.
+    def _is_suspect(self, archive: StoredArchive) -> bool:
+        return archive.size != self._size(archive) or archive.sha256 in self.damaged
 
-        Its hash decides, because the recorded size may be wrong instead.
+    async def _drop_damaged(self, key: str, filename: str) -> None:
+        """Delete a stored file that has the wrong size or was found damaged, to download it again.
+
+        Its hash decides, because the recorded size may be wrong instead, or the file be mended.
         """
         archive = self._find_stored(key, filename)
-        if archive is None or archive.size == (size := self._size(archive)):
-            return
-        if await to_storage_thread(archive.hash) == archive.sha256:
-            self._sizes[archive.sha256] = archive.size
-        elif self._find_stored(key, filename) == archive:
-            # Not replaced by the right file in the meantime.
-            text = "%s is damaged: %d bytes, expected %d"
-            log.error(text, filename, archive.size, size, extra=_DAMAGED)
-            with contextlib.suppress(OSError):
-                self._archives.delete(archive.sha256)
+        if archive is not None and self._is_suspect(archive):
+            if await to_storage_thread(archive.hash_if_present) == archive.sha256:
+                self._sizes[archive.sha256] = archive.size
+            elif self._find_stored(key, filename) == archive:
+                # Not replaced by the right file in the meantime.
+                text = "%s is damaged: %d bytes, expected %d"
+                log.error(text, filename, archive.size, self._size(archive), extra=_DAMAGED)
+                with contextlib.suppress(OSError):
+                    self._archives.delete(archive.sha256)
+        self.damaged.discard(archive.sha256 if archive else key)
 
     async def open(self, key: str, filename: str) -> WholeFile | ArrivingFile:
         """Return a file, downloading it if necessary; concurrent requests share one download."""

@@ -54,6 +54,7 @@ from dpip.simple.repository import (
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.file_records import OWN_INDEX, to_records
 from dpip.store.catalog.records import PageRecord
+from dpip.store.catalog.senders import is_from_bucket
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
@@ -243,6 +244,8 @@ class PageCache:
             return state
         record, content = lookup.stored
         is_expired = lookup.name in self._expired or record.confirmed_at < self._expired_before
+        # Such a page was put together during an outage, which may have ended before a restart.
+        is_expired = is_expired or is_from_bucket(record.sender)
         if content is None:
             return replace(
                 state, absent=True, confirmed_at=None if is_expired else record.confirmed_at

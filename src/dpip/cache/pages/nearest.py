@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Protocol
 
 from msgspec import structs
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from dpip.cache.configured import ConfiguredIndex
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import PageResponse, Validators
+    from dpip.store.catalog.catalog import Catalog
 
     AskIndex = Callable[[str, Validators | None], Awaitable[Fetched]]
     """Asks upstream for the page of a name: as the node itself, or as a tool."""
@@ -29,10 +31,22 @@ class PageCopies(Protocol):
 
 
 class NearestPages:
-    """The PageFetcher of upstream. `copies` are asked before its `index` is."""
+    """The PageFetcher of upstream. `copies` are asked before its `index` is.
 
-    def __init__(self, index: ConfiguredIndex, copies: Sequence[PageCopies]) -> None:
+    `catalog` has the stored pages. `last_resort` returns a page while the index is down, if it has
+    a better one than the catalog: that is the bucket of a team with several servers.
+    """
+
+    def __init__(
+        self,
+        index: ConfiguredIndex,
+        copies: Sequence[PageCopies],
+        catalog: Catalog,
+        last_resort: Callable[[str], Awaitable[PageResponse | None]] | None = None,
+    ) -> None:
         self._index = index
+        self._catalog = catalog
+        self._last_resort = last_resort
         self._copies = copies
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
@@ -42,8 +56,9 @@ class NearestPages:
         await self._index.prepare()
         fetched = await self.fetch_with(self._index.fetch, name, known, takes_copy=True)
         if fetched.project is None and fetched.response is not None and fetched.is_modified:
-            # This is the team's copy. The rules of a mirror and followed indexes need a project.
-            return await decoded(fetched.response, name, self._index.root)
+            # This is a copy. The rules of a mirror and followed indexes need a project.
+            with_project = await decoded(fetched.response, name, self._index.root)
+            return replace(with_project, is_outage=fetched.is_outage)
         return fetched
 
     async def fetch_with(
@@ -55,11 +70,15 @@ class NearestPages:
             # The team server reaches upstream, and has its files too.
             self._index.health.note_answer()
             return copy
+        # Otherwise each page of an install would wait for its own time-out.
+        if takes_copy and self._index.health.is_down and (last := await self._last_copy(name)):
+            return last
         try:
             with self._index.repeating(name, lambda index: index.fetch(name)):
                 return await ask(name, known)
         except UpstreamUnavailable:
             # A stale copy is only better than no answer at all.
+            copy = copy or (await self._last_copy(name) if takes_copy else None)
             if copy is None:
                 raise
             return copy
@@ -67,6 +86,12 @@ class NearestPages:
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the project list."""
         return self._index.projects()
+
+    async def _last_copy(self, name: str) -> Fetched | None:
+        response = await self._last_resort(name) if self._last_resort else None
+        if response is None:
+            return None
+        return replace(received(response, None, self._index.root), is_outage=True)
 
     async def _nearer_copy(self, name: str, known: Validators | None) -> Fetched | None:
         if not self._copies:
@@ -82,6 +107,9 @@ class NearestPages:
             return None
         if copy.is_stale and copy.status == 304:
             # The holder cannot reach upstream either, and has nothing that is not stored here.
+            return None
+        if copy.is_partial and self._catalog.revision(name) is not None:
+            # The files that only the stored page lists would pass for deleted.
             return None
         if copy.has_credentials:
             # The team server has authenticated, so what comes from there is not for everybody.

@@ -56,4 +56,5 @@ async def store_page(
     # Filters and merges replace the project, and then the response no longer stands for it.
     response = fetched.response if project == fetched.decoded else None
     reasons = removal_reasons(project, fetched.left_out)
-    await asyncio.wrap_future(catalog.put_page(record, project, reasons, response))
+    written = catalog.put_page(record, project, reasons, response, is_closed=fetched.is_closed)
+    await asyncio.wrap_future(written)

@@ -24,8 +24,6 @@ from dpip.client.setup import service
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipc.admin import Admin
 from dpip.store import team_config
-from dpip.store.state.postgres.model import WrongDatabase
-from dpip.store.state.state import State
 
 if TYPE_CHECKING:
     import argparse
@@ -58,7 +56,7 @@ def run(args: argparse.Namespace) -> int:
     if args.action == "list":
         loaded = settings.load()
         try:
-            loaded = in_force(loaded)
+            loaded = team_config.settings_in_force(loaded)
         except DpipError as error:
             # This list is where one looks for a wrong setting.
             sys.stderr.write(f"warning: the team's settings are not shown: {error.message}\n")
@@ -67,7 +65,12 @@ def run(args: argparse.Namespace) -> int:
     if args.action == "get":
         settings.check_name(name)
         loaded = settings.load()
-        value = _plain(getattr(in_force(loaded) if name in settings.OF_THE_TEAM else loaded, name))
+        value = _plain(
+            getattr(
+                team_config.settings_in_force(loaded) if name in settings.OF_THE_TEAM else loaded,
+                name,
+            )
+        )
         sys.stdout.write((json.dumps(value) if args.json else settings.as_text(name, value)) + "\n")
         return 0
     # The settings are not loaded, so that an invalid one can be corrected.
@@ -79,14 +82,6 @@ def run(args: argparse.Namespace) -> int:
     return 0
 
 
-def in_force(loaded: settings.Settings) -> settings.Settings:
-    """Return the settings with those that the team's database has, if the home uses one."""
-    if not _is_server_of_team(loaded.home):
-        return loaded
-    with contextlib.closing(State(loaded.home)) as state:
-        return team_config.with_team_settings(loaded, state)
-
-
 def update(
     home: Path,
     name: str,
@@ -94,22 +89,13 @@ def update(
     checks: Iterable[Callable[[settings.Settings], None]] = (),
 ) -> None:
     """Change a setting where it is kept, and apply it. The arguments are those of `change`."""
-    if name not in settings.OF_THE_TEAM or not _is_server_of_team(home):
+    if name not in settings.OF_THE_TEAM or not team_config.is_server_of_team(home):
         apply(home, name, change(home, name, value, checks))
         return
     parsed = None if value is None else _plain(_checked(home, name, value, checks))
     changes.change(home, team_config.set_team_setting, name=name, value=parsed)
     if name == "trusted_nodes":
         sys.stderr.write("warning: restart each server, so that it applies this to its peers\n")
-
-
-def _is_server_of_team(home: Path) -> bool:
-    """Return whether a home's state is in PostgreSQL. Before `dpip node migrate`, it is not."""
-    if settings.has_database(home) and not Home(home).cache_mark.exists():
-        # A new home gets the mark if the database has a team.
-        with contextlib.suppress(WrongDatabase, UsageError):
-            State(home).close()
-    return Home(home).cache_mark.exists()
 
 
 def _joined(name: str, arguments: list[str]) -> str:

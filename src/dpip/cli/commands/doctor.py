@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
@@ -17,7 +16,7 @@ from dpip.cli.output import print_result
 from dpip.cli.text import printable_lines
 from dpip.client import control
 from dpip.client.environments.target_environment import NoEnvironment, target_python
-from dpip.client.losses import as_problems, find_losses
+from dpip.client.problems import known_problems
 from dpip.client.setup import service
 from dpip.client.setup.setup import plain_tools
 from dpip.home import check_format
@@ -26,6 +25,10 @@ from dpip.tools import TOOLS
 
 if TYPE_CHECKING:
     import argparse
+
+_OF_THE_NETWORK = frozenset({"upstream", "background"})
+"""The parts that have problems whenever a machine is offline, or a peer is away."""
+_OUTAGES = frozenset({"database", "bucket", "disk", "store"})
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -47,8 +50,7 @@ def run(args: argparse.Namespace) -> int:
     python, no_python = _python()
     of_home = [examine(config) for examine in command_table.doctor_of_home()]
     node_url, problem = _node(config.home)
-    of_home.insert(0, _losses(config.home, asks_node=bool(node_url and not problem)))
-    of_home.insert(0, _outages(config.home, node_url))
+    of_home.insert(0, _problems(config.home, node_url))
     record = SetupRecord.of(config.home)
     used = record.node or node_url or config.url
     tools = list(plain_tools(Path.cwd(), os.environ, used))
@@ -101,34 +103,26 @@ def _python() -> tuple[str | None, str]:
     return (str(python), "") if python else (None, "no virtual environment here")
 
 
-def _losses(home: Path, *, asks_node: bool) -> DoctorReport:
-    """Fail if `state.db` is damaged, or an upload is lost."""
+def _problems(home: Path, node_url: str | None) -> DoctorReport:
+    """List the known problems, and fail unless any laptop has such ones at times."""
     try:
-        losses = find_losses(home, control.admin(home) if asks_node else None)
+        known = known_problems(home, node_url)
     except DpipError as error:
         return DoctorReport({}, [f"warning: the data directory was not checked: {error.message}"])
-    lines = _lines(as_problems(losses))
-    facts = {"state_problem": losses.state, "lost_uploads": list(map(asdict, losses.uploads))}
-    return DoctorReport(facts, lines, failed=bool(lines))
-
-
-def _outages(home: Path, node_url: str | None) -> DoctorReport:
-    """Fail if the node cannot use its database or its bucket, or cannot store packages."""
-    try:
-        problems = control.readiness(home, node_url).get("problems", ()) if node_url else ()
-    except DpipError as error:
-        return DoctorReport({}, [f"warning: the node was not checked: {error.message}"])
-    parts = {"database", "bucket", "disk", "store"}
-    outages = [problem for problem in problems if problem["part"] in parts]
-    return DoctorReport({"outages": outages}, _lines(outages), failed=bool(outages))
-
-
-def _lines(problems: list[dict[str, str]]) -> list[str]:
-    lines = []
+    problems, lines = known.get("problems", []), []
     for problem in problems:
+        label = "warning" if problem["part"] in _OF_THE_NETWORK else "problem"
         text = f"{problem['message']} {problem.get('detail', '')}".rstrip()
-        lines += [f"problem: {text}", f"    hint: {problem['hint']}"]
-    return lines
+        lines += [f"{label}: {text}", f"    hint: {problem['hint']}"]
+    facts = {
+        "problems": problems,
+        # These three keys are older than the list, and stay for scripts.
+        "outages": [each for each in problems if each["part"] in _OUTAGES],
+        "state_problem": next((each["detail"] for each in problems if each["part"] == "state"), ""),
+        "lost_uploads": known["lost_uploads"],
+    }
+    has_failed = any(problem["part"] not in _OF_THE_NETWORK for problem in problems)
+    return DoctorReport(facts, lines, failed=has_failed)
 
 
 def _node(home: Path) -> tuple[str | None, str]:

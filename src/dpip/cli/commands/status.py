@@ -6,7 +6,6 @@ Features add facts and lines of their own, see `command_table.py`.
 from __future__ import annotations
 
 import contextlib
-from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
@@ -15,9 +14,10 @@ from dpip.base.units import format_duration, format_size
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.client import control
-from dpip.client.losses import as_problems, find_losses
+from dpip.client.problems import known_problems
 from dpip.home import Home
 from dpip.ipc.process import read_record
+from dpip.store.checks.problems import DAMAGE
 
 if TYPE_CHECKING:
     import argparse
@@ -45,17 +45,13 @@ def run(args: argparse.Namespace) -> int:
     if Home(home).is_secondary:
         # The keys of `--json` keep the earlier words for a secondary and the primary.
         facts["guest"] = {"keeper": Home(home).primary(), "folder": str(home)}
-    facts |= control.readiness(home, node.url)
+    facts |= known_problems(home, node.url)
     if warning := control.outdated_warning(node):
         message, _, hint = warning.rpartition(": ")
         problem = {"part": "node", "message": message, "hint": hint}
         facts |= {"status": "outdated", "problems": [problem, *facts.get("problems", ())]}
-    # An outdated node may not know this query.
-    with contextlib.suppress(DpipError):
-        losses = find_losses(home, control.admin(home))
-        facts["lost_uploads"] = [asdict(loss) for loss in losses.uploads]
-        if problems := as_problems(losses):
-            facts |= {"status": "damaged", "problems": [*problems, *facts.get("problems", ())]}
+    if any(problem["part"] in DAMAGE for problem in facts.get("problems", ())):
+        facts["status"] = "damaged"
     with contextlib.suppress(DpipError):
         for ask in command_table.status_queries():
             facts |= ask(control.admin(home))

@@ -138,27 +138,35 @@ def archives_of(
     return result
 
 
-def matching_archives(home: Path, contents: Contents, text: str) -> list[CID]:
-    """Return the roots of the stored archives that a file name or a requirement matches."""
+def files_named_by(text: str) -> tuple[str, Callable[[str], bool]] | None:
+    """Return the project of a file name or a requirement, and a test for the names of its files."""
     if release := release_of(text):
-        with Databases(home) as databases:
-            files = databases.catalog.files_of_all_indexes(release[0])
-        return list(_roots(contents, [file for file in files if file.filename == text]).values())
+        return release[0], text.__eq__
     try:
         wanted = Requirement(text)
     except InvalidRequirement:
-        return []
+        return None
     name = canonicalize_name(wanted.name)
 
     def matches(filename: str) -> bool:
         of_name, version = release_of(filename) or ("", "")
         return of_name == name and wanted.specifier.contains(version, prereleases=True)
 
+    return name, matches
+
+
+def matching_archives(home: Path, contents: Contents, text: str) -> list[CID]:
+    """Return the roots of the stored archives that a file name or a requirement matches."""
+    if (wanted := files_named_by(text)) is None:
+        return []
+    name, matches = wanted
     with Databases(home) as databases:
         files = databases.catalog.files_of_all_indexes(name)
-    listed = [file for file in files if matches(file.filename)]
+    roots = _roots(contents, [file for file in files if matches(file.filename)])
+    if release_of(text):
+        return list(roots.values())
     known = {each.sha256: each.root for each in contents.listing() if matches(each.filename)}
-    return list((known | _roots(contents, listed)).values())
+    return list((known | roots).values())
 
 
 def _listed(catalog: Catalog, release: Release) -> list[FileRecord]:

@@ -26,6 +26,7 @@ from dpip.cli.arguments import add_json, seconds, size
 from dpip.cli.commands.config import apply, change
 from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
+from dpip.client.servers import note_only_here
 from dpip.features.mirror import mirror
 from dpip.features.mirror.sync import queue
 from dpip.features.mirror.sync.sync import SyncLimits
@@ -125,6 +126,8 @@ def run(args: argparse.Namespace) -> int:
     """Run one command; the exit code is 1 if the mirror is incomplete."""
     flags = {"home": args.home, "index_url": getattr(args, "index_url", None)}
     config = settings.load(flags)
+    if args.action != "status":
+        note_only_here(config.home, "a mirror")
     if args.action == "init":
         return _init(config, args)
     if args.action == "status":

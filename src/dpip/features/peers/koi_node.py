@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from starlette.responses import Response
 
-from dpip.base.errors import DpipError
+from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
 from dpip.base.system.files import make_private
 from dpip.features.peers.configuration import is_secret_url, withheld_routes
 from dpip.features.peers.events.database import PeerDatabase
@@ -30,6 +30,9 @@ from dpip.features.peers.events.trust import (
 )
 from dpip.features.peers.operations import contact_url
 from dpip.features.peers.recovery import recover_events, recover_identity, recover_state
+from dpip.store.checks.damage import REPLACED_KEY
+from dpip.store.state import findings
+from dpip.store.state.findings import Finding
 from dpip.store.team_config import with_team_settings
 from koinode import Cache, KoiError, KoiNetEdge, KoiNetNode, NodeInterface
 from koinode.network.contact import Contact, introduce
@@ -270,7 +273,11 @@ class KoiNode:
 
     def _build(self, url: str, importer: EventImporter, cache: Cache) -> NodeInterface:
         settings, trust = self._settings, self.trust
-        recover_identity(self._folder, cache)
+        if (lost_key := recover_identity(self._folder, cache)) is not None:
+            # Invitations name the key. It is a known problem for as long as an old one is valid.
+            finding = Finding(REPLACED_KEY, "identity.pem", "", "", fingerprint=lost_key)
+            with contextlib.suppress(DiskFull, HomeNotWritable):
+                findings.update(self._core.stored.state, found=[finding])
         handlers = EventHandlers(
             trust, self._heads, on_event=importer.add_event, on_hint=importer.recheck
         )

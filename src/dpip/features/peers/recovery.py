@@ -12,9 +12,9 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from dpip.base.system.databases import is_damage, rename_damaged
+from dpip.store.checks.problems import is_key_lost
 from koinode import RID, KoiError, KoiNetNode
 from koinode.cache import FILE_NAME
-from koinode.signing import PrivateKey
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -45,8 +45,11 @@ def recover_events(database: PeerDatabase, cache: Cache, epoch: int) -> None:
         database.set_cursor(epoch, 0)
 
 
-def recover_identity(directory: Path, cache: Cache) -> None:
-    """Rename an unreadable identity file or key, so that a new one is created."""
+def recover_identity(directory: Path, cache: Cache) -> str | None:
+    """Rename an unreadable identity file or key, so that a new one is created.
+
+    Returns None unless the key is lost. Then it returns the ID of that key, or "" if it is unknown.
+    """
     identity, key = directory / "identity.json", directory / "identity.pem"
     rid = _rid_in(identity)
     if rid is None and identity.exists():
@@ -55,7 +58,7 @@ def recover_identity(directory: Path, cache: Cache) -> None:
         )
         rename_damaged(identity)
     is_used = key.exists() if rid is None else rid.names_key
-    if is_used and _is_lost(key):
+    if is_used and is_key_lost(key):
         log.warning(
             "%s is missing or damaged: this node gets a new identity without trust",
             key,
@@ -65,6 +68,8 @@ def recover_identity(directory: Path, cache: Cache) -> None:
         rename_damaged(key)
         if rid is not None:
             cache.delete(rid)
+        return "" if rid is None else str(rid).rpartition("+")[2]
+    return None
 
 
 def _rid_in(identity: Path) -> KoiNetNode | None:
@@ -84,15 +89,3 @@ def _is_damaged(database: Path) -> bool:
     except sqlite3.Error as error:
         return is_damage(error)
     return row not in {None, ("ok",)}
-
-
-def _is_lost(key: Path) -> bool:
-    """Return whether a key is missing or damaged, whatever its password."""
-    try:
-        if b"ENCRYPTED" not in key.read_bytes():
-            PrivateKey.load(key)
-    except (FileNotFoundError, KoiError):
-        return True
-    except OSError:
-        return False  # not readable for this user
-    return False

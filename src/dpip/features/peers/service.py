@@ -23,7 +23,7 @@ from dpip.node.access.policy import Access, Route
 from dpip.node.explainer import Explainer, Refusal
 from dpip.node.routing import AND_BELOW
 from dpip.node.service import Service
-from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, forget_senders
+from dpip.store.catalog.senders import BUCKET_SENDER, PEER_SENDER, TEAM_SENDER, forget_senders
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -128,7 +128,7 @@ class PeersService(Service, Explainer):
             if sender.startswith(PEER_SENDER):
                 return self.koi_node.trust.still_trusts(sender.removeprefix(PEER_SENDER))
             # The team decides about the pages from its node.
-            return sender.startswith(TEAM_SENDER)
+            return sender == BUCKET_SENDER or sender.startswith(TEAM_SENDER)
 
         return forget_senders(self._core.stored.catalog, is_trusted)
 

@@ -18,6 +18,7 @@ from dpip.cli.arguments import add_json, add_targets
 from dpip.cli.output import print_result
 from dpip.cli.text import printable
 from dpip.client import control
+from dpip.client.servers import note_only_here
 from dpip.features.prefetch import projects, readiness
 from dpip.features.prefetch.fetch import PrefetchResult, prefetch
 from dpip.features.prefetch.project_pythons import Pythons
@@ -83,6 +84,8 @@ def run(args: argparse.Namespace) -> int:
             f"warning: {home.primary()} is the primary, so what is fetched here is temporary, and"
             " for this machine only; for all machines, run this there\n"
         )
+    if not args.check:
+        note_only_here(loaded.home, "the protection of prefetched files, unlike a pin,")
     fetched = PrefetchResult() if args.check else _fetch(tasks, loaded, args)
     trials = _build(tasks, loaded, args.command_table, quiet=args.quiet) if args.build else []
     with args.command_table.open_snapshots(loaded) as snapshots:

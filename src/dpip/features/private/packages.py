@@ -46,7 +46,10 @@ TOKEN_PREFIX = "dpip-"
 """Lets secret scanners recognize tokens."""
 _WAS_PUBLIC = "was public"
 _ADD_TOKEN = insert_into("tokens", ["id", "name", "digest", "projects", "created", "expires"])
-_ADD_LOG_ENTRY = insert_into("upload_log", ["filename", "at", "action", "user", "reason"])
+_ADD_LOG_ENTRY = """
+INSERT INTO upload_log (filename, at, action, "user", reason, number)
+VALUES (?,?,?,?,?, (SELECT COALESCE(MAX(number), 0) + 1 FROM upload_log WHERE filename=?))
+"""
 _ADD_UPLOAD = upsert_into(
     "uploads", "filename", "project", "version", "sha256", "size", "requires_python", "metadata",
     "is_wheel", "uploaded", "owner", "yanked", "attestations", "deleted",
@@ -133,7 +136,7 @@ def _parse_time(text: str) -> datetime:
 
 
 def _log(database: SqlConnection, entry: LogEntry) -> None:
-    database.execute(_ADD_LOG_ENTRY, astuple(entry))
+    database.execute(_ADD_LOG_ENTRY, (*astuple(entry), entry.filename))
 
 
 _RELEASED = "SELECT sha256, filename, deleted FROM uploads WHERE project IN (?,?)"
@@ -367,7 +370,8 @@ class PrivatePackages:
     def log(self, project: str | None = None) -> list[LogEntry]:
         """Return who did what to a normalized project, or the whole log; oldest first."""
         rows = self._state.read(
-            "SELECT upload_log.* FROM upload_log LEFT JOIN uploads USING (filename)"
+            "SELECT filename, at, action, user, reason"
+            " FROM upload_log LEFT JOIN uploads USING (filename)"
             " WHERE ? OR COALESCE(project, filename) IN (?,?) ORDER BY at, upload_log.rowid",
             project is None,
             *_pages(project or ""),

@@ -27,10 +27,10 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 KEEP = "keep:"
-PUBLISHED = "index "
-"""Prefix of the names of the pins of published indexes."""
 UNFINISHED = ", being published"
-"""Suffix of those of an unfinished publication."""
+"""Suffix of the name of the pin of an unfinished publication."""
+CLOSED_SINCE = "closed-since"
+"""See `Subscription.marker`."""
 LINK = "dnslink"
 """File with the last known root of an index that is followed by its domain alone."""
 
@@ -116,7 +116,7 @@ class Subscription:
 
     def marker(self, home: Path) -> Path:
         """Return the file with the time at which a node first used this index as a closed one."""
-        return self.folder(home) / "closed-since"
+        return self.folder(home) / CLOSED_SINCE
 
     def folder(self, home: Path) -> Path:
         """Return the folder for what a home has read of the index."""

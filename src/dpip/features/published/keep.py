@@ -22,12 +22,14 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
+from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import find_project, read_page, resolve_url
 from dpip.features.published.tree import FILE_LIST, JSON_PAGE, MAX_PAGE, PAGE, put_file
 from dpip.ipfs import CID, DAG_PB, Block, MemoryBlockstore, ObservedBlockstore, inline, unixfs
 from dpip.ipfs.disk import PARTIAL, Batch
 from dpip.ipfs.errors import InvalidPath, IpfsError, NoLink, Unavailable, Unwritable
 from dpip.ipfs.unixfs import Kind, named_links
+from dpip.store.archives.pin_names import IMPORTED, WHOLE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -37,10 +39,6 @@ if TYPE_CHECKING:
     from dpip.simple.model import File
 
 log = logging.getLogger(__name__)
-WHOLE = "kept "
-"""Prefix of the name of the pin of a whole index."""
-IMPORTED = "imported "
-"""The same for an index from a file, which stays for as long as it is followed."""
 AT_ONCE = 8
 """Blocks that are fetched in parallel."""
 SPARE = 256 * 2**20
@@ -198,10 +196,24 @@ class Replicator:
         self._keep_content(wanted)
 
 
-def release(archives: Archives, label: str, *, only_whole: bool = False) -> None:
-    """Leave what is kept of an index to garbage collection."""
-    for prefix in (WHOLE,) if only_whole else (WHOLE, PARTIAL, IMPORTED):
-        archives.pins.clear(prefix + label)
+def release_ended(
+    archives: Archives, before: Iterable[str], after: Iterable[str], *, keeps_imports: bool = False
+) -> bool:
+    """Leave to garbage collection what a change of the setting `followed_indexes` has given up.
+
+    Returns whether there was anything.
+    """
+    now = {one.label: one for one in map(Subscription.parse, after)}
+    names = []
+    for one in map(Subscription.parse, before):
+        if one.label not in now:
+            names += [WHOLE + one.label, PARTIAL + one.label]
+            names += [] if keeps_imports else [IMPORTED + one.label]
+        elif one.keep and not now[one.label].keep:
+            names.append(WHOLE + one.label)
+    for name in names:
+        archives.pins.clear(name)
+    return bool(names)
 
 
 def fetch_dag(

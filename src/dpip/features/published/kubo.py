@@ -21,9 +21,8 @@ from filelock import FileLock, Timeout
 from dpip.base.errors import DpipError, UsageError
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
-from dpip.features.published.indexes import PUBLISHED, UNFINISHED, Subscription, ipns_names
+from dpip.features.published.indexes import UNFINISHED, Subscription, ipns_names
 from dpip.features.published.ipfs_content import keys, records
-from dpip.features.published.keep import WHOLE
 from dpip.home import Home
 from dpip.ipc.process import read_record
 from dpip.ipfs import RAW, FailoverBlockstore, inline, unixfs
@@ -33,6 +32,7 @@ from dpip.ipfs.ipns import SELF, parse_name
 from dpip.ipfs.kubo import Holdings, Kubo, KuboBlockstore, KuboEngine, NameFollower
 from dpip.ipfs.remote import server_url
 from dpip.store.archives.content_store import StoreDamaged, ipfs_errors, opened
+from dpip.store.archives.pin_names import PUBLISHED, WHOLE
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:

@@ -23,12 +23,13 @@ from filelock import FileLock, Timeout
 from dpip.base.errors import AlreadyRunning, DpipError
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.features.published import ipfs_content, kubo
-from dpip.features.published.indexes import PUBLISHED, UNFINISHED
+from dpip.features.published.indexes import UNFINISHED
 from dpip.features.published.publish import Publisher, project_change
 from dpip.home import Home
 from dpip.ipfs import ipns
 from dpip.ipfs.errors import NotFound
 from dpip.store.archives.content_store import ipfs_errors, opened
+from dpip.store.archives.pin_names import PUBLISHED
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import time
 from functools import partial
@@ -14,9 +15,11 @@ from dpip.features.published import ipfs_content
 from dpip.features.published.content_routing import own_provider
 from dpip.features.published.following.keep_tasks import KEEP_INTERVAL, ReplicatorTasks
 from dpip.features.published.indexes import ipns_names
+from dpip.features.published.keep import release_ended
 from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
 from dpip.features.published.own_index import RENEWAL_INTERVAL, renew
 from dpip.home import Home
+from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.gateway import ContentSource, DelegatedRouter, RoutingPeer, serve
 from dpip.ipfs.ipns import DnsLinks, parse_name
 from dpip.ipfs.kubo import POLL_INTERVAL
@@ -25,6 +28,7 @@ from dpip.node.access.policy import Access, Route
 from dpip.node.lifecycle import RELOAD_INTERVAL
 from dpip.node.routing import AND_BELOW
 from dpip.node.service import Service
+from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -53,6 +57,7 @@ class PublishedService(Service):
         self.kubo = KuboConnection(settings, stored, stored.contents) if settings.kubo else None
         self.remote_blocks = [self.kubo.with_fallback] if self.kubo else []
         self.followed = followed
+        self._own_settings = settings
         core.changes.after_reloading(self._follow_team)
         self._keeping = ReplicatorTasks(self.followed)
         self.heads = IndexHeads(
@@ -70,13 +75,24 @@ class PublishedService(Service):
 
     def follow(self, settings: Settings) -> None:
         """Apply a changed setting `followed_indexes`. Raises UsageError for an invalid one."""
-        self._follow(settings, self.followed.of_team)
+        self._follow(with_team_settings(settings, self._core.stored.state), self.followed.of_team)
+        self._own_settings = settings
 
     async def _follow_team(self) -> None:
-        """Use the snapshots that the rules of the team name now."""
+        """Use the snapshots that the rules of the team name now, or the indexes in its database."""
         of_team = await asyncio.to_thread(self.followed.read_team_snapshots)
-        if of_team != self.followed.of_team:
-            self._follow(self.followed.settings, of_team)
+        state = self._core.stored.state
+        settings = await asyncio.to_thread(with_team_settings, self._own_settings, state)
+        before = self.followed.settings.followed_indexes
+        if (of_team, settings.followed_indexes) == (self.followed.of_team, before):
+            return
+        self._follow(settings, of_team)
+        if state.is_in_postgres:
+            # The command has done this only on the server where it ran. The pin of an import is
+            # the team's, and must outlast a restore that has lost the setting.
+            release = partial(release_ended, self._core.stored.contents, keeps_imports=True)
+            with contextlib.suppress(IpfsError):
+                await asyncio.to_thread(release, before, settings.followed_indexes)
 
     def _follow(self, settings: Settings, of_team: Sequence[str]) -> None:
         self.followed.follow(settings, of_team)

@@ -28,6 +28,7 @@ from dpip.base.git_sources import is_repository_archive
 from dpip.base.units import counted, format_size
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
+from dpip.cli import team_pins
 from dpip.cli.arguments import add_json, add_targets
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
@@ -59,15 +60,17 @@ from dpip.features.snapshots.importing import (
 from dpip.features.snapshots.snapshot import PIN, SnapshotFile, blocks_of, make_snapshot, write_car
 from dpip.home import check_format, prepare
 from dpip.ipfs import CID
-from dpip.ipfs.disk import ArchiveBlockstore
+from dpip.ipfs.disk import ArchiveBlockstore, ContentPin
 from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.names import normalize
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of, uploads_of
 from dpip.simple.upload import FileExists
 from dpip.store.archives.content_store import NotInStore, opened, with_file_errors
+from dpip.store.archives.pin_names import IMPORTED
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.databases import Databases
+from dpip.store.team_config import settings_in_force
 
 if TYPE_CHECKING:
     import argparse
@@ -159,6 +162,7 @@ def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
     config = settings.load()
     check_format(config.home)
+    config = settings_in_force(config)
     if getattr(args, "serve", None):
         following.parse_address(args.serve)
     _ACTIONS[args.action](config, args)
@@ -376,6 +380,9 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
     if _is_file(args.snapshot):
         index = _import(config, Path(args.snapshot), args)
         wanted = Subscription("", root=str(index.root))
+        # Before the setting, so that no server follows a snapshot which it does not have yet.
+        pin = ContentPin(index.root, f"{IMPORTED}{index.root}")
+        team_pins.share(config.home, [pin], quiet=args.quiet)
         private_root = index.private_root
         public = [each.file for each in index.public]
         imported = [*public, *(each.file for each in index.private)]
@@ -527,8 +534,12 @@ def _remove(config: Settings, args: argparse.Namespace) -> None:
     was_used = any(map(gone.is_same, following.followed(config)))
     if was_used:
         following.unfollow(config, gone)
+    root = CID.parse(gone.root)
+    # After a restore of the database, a team may have the import without the setting.
+    names = (PIN, IMPORTED + gone.root)
+    was_of_team = team_pins.withdraw(config.home, [ContentPin(root, name) for name in names])
     with opened(config.home) as archives:
-        was_made = archives.pins.remove(CID.parse(gone.root), PIN)
+        was_made = archives.pins.remove(root, PIN) or bool(was_of_team)
     if was_made:
         kubo.update_daemon(config, f"the snapshot {gone.root} is removed from this node")
     if was_used or was_made:

@@ -25,7 +25,6 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError
 from dpip.base.git_sources import is_repository_archive
-from dpip.features.published.keep import IMPORTED
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.features.snapshots.snapshot import SnapshotFile, root_files
 from dpip.home import disk_errors
@@ -39,6 +38,7 @@ from dpip.simple.filenames import is_safe_filename
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.repository import UpstreamInvalid
+from dpip.store.archives.pin_names import IMPORTED
 from dpip.store.catalog.file_records import record_on_disk
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.catalog.tombstones import QUARANTINED

@@ -22,6 +22,7 @@ from dpip.ipfs.errors import IpfsError
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
 from dpip.store.databases import Databases
+from dpip.store.team_config import settings_in_force
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -52,6 +53,7 @@ class StoredSnapshots:
 @contextmanager
 def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots | None]:
     """Yield the snapshots that a home uses; None if there are none."""
+    settings = settings_in_force(settings)
     snapshots = [each for each in map(Subscription.parse, settings.followed_indexes) if each.root]
     snapshots += [Subscription("", root=root) for root in team_snapshots(settings)]
     if not snapshots:

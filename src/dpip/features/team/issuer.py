@@ -6,11 +6,14 @@ import asyncio
 import contextlib
 import time
 from dataclasses import dataclass
+from functools import partial
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
+import msgspec
 from msgspec.structs import replace
 
+from dpip.base.errors import DpipError
 from dpip.features.guard.rules import Action
 from dpip.features.guard.team_rules import TeamRules, encode_rules
 from dpip.features.team import receipts, recovery
@@ -18,12 +21,15 @@ from dpip.features.team.protocol import RulesAnswer, index_id
 from dpip.features.team.receipts import Receipt
 from dpip.features.team.stored_rules import RulesOutdated, Teams
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM
+from dpip.store.checks.problems import Problem
 from dpip.store.state import owner_log, restores
 
 if TYPE_CHECKING:
     from dpip.features.guard.service import GuardService
     from dpip.node.core import NodeCore
     from koinode.signing import PrivateKey
+
+_ISSUING = "issuing rules"
 
 
 @dataclass(slots=True)
@@ -108,15 +114,39 @@ class RulesIssuer:
             finally:
                 await self._core.changes.reload_rules()
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether the last attempt to issue rules has failed."""
+        return self._core.problems.has_failed(_ISSUING)
+
     async def _current(self) -> _Issue | None:
+        try:
+            issue = await self._issue_if_changed()
+        except DpipError as error:
+            database = self._state.database
+            # An outage of the database is listed already.
+            if database is None or database.failure is None:
+                message = "The team's rules cannot be issued, so changes do not reach its members."
+                hint = error.hint or "see `dpip node logs`"
+                problem = Problem("rules", message, hint, f"({error.message})", is_degraded=True)
+                self._core.problems.note(_ISSUING, problem)
+            raise
+        self._core.problems.note(_ISSUING, None)
+        return issue
+
+    async def _issue_if_changed(self) -> _Issue | None:
         await self._guard.policy.wait_for_feeds()
         await self._core.index.upstream.prepare()
         async with self._lock:
-            version = self.version()
-            if self._built_for != version:
-                self._issue = await asyncio.to_thread(self._build, await self._snapshots())
-                self._built_for = version
-            return self._issue
+            while True:
+                # Another server may have imported a snapshot, which this one has yet to follow.
+                state_version = await self._core.changes.apply_latest()
+                if self._built_for == (version := self.version()):
+                    return self._issue
+                build = partial(self._build, await self._snapshots(), state_version)
+                with contextlib.suppress(RulesOutdated):
+                    self._issue, self._built_for = await asyncio.to_thread(build), version
+                    return self._issue
 
     async def _snapshots(self) -> tuple[str, ...]:
         """Return the snapshots that members are to use."""
@@ -126,13 +156,8 @@ class RulesIssuer:
         roots = index.snapshot_roots
         return roots if roots and await index.upstream.is_out_of_reach() else ()
 
-    def _build(self, snapshots: tuple[str, ...]) -> _Issue | None:
-        while True:
-            with contextlib.suppress(RulesOutdated):
-                return self._try_to_build(snapshots)
-
-    def _try_to_build(self, snapshots: tuple[str, ...]) -> _Issue | None:
-        state_version = self._state.version
+    def _build(self, snapshots: tuple[str, ...], state_version: object) -> _Issue | None:
+        """Build the rules from a version of the state. Blocks, and raises RulesOutdated."""
         if restores.is_waiting(self._state):
             return None
         now = time.time()
@@ -151,22 +176,33 @@ class RulesIssuer:
             snapshots=snapshots,
             are_snapshots_restricted=bool(snapshots) and self._core.index.is_restricted(),
         )
-        digest = sha256(encode_rules((rules, decisions))).hexdigest()
+        body = encode_rules((rules, decisions))
+        digest = sha256(body).hexdigest()
         built_from = (state_version, digest)
-        last = self._teams.last_issued()
-        is_unchanged = self._issue is not None and self._issue.built_from == built_from
-        if (
-            last
-            and is_unchanged
-            and self._state.is_in_postgres
-            and self._state.version == state_version
-        ):
-            # Another server has issued rules from the same state. They can differ only in what
-            # each server has for itself, such as snapshots. Two would outbid each other for ever.
-            serial = last[1]
+        if not self._state.is_in_postgres:
+            serial = self._teams.own_serial(digest, now)
+        elif other := self._issued_by_another(built_from, snapshots):
+            serial, rules, decisions = other
         else:
-            serial = self._teams.own_serial(digest, now, state_version)
+            serial = self._teams.own_serial(digest, now, state_version, body)
         return _Issue(rules, replace(decisions, serial=serial, issued_at=now), built_from)
+
+    def _issued_by_another(
+        self, built_from: tuple[object, str], snapshots: tuple[str, ...]
+    ) -> tuple[int, TeamRules, Receipt] | None:
+        """Return the last rules with their serial, if this server has nothing to add to them.
+
+        Two servers can build different rules from one state, by what each has seen for itself, such
+        as an outage. A serial stands for one set of rules, and the two must not outbid each other
+        for ever. So a server whose own rules have not changed sends those of the other.
+        """
+        is_same = self._issue is not None and self._issue.built_from == built_from
+        last = self._teams.last_body()
+        if not is_same or last is None or self._state.version != built_from[0]:
+            return None
+        rules, decisions = msgspec.json.decode(last[1], type=tuple[TeamRules, Receipt])
+        # Members get no snapshots while any server reaches upstream: see `_snapshots`.
+        return None if rules.snapshots and not snapshots else (last[0], rules, decisions)
 
     def _decisions(self) -> Receipt:
         """Return what the owner has decided, without a serial. Members can read all of it."""

@@ -16,6 +16,7 @@ from dpip.base.units import counted, format_size
 from dpip.features.guard.policy.summary import RuleSummary  # noqa: TC001 - msgspec reads the type
 from dpip.features.team.protocol import MemberReport
 from dpip.features.team.recovery import Recovery  # noqa: TC001 - msgspec reads the type
+from dpip.store.state.postgres.servers import ListedServer  # noqa: TC001 - msgspec reads the type
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
@@ -75,6 +76,8 @@ class TeamOverview(msgspec.Struct, frozen=True):
     rules: RuleSummary
     public_hosts: tuple[str, ...]
     recovery: Recovery | None = None
+    servers: list[ListedServer] = []
+    """Empty unless the team has its state in PostgreSQL."""
 
 
 def own_report(counters: Mapping[str, int]) -> MemberReport:
@@ -127,3 +130,9 @@ def about_members(members: Sequence[Member]) -> str:
     behind = sum(not each.has_current_rules for each in invited)
     rules = f"{behind:,} without" if behind else "with" if len(invited) == 1 else "all with"
     return f"{counted(len(invited), 'machine')}, {rules} the current rules"
+
+
+def about_servers(servers: Sequence[ListedServer]) -> str:
+    """Return how many servers there are, as in "3; not answering: dpip-2:4747"."""
+    silent = [server.name for server in servers if not server.is_answering]
+    return f"{len(servers):,}" + (f"; not answering: {', '.join(silent)}" if silent else "")

@@ -204,9 +204,11 @@ class TeamServer:
         stored = await asyncio.to_thread(lambda: page.content.response)
         if stored is None or stored.url != f"{query.index}{name}/":
             return Nothing()
+        if stored.is_partial and query.etag is not None:
+            return Nothing()  # The member has a whole page, and an earlier dpip would replace it.
         if stored.has_credentials or not stored.accepts_json:
             return Nothing()
-        headers = stored.headers | (_STALE if page.is_stale else {})
+        headers = stored.headers | (_STALE if page.is_stale and not stored.is_partial else {})
         if query.etag is not None and query.etag == stored.headers.get("etag"):
             stored = PageResponse(stored.url, 304, headers)
         # A client certificate or a VPN may protect the index. The member then shares as little.

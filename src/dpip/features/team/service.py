@@ -27,6 +27,7 @@ from dpip.features.team.overview import (
     Member,
     TeamOverview,
     about_members,
+    about_servers,
     members_of,
     own_report,
     savings_of,
@@ -34,7 +35,7 @@ from dpip.features.team.overview import (
 from dpip.features.team.server import TeamServer
 from dpip.features.team.shared_members import EXCHANGE_INTERVAL, SharedMembers
 from dpip.features.team.sources import NoInvitation, TeamIndex
-from dpip.features.team.stored_rules import Teams, leave_team, log_joining
+from dpip.features.team.stored_rules import Teams, forget_server, leave_team, log_joining
 from dpip.home import Home
 from dpip.node.access.policy import Access, Route
 from dpip.node.explainer import Explainer
@@ -45,6 +46,8 @@ from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import TEAM, project_of
 from dpip.store import team_config
 from dpip.store.catalog.senders import TEAM_SENDER, forget_senders
+from dpip.store.state.postgres.model import DatabaseUnavailable, WrongDatabase
+from koinode.errors import UnreadableKey
 from koinode.signing import PrivateKey, key_id
 
 if TYPE_CHECKING:
@@ -59,6 +62,7 @@ if TYPE_CHECKING:
     from dpip.node.foundation import Foundation
     from dpip.settings import Settings
     from dpip.store.databases import Databases
+    from dpip.store.state.postgres.servers import ListedServer
 
 PAGE_POLICY = FreshnessPolicy(max_age=1.0, max_absent_age=0, first_delay=0, max_delay=0)
 """For the team's names. While its node is away, asking for them fails at once."""
@@ -163,6 +167,7 @@ class TeamService(Service, Explainer):
             **core.changes.operation(recovery.resume_team),
             **core.changes.operation(log_joining),
             **core.changes.operation(leave_team),
+            **core.changes.operation(forget_server),
         }
         self.index = source.index
         self.membership: Membership | None = None
@@ -189,7 +194,10 @@ class TeamService(Service, Explainer):
             if not self._state.database_id():
                 await asyncio.to_thread(self._state.require_database)
             pem = team_config.read_file(self._state, Home.node_key)
-            self._team_key = PrivateKey.from_pem(pem or b"", name="the team's key")
+            try:
+                self._team_key = PrivateKey.from_pem(pem or b"", name="the team's key")
+            except UnreadableKey as error:
+                raise WrongDatabase(str(error), hint="see `dpip status` on the server") from None
         return self._team_key
 
     async def _key_id(self) -> str:
@@ -198,9 +206,16 @@ class TeamService(Service, Explainer):
     async def _work_with_other_servers(self) -> None:
         await self.members.exchange()
         # Rules get their serial before anybody asks, because that is impossible during an outage.
-        with contextlib.suppress(DpipError):
+        with contextlib.suppress(DpipError):  # The issuer lists it as a problem.
             database = self._state.database
             if database is not None and database.failure is None and self._state.has_invitations():
+                await self._issuer.serial()
+
+    async def _save_members_and_retry_rules(self) -> None:
+        await self.members.save()
+        # Otherwise the problem would stay listed until a member asks again.
+        if self._issuer.has_failed:
+            with contextlib.suppress(DpipError):
                 await self._issuer.serial()
 
     async def reload(self) -> None:
@@ -222,7 +237,9 @@ class TeamService(Service, Explainer):
     def start(self, url: str) -> None:
         """Start the background tasks."""
         supervisor = self._core.supervisor
-        supervisor.start("members of the team", self.members.save, every=SAVE_INTERVAL)
+        supervisor.start(
+            "members of the team", self._save_members_and_retry_rules, every=SAVE_INTERVAL
+        )
         if self._state.is_in_postgres:
             supervisor.start(
                 "servers of the team", self._work_with_other_servers, every=EXCHANGE_INTERVAL
@@ -271,7 +288,15 @@ class TeamService(Service, Explainer):
 
     async def _attention(self) -> dict[str, Any]:
         core = self._core
-        return await asyncio.to_thread(recovery.attention, core.stored.state, core.settings)
+        facts = await asyncio.to_thread(recovery.attention, core.stored.state, core.settings)
+        if servers := await self._listed_servers():
+            facts["servers"] = about_servers(servers)
+        return facts
+
+    async def _listed_servers(self) -> list[ListedServer]:
+        with contextlib.suppress(DatabaseUnavailable):  # That is a known problem.
+            return await asyncio.to_thread(self._state.listed_servers)
+        return []
 
     async def _member_of(self) -> dict[str, Any] | None:
         """Return what commands say about the team (`status.py`); None if this is no member."""
@@ -304,6 +329,7 @@ class TeamService(Service, Explainer):
         return TeamOverview(
             member_of=await self._member_of(),
             members=members,
+            servers=await self._listed_servers(),
             recovery=await asyncio.to_thread(recovery.pending, core.stored.state),
             savings=savings_of(core.traffic.this_month(time.time()), members),
             rules=RuleSummary.of(self._guard.policy, core.index.routes().patterns()),

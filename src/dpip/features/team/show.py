@@ -1,6 +1,7 @@
 """`dpip team`: the members of this node's team, or the team that it has joined; and all rules.
 
-`dpip team resume` ends the wait of a server that was restored (`recovery.py`).
+`dpip team resume` ends the wait of a server that was restored (`recovery.py`). A team with several
+servers also lists those, and `dpip team forget` takes one that has crashed off that list.
 """
 
 from __future__ import annotations
@@ -22,16 +23,24 @@ from dpip.features.private.commands import pointing_to_server
 from dpip.features.team.overview import TeamOverview, about_members
 from dpip.features.team.recovery import pending, resume_team
 from dpip.features.team.status import attention_lines, team_lines
+from dpip.features.team.stored_rules import forget_server
 from dpip.home import Home
 from dpip.ipc.admin import Admin
 from dpip.store.databases import Databases
+from dpip.store.team_config import settings_in_force
 
 if TYPE_CHECKING:
     import argparse
     from pathlib import Path
 
 _HEAD = ("invitation", "machine", "last contact", "version", "rules")
-_STYLES = {"current": "green", "outdated": "bold yellow", "invitation ended": "dim"}
+_HEAD_OF_SERVERS = ("server", "version", "age of rules", "rules")
+_STYLES = {
+    "current": "green",
+    "outdated": "bold yellow",
+    "not answering": "bold yellow",
+    "invitation ended": "dim",
+}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -42,7 +51,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     resume = actions.add_parser(
         "resume", help="After a restore: show what was lost, and send rules to members again"
     )
-    add_json(parser, remove, resume)
+    forget = actions.add_parser("forget", help="Stop warning about a server that is gone for good")
+    forget.add_argument("server", help="Its name in the list of servers, such as dpip-2:4747")
+    add_json(parser, remove, resume, forget)
 
 
 def run(args: argparse.Namespace) -> int:
@@ -54,6 +65,10 @@ def run(args: argparse.Namespace) -> int:
         return 0
     if args.action == "resume":
         _resume(loaded, as_json=args.json)
+        return 0
+    if args.action == "forget":
+        changes.change(loaded.home, forget_server, name=args.server)
+        print_result({"forgotten": args.server}, f"Forgot {args.server}", as_json=args.json)
         return 0
     if Home(loaded.home).is_secondary and control.serves_others(loaded.home):
         Home(loaded.home).require_primary("the list of members")
@@ -72,6 +87,11 @@ def run(args: argparse.Namespace) -> int:
         lines.append("members: none; `dpip invite` prints an invitation")
     lines.append(f"savings{'' if team.members else ' of this machine'}: {team.savings.text}")
     print_result(None, *lines, "", as_json=False, is_prose=True)
+    if team.servers:
+        servers = [(one.name, one.version, one.age, one.state) for one in team.servers]
+        table = Table(_HEAD_OF_SERVERS, servers, _STYLES)
+        print_result(None, *table.lines(), as_json=False, table=table)
+        print_result(None, "", as_json=False)
     if team.members:
         rows = [
             (one.invitation, one.machine, format_ago(one.last_contact), one.version, one.state)
@@ -97,7 +117,7 @@ def _remove(home: Path, name: str, *, as_json: bool) -> None:
 
 
 def _set_cooldown_again(loaded: settings.Settings, seconds: float) -> None:
-    if seconds > parse_duration(config.in_force(loaded).cooldown):
+    if seconds > parse_duration(settings_in_force(loaded).cooldown):
         config.update(loaded.home, "cooldown", f"{seconds:.0f}s")
 
 

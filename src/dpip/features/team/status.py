@@ -72,7 +72,7 @@ def team_facts(admin: Admin) -> dict[str, Any]:
     with contextlib.suppress(DpipError):
         facts |= admin.get("team_attention")
     if facts.get("recovery") and facts["recovery"]["is_waiting"]:
-        # `/readyz` does not say this: a load balancer must let members return their rules.
+        # For `/readyz` it is only degraded: a load balancer must let members return their rules.
         facts["status"] = "waiting"
     return facts
 
@@ -80,7 +80,11 @@ def team_facts(admin: Admin) -> dict[str, Any]:
 def status_lines(facts: dict[str, Any]) -> list[str]:
     """Return the lines of `dpip status` about the team."""
     lines = team_lines(facts["team"]) if facts.get("team") else []
-    lines += attention_lines(facts)
+    # A server that waits is among the known problems, which both commands show anyway.
+    is_waiting = facts.get("recovery") and facts["recovery"]["is_waiting"]
+    lines += attention_lines(facts | {"recovery": None} if is_waiting else facts)
+    if servers := facts.get("servers"):
+        lines.append(f"servers: {servers} (see `dpip team`)")
     if members := facts.get("members"):
         lines.append(f"members: {members} (see `dpip team`)")
     return lines

@@ -6,10 +6,12 @@ import json
 import secrets
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.base.errors import UsageError
 from dpip.simple.routing import TEAM
 from dpip.store.state import owner_log
 from dpip.store.state.owner_log import Step
-from dpip.store.state.sql import upsert_into
+from dpip.store.state.postgres import servers
+from dpip.store.state.sql import insert_into, upsert_into
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -21,9 +23,8 @@ SETTING_LOST = "this node has the rules of a team, but the setting team is missi
 SETTING_LOST_HINT = "run `dpip join` with your invitation, or end the rules with `dpip leave`"
 _KEEP_RULES = upsert_into("teams", "key", "is_joined", "serial", "confirmed_at", "routes", "rules")
 _ADD_SERIAL = "INSERT INTO known_serials (highest, lowest) VALUES (?,?) ON CONFLICT DO NOTHING"
-_LAST_ISSUED = (
-    "SELECT digest, serial FROM own_rules WHERE serial=(SELECT MAX(highest) FROM known_serials)"
-)
+_OF_LAST_RULES = "FROM own_rules WHERE serial=(SELECT MAX(highest) FROM known_serials)"
+_LAST_ISSUED = f"SELECT digest, serial {_OF_LAST_RULES}"
 
 
 class RulesOutdated(Exception):
@@ -102,18 +103,26 @@ class Teams:
         rows = self._state.read(_LAST_ISSUED)
         return rows[0] if rows else None
 
-    def own_serial(self, digest: str, now: float, built_from: object = None) -> int:
+    def last_body(self) -> tuple[int, bytes] | None:
+        """Return serial and `body` of the last rules, if they have one."""
+        rows = self._state.read(f"SELECT serial, body {_OF_LAST_RULES}")
+        return rows[0] if rows and rows[0][1] is not None else None
+
+    def own_serial(
+        self, digest: str, now: float, built_from: object = None, body: bytes | None = None
+    ) -> int:
         """Return the serial of this node's own rules, which grows whenever their digest changes.
 
         It is at least the time in milliseconds, and higher than all that members have returned.
-        `built_from` is the `State.version` from before the rules were built. Raises RulesOutdated.
+        `built_from` is the `State.version` from before the rules were built, and `body` is the
+        rules themselves, for the other servers of a team. Raises RulesOutdated.
         """
         # Unchanged rules need no transaction, so that they can be sent while PostgreSQL is down.
         if (last := self.last_issued()) and last[0] == digest:
             return last[1]
-        return self._state.even_if_full(lambda: self._own_serial(digest, now, built_from))
+        return self._state.even_if_full(lambda: self._own_serial(digest, now, built_from, body))
 
-    def _own_serial(self, digest: str, now: float, built_from: object) -> int:
+    def _own_serial(self, digest: str, now: float, built_from: object, body: bytes | None) -> int:
         with self._state.transaction() as database:
             if (last := database.execute(_LAST_ISSUED).fetchone()) and last[0] == digest:
                 return int(last[1])
@@ -127,9 +136,8 @@ class Teams:
                 # give the serial of lost rules to other ones.
                 serial = highest + 1 + secrets.randbelow(2**20)
             database.execute("DELETE FROM own_rules")
-            database.execute(
-                "INSERT INTO own_rules (digest, serial) VALUES (?,?)", (digest, serial)
-            )
+            statement = insert_into("own_rules", ["digest", "serial", "body"])
+            database.execute(statement, (digest, serial, body))
             database.execute(_ADD_SERIAL, (serial, serial))
         return serial
 
@@ -166,3 +174,16 @@ def leave_team(databases: Databases, user: str) -> None:
     with databases.state.transaction() as database:
         owner_log.add(database, Step.LEAVE, TEAM, user, "its names are no longer private here")
     Teams(databases.state).forget()
+
+
+def forget_server(databases: Databases, name: str) -> None:
+    """Take a server that has missed changes off the list. See `client/changes.py`."""
+    named = [each for each in databases.state.listed_servers() if each.name == name]
+    if not named:
+        raise UsageError(f"the team has no server {name!r}", hint="`dpip team` lists them")
+    gone = [each for each in named if not each.is_answering]
+    if not gone:
+        raise UsageError(f"the server {name} is running", hint="it leaves the list when it stops")
+    with databases.state.transaction_for_notes() as database:
+        for server in gone:
+            servers.remove(database, server.id)

@@ -87,7 +87,7 @@ class Views:
     async def overview(self, visitor: Visitor, url: str) -> View:
         """Show health and how to use the node; to readers also its activity."""
         core = self._core
-        health = await core.readiness.describe(detailed=visitor.is_owner)
+        health = await core.problems.describe(detailed=visitor.is_owner)
         problems = health.get("problems", [])
         values = {"problems": problems, **_address(url)}
         values["uv_files"] = await self.run(_uv_files, url, core.defaults.public_hosts)

@@ -15,7 +15,7 @@ from .fsck import LOST, check_archive, check_blocks
 from .garbage import GRACE, CollectionResult, collect
 from .leaves import ArchiveBlockstore, RestrictedBlockstore
 from .lost_index import reindex
-from .pins import PARTIAL, Pins
+from .pins import PARTIAL, ContentPin, Pins
 from .size_limit import KEEP, SETTLED, enforce_limit, plan_removal, remove_lost, store_size, trim
 from .store import INDEX, Batch, DiskBlockstore
 
@@ -32,6 +32,7 @@ __all__ = [
     "Archives",
     "Batch",
     "CollectionResult",
+    "ContentPin",
     "DiskBlockstore",
     "FileFinding",
     "Pins",

@@ -87,7 +87,7 @@ def check_archive(
             return None
         fixed = repair and archives.restore_blocks(archive)
         fixed = fixed and not _fault_of_blocks(archives.store, archive)
-        return FileFinding("damaged-recipe", name, fault, repaired=fixed)
+        return FileFinding("damaged-recipe", name, fault, {"index": sha256}, fixed)
     hashes = {"index": sha256, "store": actual if deep else None}
     detail = "the file is damaged" if is_damaged else fault or "the file is missing"
     if archive is None or archive.recipe is None or fault:

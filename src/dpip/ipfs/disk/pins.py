@@ -23,7 +23,12 @@ _DROP_NAMED = "DELETE FROM pins WHERE name = ? AND name <> 'archive'"
 
 @dataclass(frozen=True, slots=True)
 class ContentPin:
-    """A pinned root. The same root can be pinned under several names."""
+    """A pinned root. The same root can be pinned under several names.
+
+    Args:
+        cid: The root of the DAG.
+        name: The label that says who needs it.
+    """
 
     cid: CID
     name: str
@@ -99,6 +104,11 @@ class Pins:
         """
         rows = self._store.index.read("SELECT name FROM pins WHERE cid = ?", cid.raw)
         return {name for (name,) in rows}
+
+    def except_automatic(self) -> list[ContentPin]:
+        """Return all pins but the one that each archive has, without reading those."""
+        rows = self._store.index.read("SELECT cid, name FROM pins WHERE name <> 'archive'")
+        return [ContentPin(CID(raw), name) for raw, name in rows]
 
     def __iter__(self) -> Iterator[ContentPin]:
         rows = self._store.index.read("SELECT cid, name FROM pins ORDER BY name, cid")

@@ -22,6 +22,7 @@ class StateChanges:
         self._index = index
         self._rules = rules
         self._listeners: list[Callable[[], Awaitable[None]]] = []
+        self._applied: object = None
         self.count = 0
         """Grows with each change, so that what was derived from the state can be reused."""
 
@@ -45,11 +46,21 @@ class StateChanges:
         # The admin API reads the arguments from the signature.
         return {function.__name__: update_wrapper(operation, change)}
 
+    async def apply_latest(self) -> object:
+        """Apply what other servers have changed, unless that is done; return `State.version`."""
+        state = self._databases.state
+        while state.is_in_postgres and self._applied != state.version:
+            await self.reload_rules()
+        return self._applied
+
     async def reload_rules(self) -> None:
         """Apply changed routes and rules."""
+        state = self._databases.state
+        version = state.version if state.is_in_postgres else None
         await asyncio.to_thread(self._index.routes.reload)
         self.count += 1
         await self._rules.reload()
         for listener in self._listeners:
             await listener()
+        self._applied = version
         self._index.routes()  # raises if they could not be read

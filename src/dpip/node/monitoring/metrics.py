@@ -18,7 +18,8 @@ from dpip.base.handlers.responses import uncached
 from dpip.cache.files.traffic import SOURCES, MissReason, Traffic
 from dpip.node.monitoring import logs
 from dpip.node.monitoring.refusals import RecentRequests, RefusedHosts
-from dpip.node.readiness import PARTS, status_of
+from dpip.node.problems import PARTS
+from dpip.store.checks.problems import status_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -138,7 +139,7 @@ def _activity(core: NodeCore) -> Iterator[Metric]:
 
 
 def _health(core: NodeCore) -> Iterator[Metric]:
-    current, failing = core.readiness.problems(), core.supervisor.failing
+    current, failing = core.problems.current(), core.supervisor.failing
     parts = {one.part for one in current}
     is_ready = status_of(current) != "not-ready"
     yield GaugeMetricFamily("dpip_ready", "1 if the node is ready, else 0; see /readyz.", is_ready)
@@ -178,7 +179,7 @@ def _health(core: NodeCore) -> Iterator[Metric]:
 
 
 def _losses(core: NodeCore) -> Iterator[Metric]:
-    is_state_damaged = core.losses.is_state_damaged
+    is_state_damaged = bool(core.losses.state_damage)
     try:
         # From the record, so that it also counts what `dpip store verify` or a backup has found.
         lost = len(core.stored.state.lost_uploads())

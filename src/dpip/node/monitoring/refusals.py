@@ -199,6 +199,7 @@ class Refusals:
         self._recent = recent
         self._index = core.index
         self._stored = core.stored
+        self._losses = core.losses
         self._deleted = core.pages.deleted
         self._explainers = explainers
 
@@ -293,10 +294,12 @@ class Refusals:
                         continue
                     budget -= archive.size
                     if archive.hash() != sha256:
+                        hint = "run `dpip store verify --repair`"
+                        if not archive.is_permanent:
+                            self._losses.note_damaged(archive)
+                            hint = f"try again, and it is downloaded anew; to check all, {hint}"
                         message = f"the stored copy of {filename} is damaged"
-                        return Refusal(
-                            name, "damaged-file", message, "run `dpip store verify --repair`"
-                        )
+                        return Refusal(name, "damaged-file", message, hint)
         return None
 
     async def _explain(self, refusal: Refusal) -> Refusal:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from dpip import __version__
 from dpip.base.handlers.responses import uncached_json
 from dpip.node.access.sessions import is_owner
-from dpip.node.readiness import PARTS
+from dpip.node.problems import PARTS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -49,7 +49,7 @@ async def answer_health(core: NodeCore, services: Sequence[Service], request: Re
 async def answer_ready(core: NodeCore, request: Request) -> Response:
     """Answer 200 if the node is ready, else 503. `/readyz/database` judges by that part alone."""
     part = request["path"].removeprefix("/readyz/")
-    readiness = await core.readiness.describe(
+    readiness = await core.problems.describe(
         detailed=is_owner(core.owner, request), part=part if part in PARTS else ""
     )
     return uncached_json(readiness, 503 if readiness["status"] == "not-ready" else 200)

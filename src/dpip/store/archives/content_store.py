@@ -169,13 +169,15 @@ def open_uploads_at(loaded: settings.Settings) -> UploadStore:
     if not loaded.archive_url:
         return open_local_uploads(home)
     with _bucket_setting_errors():
-        from dpip.store.archives.team_bucket import TeamUploadStore  # noqa: PLC0415 - the same
+        from dpip.store.archives.team_bucket import PinnedObjects, TeamUploadStore  # noqa: PLC0415 - the same
         from dpip.store.bucket import BucketArchives  # noqa: PLC0415 - obstore is optional
 
         timeout = loaded.timeouts.object_store
         cache = BucketArchives(home.archives, loaded.archive_url, timeout)
         if loaded.database_url:
-            return TeamUploadStore(home, open_team_bucket(loaded), cache)
+            lists = home.uploads / "buckets" / "pins"
+            pinned = PinnedObjects(lists, _uploads_url(loaded, "uploads/pins"), timeout)
+            return TeamUploadStore(home, open_team_bucket(loaded), cache, pinned)
         return UploadStore(home, BucketArchives(home.uploads, _uploads_url(loaded), timeout), cache)
 
 
@@ -188,9 +190,9 @@ def open_team_bucket(loaded: settings.Settings) -> TeamBucket:
         return TeamBucket(Home(loaded.home).uploads, _uploads_url(loaded), timeout)
 
 
-def _uploads_url(loaded: settings.Settings) -> str:
+def _uploads_url(loaded: settings.Settings, folder: str = "uploads") -> str:
     location, question_mark, options = loaded.archive_url.partition("?")
-    return f"{location.rstrip('/')}/uploads{question_mark}{options}"
+    return f"{location.rstrip('/')}/{folder}{question_mark}{options}"
 
 
 @contextmanager

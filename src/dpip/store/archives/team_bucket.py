@@ -13,20 +13,27 @@ Three things differ from a single server with a bucket (`bucket.py`, `uploads.py
 
 from __future__ import annotations
 
+import io
 import time
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.home import disk_errors
-from dpip.ipfs.archive import RemoteStoreError, check_names
-from dpip.store.archives.uploads import NewFile, ObjectStoreUnavailable, UploadStore
-from dpip.store.bucket import BucketArchives, ListEntry
+from dpip.ipfs.archive import RangeReader, RemoteStoreError, check_names
+from dpip.store.archives.uploads import (
+    CacheAndUploadsInBucket,
+    NewFile,
+    ObjectStoreUnavailable,
+    UploadStore,
+)
+from dpip.store.bucket import PIECE, BucketArchives, ListEntry
 from dpip.store.state.postgres.model import DatabaseUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Container, Iterator, Sequence
     from pathlib import Path
+    from typing import BinaryIO
 
     from dpip.home import Home
     from dpip.ipfs.archive import ArchiveStore, StoredArchive
@@ -94,13 +101,72 @@ class TeamBucket(BucketArchives):
         """Do nothing, because nothing is put off."""
 
 
+class PinnedObjects(TeamBucket):
+    """The files and blocks of a team's pins (`team_pins.py`). Methods raise OSError.
+
+    They are apart from the cache, which a lifecycle rule of the bucket may empty. Nobody claims
+    them: the database says which are needed, and `remove_unused` deletes the others.
+    """
+
+    def add(self, source: Path, sha256: str, filename: str) -> None:
+        """Upload a verified archive, which stays where it is."""
+        check_names(sha256, filename)
+        self._send(source, sha256, filename)
+
+    def add_blocks(self, source: Path, sha256: str) -> None:
+        """Upload a CAR file. It is no archive of this home, so `find` does not know it."""
+        with self._errors(may_be_missing=False):
+            self._uploads.put(f"{sha256}/archive", source, max_concurrency=4)
+
+    def has_blocks(self, sha256: str) -> bool:
+        """Return whether the bucket has a CAR file of `add_blocks`."""
+        with self._errors(may_be_missing=False):
+            return bool(self._bucket.list(sha256).collect())
+
+    def open_blocks(self, sha256: str, size: int) -> BinaryIO:
+        """Open a CAR file of `add_blocks`. Its reader has to verify each block."""
+
+        def read(start: int, stop: int) -> Iterator[bytes]:
+            with self._errors():
+                response = self._bucket.get(f"{sha256}/archive", options={"range": (start, stop)})
+                yield from map(bytes, response.stream(PIECE))
+
+        return io.BufferedReader(RangeReader(read, size))
+
+    def forget(self, sha256: str) -> None:
+        """Take an archive off the list of this home, and leave its object."""
+        self._entry_path(sha256).unlink(missing_ok=True)
+
+    def remove_unused(self, used: Container[str], before: float) -> int:
+        """Delete the other objects that were written before a time (epoch); return their bytes."""
+        freed = 0
+        with self._errors(may_be_missing=False):
+            for each in self._bucket.list().collect():
+                is_old = each["last_modified"].timestamp() < before
+                if is_old and each["path"].partition("/")[0] not in used:
+                    freed += each["size"]
+                    self._delete_object(each["path"])
+        return freed
+
+
 class TeamUploadStore(UploadStore):
     """The uploads of a team with several servers. Methods also raise ObjectStoreUnavailable."""
 
-    def __init__(self, home: Home, bucket: TeamBucket, cache: ArchiveStore) -> None:
+    cache: BucketArchives
+
+    def __init__(
+        self, home: Home, bucket: TeamBucket, cache: BucketArchives, pinned: PinnedObjects
+    ) -> None:
         super().__init__(home, bucket, cache)
         self._bucket = bucket
+        self.pinned = pinned
         self._looked_up: set[str] = set()
+
+    def with_cache(self) -> ArchiveStore:
+        """Return the one store in which other code finds cached files, pinned ones and uploads."""
+        return CacheAndUploadsInBucket(
+            CacheAndUploadsInBucket(self.cache, self.pinned), self._bucket
+        )
 
     def locate(self, state: State, upload: UploadRecord) -> StoredArchive | None:
         """Return the file of an upload, which another server may have received."""

@@ -72,7 +72,7 @@ class UploadStore:
         """Return the one store in which other code finds both cached files and uploads."""
         cache, uploads = self.cache, self._uploads
         if isinstance(cache, SharedArchiveStore) and isinstance(uploads, SharedArchiveStore):
-            return _CacheAndUploadsInBucket(cache, uploads)
+            return CacheAndUploadsInBucket(cache, uploads)
         return CacheAndUploads(cache, uploads)
 
     def find(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
@@ -165,13 +165,13 @@ class UploadStore:
                 try:
                     if self.cache.find(sha256) is None and stored.hash_if_present() == sha256:
                         with stored.as_file() as path:
-                            _put_copy(self.cache, NewFile(path, sha256, stored.filename))
+                            put_copy(self.cache, NewFile(path, sha256, stored.filename))
                     self._remove(state, sha256)
                 except (OSError, DatabaseUnavailable) as error:
                     log.warning("the deleted %s still takes space: %s", stored.filename, error)
 
     def _store(self, state: State, file: NewFile) -> None:  # noqa: ARG002
-        _put_copy(self._uploads, file)
+        put_copy(self._uploads, file)
 
     def _remove(self, state: State, sha256: str) -> None:
         if not state.listed_uploads(sha256):
@@ -184,7 +184,8 @@ class UploadStore:
             yield
 
 
-def _put_copy(store: ArchiveStore, file: NewFile) -> None:
+def put_copy(store: ArchiveStore, file: NewFile) -> None:
+    """Put a file into a store, and leave it where it is too. Raises OSError."""
     with tempfile.TemporaryDirectory(dir=store.scratch, prefix="copy-") as folder:
         copy = Path(folder, "content")
         try:
@@ -232,23 +233,27 @@ class CacheAndUploads:
         return self._cache.strays()
 
 
-class _CacheAndUploadsInBucket(CacheAndUploads):
+class CacheAndUploadsInBucket(CacheAndUploads):
     """A `SharedArchiveStore`. Other homes get only files of the cache."""
 
     _cache: SharedArchiveStore
     _uploads: SharedArchiveStore
 
     def share(self, sha256: str) -> None:
+        """Let other homes adopt a file of the cache."""
         self._cache.share(sha256)
 
     def adopt(self, *args: Any, **options: Any) -> tuple[StoredArchive, CID] | None:
+        """Add a file that another home has shared to the cache."""
         return self._cache.adopt(*args, **options)
 
     def check(self) -> None:
+        """Raise RemoteStoreError unless the bucket answers."""
         # Both have to learn of an outage, and the status should not wait for two time-outs.
         in_parallel([self._uploads.check, self._cache.check], limit=2)
 
     def catch_up(self, stop: Callable[[], bool]) -> None:
+        """Do what an outage has left undone."""
         self._uploads.catch_up(stop)
         self._cache.catch_up(stop)
 

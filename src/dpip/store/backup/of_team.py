@@ -36,13 +36,16 @@ def as_single_server(home: Home, copy_of_state: Path) -> dict[Path, bytes]:
         rows = copy.execute("SELECT path, content FROM team_files").fetchall()
         files = {Path(path): bytes(content) for path, content in rows}
         config = toml_files.read(home.config)
-        for name in ("database_url", "archive_url", *OF_THE_TEAM):
+        # `team_config.py` says why a server may still have followed indexes of its own.
+        for name in {"database_url", "archive_url", *OF_THE_TEAM} - {"followed_indexes"}:
             config.pop(name, None)
         for name, value in copy.execute("SELECT name, value FROM team_settings").fetchall():
             config[name] = json.loads(value)
         # These two have just become files.
         copy.execute("DELETE FROM team_files")
         copy.execute("DELETE FROM team_settings")
+        # The block store has these, and a home shares its pins when it becomes a server again.
+        copy.execute("DELETE FROM team_pins")
         for table in on_servers(OnServers.UNCACHED):
             names = columns(copy, table)
             copy.execute(f"DELETE FROM {table}")

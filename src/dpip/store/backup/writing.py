@@ -14,11 +14,13 @@ backup. Partial downloads, logs and files of the running process are always left
 from __future__ import annotations
 
 import io
+import logging
 import os
 import sqlite3
 import tarfile
 import tempfile
 from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
@@ -54,6 +56,7 @@ from dpip.store.state.tables import TABLES, UPLOADS
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
+    from dpip.ipfs.archive import StoredArchive
     from dpip.store.backup.manifest import ShowProgress
     from dpip.store.state.state import LostUpload
 
@@ -76,6 +79,7 @@ Keys and settings are in none of them, and tokens are deleted from the copy.
 DISPOSABLE = (Home.whole_archives, Home.blocks, Home.resolver_cache, Home.guard, Home.tools)
 """The folders in which an unreadable file does not stop a backup."""
 TRIES = 5
+log = logging.getLogger(__name__)
 
 
 class BackupWouldLoseData(BackupFailed):
@@ -104,11 +108,13 @@ def backup(
     Raises BackupFailed, BackupWouldLoseData, DiskFull, OutputNotWritable and the errors of `State`.
     An earlier file is unchanged then.
     """
+    pinned: list[StoredArchive] = []
     if role_of(home) is Role.SERVER:
         # A nightly job may have an empty home, which this fills. If the job lacks the setting
         # `database_url`, this fails, because the copy may be months old.
         with closing(State(home)) as state:
             state.require_good_copy()
+        pinned = _fetch_team_pins(home, target)
     if not home.is_dir():
         raise BackupFailed(f"data directory not found: {home}")
     if target.resolve().is_relative_to(home.resolve()):
@@ -135,7 +141,7 @@ def backup(
                 tarfile.open(fileobj=file, mode="w|") as archive,
             ):
                 writer = _Writer(Home(home), archive, progress, packages_only=packages_only)
-                return writer.write(lost, may_start_again=tries_left > 0)
+                return writer.write(lost, pinned, may_start_again=tries_left > 0)
         except _HomeChanged:
             continue
         except BrokenPipeError:
@@ -145,6 +151,28 @@ def backup(
     raise BackupFailed(
         "the data directory changed during the backup", hint="try again when it is less busy"
     )
+
+
+def _fetch_team_pins(home: Path, target: Path) -> list[StoredArchive]:
+    """Let a server's home have all pins of its team, and return their files in the bucket."""
+    from dpip.store.archives.team_pins import open_team_pins  # noqa: PLC0415 - obstore is optional
+
+    with open_team_pins(home) as pins:
+        for failure in pins.fetch(is_to_check=lambda _: True):
+            if _is_earlier_backup(target):
+                raise BackupWouldLoseData(
+                    f"{target} is not replaced, because the new backup would lack a pin or a"
+                    f" snapshot: {failure}",
+                    hint="`dpip status` on a server says what to do; until then, write backups to"
+                    " new files",
+                )
+            log.warning("the backup lacks a pin or a snapshot: %s", failure)
+        return pins.files()
+
+
+def _is_earlier_backup(target: Path) -> bool:
+    # An empty file, such as one from mktemp, counts as a new one.
+    return not output.is_stream(target) and target.exists() and bool(target.stat().st_size)
 
 
 def _check(
@@ -159,8 +187,7 @@ def _check(
         with closing(State(home.root)) as state:
             result = check_home(state, open_uploads(home.root), progress=progress)
             lost = result.lost + result.unchecked
-    # An empty file, such as one from mktemp, counts as a new one.
-    if output.is_stream(target) or not target.exists() or not target.stat().st_size:
+    if not _is_earlier_backup(target):
         return lost
     if lost:
         raise BackupWouldLoseData(
@@ -263,8 +290,13 @@ class _Writer:
         self._replaced: list[Path] = []
         """The files and folders of this server in whose place the backup has the team's."""
 
-    def write(self, lost: list[LostUpload], *, may_start_again: bool) -> Manifest:
-        """Add all files but the `lost` uploads, and the manifest. Raises _HomeChanged."""
+    def write(
+        self, lost: list[LostUpload], pinned: list[StoredArchive], *, may_start_again: bool
+    ) -> Manifest:
+        """Add all files but the `lost` uploads, and the manifest. Raises _HomeChanged.
+
+        `pinned` are the files of a team's pins, which are in its bucket and not in the home.
+        """
         names = self._names()
         for name in names:
             with suppress(OSError):
@@ -278,6 +310,11 @@ class _Writer:
         self._add_uploads([each for each in uploads if each.sha256 not in lost_hashes])
         # The cache may have a second copy of an upload.
         uploaded = {upload.sha256 for upload in uploads}
+        for file in pinned:
+            if file.sha256 not in uploaded:
+                self._total += file.size
+                self._add_archive(Home.whole_archives, file.filename, file)
+                uploaded.add(file.sha256)
         # Listed again, so that every file that the copied databases refer to is included.
         for name in self._names():
             if not name.endswith(DATABASES) and hash_in_path(name) not in uploaded:
@@ -334,12 +371,15 @@ class _Writer:
                 store.find_in_bucket(upload)  # Another server may have received it just now.
             if (stored := archives.find(sha256, filename)) is None:
                 raise _HomeChanged
-            name = (Home.whole_uploads / sha256[:2] / sha256 / filename).as_posix()
-            try:
-                with stored.open() as content:
-                    self._add(name, content, FileDigest(size, sha256), stored.modified)
-            except FileNotFoundError:
-                raise _HomeChanged from None
+            self._add_archive(Home.whole_uploads, filename, replace(stored, size=size))
+
+    def _add_archive(self, folder: Path, filename: str, stored: StoredArchive) -> None:
+        name = (folder / stored.sha256[:2] / stored.sha256 / filename).as_posix()
+        try:
+            with stored.open() as content:
+                self._add(name, content, FileDigest(stored.size, stored.sha256), stored.modified)
+        except FileNotFoundError:
+            raise _HomeChanged from None
 
     def _add_file(self, name: str, *, may_start_again: bool) -> None:
         with ExitStack() as opened:

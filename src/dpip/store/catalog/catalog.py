@@ -208,18 +208,27 @@ class Catalog:
         project: Project,
         reasons: RemovalReasons | None = None,
         response: PageResponse | None = None,
+        *,
+        is_closed: bool = False,
     ) -> Future[None]:
         """Replace a page, and write tombstones for the files that it no longer lists.
 
         These files stay known, because lock files may refer to them. `response` is what `project`
         was decoded from. If the page cannot be stored, it stays in memory for some time.
+        `is_closed` is that of `Fetched`.
         """
         page = self.index_url, record.name
 
         def write(connection: sqlite3.Connection) -> None:
             value = encode_value(project, response)
             decoded = page_rows.write_page(
-                connection, self.index_url, record, project, value, reasons=reasons or {}
+                connection,
+                self.index_url,
+                record,
+                project,
+                value,
+                reasons=reasons or {},
+                is_closed=is_closed,
             )
             self._decoded.put(page, decoded)
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from dpip.simple.codecs import file_keys
 from dpip.simple.model import Project
-from dpip.store.catalog import arrivals, tombstones
+from dpip.store.catalog import arrivals, pinned_elsewhere, tombstones
 from dpip.store.catalog.file_records import (
     BY_URL,
     OWN_INDEX,
@@ -20,6 +20,7 @@ from dpip.store.catalog.file_records import (
 )
 from dpip.store.catalog.page_values import DecodedPage, offered, project_in
 from dpip.store.catalog.records import PageRecord
+from dpip.store.catalog.senders import is_from_bucket
 from dpip.store.catalog.tombstones import QUARANTINED, Reason
 
 if TYPE_CHECKING:
@@ -80,11 +81,15 @@ def write_page(
     *,
     reasons: RemovalReasons,
     default: tuple[Reason, str] | None = None,
+    is_closed: bool = False,
 ) -> DecodedPage:
-    """Replace a page with all that derives from it. `default` is why other files are gone."""
+    """Replace a page with all that derives from it. `default` is why other files are gone.
+
+    `is_closed`: the page is that of a closed index, which takes the place of upstream's.
+    """
     name, now, page = record.name, record.confirmed_at, (index_url, record.name)
-    earlier = connection.execute(f"SELECT source, sender FROM projects {OF_PAGE}", page)
-    old_source, old_sender = earlier.fetchone() or (record.source, "")
+    earlier = connection.execute(f"SELECT source, sender, origin FROM projects {OF_PAGE}", page)
+    old_source, old_sender, old_origin = earlier.fetchone() or (record.source, "", "")
     claimed = connection.execute(f"SELECT key, filename FROM files {_CLAIMED}", page).fetchall()
     if claimed:
         connection.execute(_DROP_CLAIMS, (*page, record.sender))
@@ -114,12 +119,7 @@ def write_page(
         _delete_sidecars(connection, index_url, moved)
     if back := [pair[0] for pair in claimed if pair in after and pair not in before]:
         _delete_sidecars(connection, index_url, back)
-    known = [(row.filename, row.sha256) for row in rows]
-    known += [(file.filename, file.sha256) for file in old.files]
-    if not record.absent:
-        arrivals.record_arrivals(
-            connection, page, known, new.project.files, now, had_files=bool(old.files)
-        )
+    _record_arrivals(connection, index_url, record, rows, (old, new.project), old_sender=old_sender)
     is_quarantined = record.status == QUARANTINED
     default = default or (Reason.QUARANTINED if is_quarantined else Reason.DELETED, "")
     if default[0] is Reason.DELETED:
@@ -134,12 +134,49 @@ def write_page(
         now=now,
         default=default,
     )
+    if default[0] is not Reason.FILTERED and not is_closed:
+        known_names = {filename for _, filename in after}.union(reasons)
+        pinned_elsewhere.note_missing(connection, page, record.source, known_names, now)
+    tombstones.note_former_index(
+        connection, page, _replaced_with_index(gone, record, old_origin, is_closed=is_closed)
+    )
     if old_source != record.source:
         tombstones.note_new_source(connection, page)
     if is_quarantined:
         tombstones.note_quarantine(connection, page, project.status_reason or "")
     note_change(connection, *page)
     return new
+
+
+def _record_arrivals(
+    connection: sqlite3.Connection,
+    index_url: str,
+    record: PageRecord,
+    rows: list[FileRecord],
+    pages: tuple[Project, Project],
+    *,
+    old_sender: str,
+) -> None:
+    """Record the files that the second of two `pages` adds to the first, and to the `rows`."""
+    # A page from a bucket lacks most files. As the first one, it would make all others look new.
+    if record.absent or is_from_bucket(record.sender):
+        return
+    (old, new), page = pages, (index_url, record.name)
+    known = [(row.filename, row.sha256) for row in rows]
+    known += [(file.filename, file.sha256) for file in old.files]
+    had_files = bool(old.files) and not is_from_bucket(old_sender)
+    arrivals.record_arrivals(
+        connection, page, known, new.files, record.confirmed_at, had_files=had_files
+    )
+
+
+def _replaced_with_index(
+    gone: list[File], record: PageRecord, old_origin: str, *, is_closed: bool
+) -> list[str]:
+    """Return the names of the files that are gone only because another index has sent the page."""
+    if not record.is_from(old_origin):
+        return [file.filename for file in gone]
+    return [file.filename for file in gone if is_closed and not file.url.startswith("ipfs://")]
 
 
 def restore_page(

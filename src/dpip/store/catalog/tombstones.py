@@ -55,6 +55,10 @@ class Tombstone:
 
 FORMER_SOURCE = "it came from a former source of the project"
 """Detail for files that are gone because a route has changed, or a team was joined or left."""
+FORMER_INDEX = "another index has listed it"
+"""Detail for files that are gone because upstream has changed, or a closed index has its place.
+
+The name still has the same source, so a pin brings such a file back. But nobody has deleted it."""
 NEVER_LISTED = "it is known from a lock file, and no stored page has listed it"
 """Detail for files that were deleted before their page was first stored."""
 CLAIMED = "/dpip-deleted/"
@@ -120,6 +124,17 @@ def note_new_source(connection: sqlite3.Connection, page: tuple[str, str]) -> No
     )
 
 
+def note_former_index(
+    connection: sqlite3.Connection, page: tuple[str, str], filenames: Iterable[str]
+) -> None:
+    """Mark files that have just left a page only because another index has sent it."""
+    connection.executemany(
+        "UPDATE tombstones SET detail=? WHERE index_url=? AND project=? AND filename=?"
+        " AND reason IN ('deleted', 'replaced')",
+        [(FORMER_INDEX, *page, filename) for filename in filenames],
+    )
+
+
 def keep_entries(connection: sqlite3.Connection, index_url: str, files: Iterable[File]) -> None:
     """Keep what only their page said about deleted files, so that they can be listed again."""
     rows = (
@@ -164,7 +179,10 @@ def is_for(file: FileRecord, key: str, reason: str, detail: str) -> bool:
 
 def has_vanished(reason: str | None, detail: str) -> bool:
     """Return whether a tombstone says that the project's source has deleted or replaced a file."""
-    return reason in {Reason.DELETED, Reason.REPLACED} and detail != FORMER_SOURCE
+    return reason in {Reason.DELETED, Reason.REPLACED} and detail not in {
+        FORMER_SOURCE,
+        FORMER_INDEX,
+    }
 
 
 def _replaced(

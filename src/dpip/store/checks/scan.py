@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip.ipfs.disk import LOST, FileFinding, check_archive, check_blocks
 from dpip.ipfs.errors import Unavailable
+from dpip.store.checks.damage import DAMAGED_CATALOG
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable
@@ -73,6 +74,8 @@ class Scan:
         self._repair = repair
         self._on_checked = on_checked
         self._on_discard = on_discard
+        self.checked: set[str] = set()
+        """The SHA-256 of the archives that `projects` has checked."""
 
     def everything(self, block_progress: Callable[[int, int], object]) -> None:
         """Check all archives and, unless it is quick, the catalog and the blocks."""
@@ -99,15 +102,16 @@ class Scan:
                 self._report.problems.append(f"{name}: no such project is stored")
             for record in archives_of(self._catalog, name):
                 self._check(record)
+                self.checked.add(record.sha256)
                 self._on_checked(record.filename)
 
     def _check_catalog(self) -> Iterable[FileFinding]:
         name = self._catalog.path.name
         if self._catalog.set_aside is not None:
             detail = "replaced; the node rebuilds it at its next start"
-            yield FileFinding("damaged-catalog", name, detail, repaired=True)
+            yield FileFinding(DAMAGED_CATALOG, name, detail, repaired=True)
         elif self._catalog.read("PRAGMA quick_check(1)") != [("ok",)]:
-            yield FileFinding("damaged-catalog", name, "stop the node and delete it; it is rebuilt")
+            yield FileFinding(DAMAGED_CATALOG, name, "stop the node and delete it; it is rebuilt")
 
     def _check(self, archive: ArchiveRecord | Archive | StoredArchive) -> None:
         deep, sha256 = self._deep, archive.sha256

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import DiskFull, HomeNotWritable
 from dpip.ipfs.disk import INDEX, FileFinding
 from dpip.store.archives.content_store import open_blocks, open_uploads, opened
+from dpip.store.checks import damage
 from dpip.store.checks.home_check import check_home
 from dpip.store.checks.scan import Report, Scan, archives_of
 from dpip.store.databases import Databases
@@ -67,6 +70,13 @@ def verify(
                 scan.projects(names)
             else:
                 scan.everything(block_progress)
+            # A quick check cannot see all damage, so it only adds to the record.
+            checked = () if quick else scan.checked if names else None
+            of_cache = (each for each in report.findings if each.kind != LOST_UPLOAD)
+            # The report is right even if it cannot be recorded.
+            with suppress(DiskFull, HomeNotWritable):
+                damage.record(databases, contents, of_cache, checked=checked)
+                damage.forget_mended(databases, contents)
     return report
 
 

@@ -87,6 +87,31 @@ CREATE TABLE cached_database (
 );
 """
 
+# PostgreSQL cannot publish the changes of a table without a primary key, and SQLite cannot add one.
+_FORMAT_6 = """
+ALTER TABLE own_rules RENAME TO earlier_own_rules;
+CREATE TABLE own_rules (digest TEXT NOT NULL, serial INTEGER PRIMARY KEY, body BLOB);
+INSERT INTO own_rules (digest, serial)
+  SELECT max(digest), serial FROM earlier_own_rules GROUP BY serial;
+DROP TABLE earlier_own_rules;
+ALTER TABLE upload_log RENAME TO earlier_upload_log;
+CREATE TABLE upload_log (
+  filename TEXT NOT NULL, at TEXT NOT NULL, action TEXT NOT NULL, user TEXT NOT NULL,
+  reason TEXT NOT NULL, number INTEGER NOT NULL, PRIMARY KEY (filename, number)
+);
+INSERT INTO upload_log (filename, at, action, user, reason, number)
+  SELECT filename, at, action, user, reason, row_number() OVER () FROM earlier_upload_log;
+DROP TABLE earlier_upload_log;
+CREATE TABLE team_pins (
+  cid TEXT NOT NULL, name TEXT NOT NULL, at DOUBLE PRECISION NOT NULL,
+  is_withdrawn INTEGER NOT NULL, body BLOB, PRIMARY KEY (cid, name)
+);
+CREATE TABLE findings (
+  kind TEXT NOT NULL, name TEXT NOT NULL, sha256 TEXT NOT NULL, detail TEXT NOT NULL,
+  fingerprint TEXT NOT NULL, at DOUBLE PRECISION NOT NULL, PRIMARY KEY (kind, name, sha256)
+);
+"""
+
 
 def _carry_over_from_cache(state: sqlite3.Connection, folder: Path) -> None:
     from dpip.store.state.from_cache import carry_over  # noqa: PLC0415 - slow, rarely needed
@@ -94,7 +119,18 @@ def _carry_over_from_cache(state: sqlite3.Connection, folder: Path) -> None:
     carry_over(state, folder)
 
 
-MIGRATIONS = {4: Migration(_FORMAT_4, then=(_carry_over_from_cache,)), 5: Migration(_FORMAT_5)}
+def tables_of(format_: int) -> tuple[str, ...]:
+    """Return the names of the tables that a format has."""
+    script = "".join(sql for number, sql in SQL_BY_FORMAT.items() if number <= format_)
+    # A migration may make a table anew.
+    return tuple(dict.fromkeys(re.findall(r"CREATE TABLE (\w+)", script)))
+
+
+MIGRATIONS = {
+    4: Migration(_FORMAT_4, then=(_carry_over_from_cache,)),
+    5: Migration(_FORMAT_5),
+    6: Migration(_FORMAT_6),
+}
 """By the format that each leads to."""
 
 SQL_BY_FORMAT = {3: _OLDEST_TABLES} | {number: each.sql for number, each in MIGRATIONS.items()}
@@ -102,7 +138,7 @@ _SCHEMA = "".join(SQL_BY_FORMAT.values())
 FORMAT = DatabaseFormat(
     version=max(MIGRATIONS),
     schema=lambda: _SCHEMA,
-    tables=tuple(re.findall(r"CREATE TABLE (\w+)", _SCHEMA)),
+    tables=tables_of(max(MIGRATIONS)),
     journal_mode="DELETE",
     # With FULL, SQLite does not sync the deletion of its rollback journal, and a power cut undoes
     # the last commit.

@@ -32,7 +32,7 @@ from dpip.home import Home, disk_errors
 from dpip.store.disk_reserve import with_room
 from dpip.store.sqlite import DatabaseTooNew, format_errors
 from dpip.store.state.schema import FORMAT
-from dpip.store.state.sql import insert_into
+from dpip.store.state.sql import insert_into, on_conflict_update
 from dpip.store.state.tables import OnSecondaries, StateTable, on_secondaries
 
 if TYPE_CHECKING:
@@ -239,13 +239,12 @@ def _apply_rows(rows: _ChangedRows, table: StateTable, database: sqlite3.Connect
     if table.is_append_only:
         # Unlike an update, this gives the row a new rowid, by which a running node notices it.
         insert = insert.replace("INSERT", "REPLACE", 1)
-    elif table.key:
+    else:
         # A changed row is both removed and added. It is updated, to keep the columns that it lacks.
         key_of = itemgetter(*map(rows.columns.index, table.key))
         updated = set(map(key_of, rows.added))
         removed = [row for row in removed if key_of(row) not in updated]
-        updates = ", ".join(f"{name}=excluded.{name}" for name in rows.columns)
-        insert += f" ON CONFLICT ({', '.join(table.key)}) DO UPDATE SET {updates}"
+        insert += on_conflict_update(table.key, rows.columns)
     # By all columns, so that a row which another machine has changed meanwhile stays.
     condition = " AND ".join(f"{name} IS ?" for name in rows.columns)
     database.executemany(f"DELETE FROM {table.name} WHERE {condition}", removed)

@@ -42,7 +42,16 @@ def insert_into(table: str, columns: Sequence[str]) -> str:
     return f"INSERT INTO {table} ({names}) VALUES ({','.join('?' * len(columns))})"
 
 
-def upsert_into(table: str, key: str, *others: str) -> str:
-    """Return the statement that inserts a row, or updates the one that has the same `key`."""
-    updates = ", ".join(f"{name}=excluded.{name}" for name in others)
-    return f"{insert_into(table, [key, *others])} ON CONFLICT ({key}) DO UPDATE SET {updates}"
+def upsert_into(table: str, key: str | Sequence[str], *others: str) -> str:
+    """Return the statement that inserts a row, or updates the one that has the same `key`.
+
+    That is one column or several.
+    """
+    keys = [key] if isinstance(key, str) else list(key)
+    return insert_into(table, [*keys, *others]) + on_conflict_update(keys, others)
+
+
+def on_conflict_update(key: Sequence[str], columns: Sequence[str]) -> str:
+    """Return the clause by which an INSERT updates these columns of the row with the same key."""
+    updates = ", ".join(f'"{name}"=excluded."{name}"' for name in columns)
+    return f" ON CONFLICT ({', '.join(key)}) DO UPDATE SET {updates}"

@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.store.state.postgres.database import TeamDatabase
+    from dpip.store.state.postgres.servers import ListedServer
     from dpip.store.state.sql import SqlConnection
 
 log = logging.getLogger(__name__)
@@ -362,6 +363,15 @@ class State:
         if self.is_in_postgres:
             return self._configured_database().for_notes()
         return self.local_transaction()
+
+    def listed_servers(self) -> list[ListedServer]:
+        """Return the servers of the team; none without PostgreSQL. Raises DatabaseUnavailable."""
+        if not self.is_in_postgres:
+            return []
+        from dpip.store.state.postgres import servers  # noqa: PLC0415 - slow, rarely needed
+
+        with self.transaction_for_notes() as database:
+            return servers.read(database)
 
     def read(self, query: str, *values: object) -> list[Any]:
         """Return the rows of a query. It never waits for the network."""

@@ -55,7 +55,7 @@ class StateTable:
 
     name: str
     key: tuple[str, ...]
-    """The columns of its primary key; empty if it has none."""
+    """The columns of its primary key. Without one, PostgreSQL could not publish its changes."""
     on_servers: OnServers = OnServers.CACHED
     on_secondaries: OnSecondaries = OnSecondaries.COPIED
     needed_in_backup: NeededRows | None = None
@@ -85,7 +85,7 @@ UPLOADS = StateTable(
 TABLES = (
     # Private packages, and who may use them.
     UPLOADS,
-    StateTable("upload_log", key=()),
+    StateTable("upload_log", key=("filename", "number")),
     StateTable("lost_uploads", key=("sha256",), on_servers=OnServers.LOCAL),
     StateTable(
         "tokens",
@@ -135,7 +135,9 @@ TABLES = (
         has_decisions=True,
     ),
     # A team's server.
-    StateTable("own_rules", key=(), on_secondaries=OnSecondaries.OWN, only_numbers_rules=True),
+    StateTable(
+        "own_rules", key=("serial",), on_secondaries=OnSecondaries.OWN, only_numbers_rules=True
+    ),
     StateTable(
         "known_serials",
         key=("highest",),
@@ -148,6 +150,7 @@ TABLES = (
     StateTable("lost_changes", key=("description",)),
     StateTable("team_settings", key=("name",)),
     StateTable("team_files", key=("path",)),
+    StateTable("team_pins", key=("cid", "name")),
     StateTable(
         "notes",
         key=("kind", "subject"),
@@ -174,6 +177,13 @@ TABLES = (
     StateTable(
         "kept_pages",
         key=("project",),
+        on_servers=OnServers.LOCAL,
+        on_secondaries=OnSecondaries.OWN,
+    ),
+    # Damage that has been found, and is not mended yet.
+    StateTable(
+        "findings",
+        key=("kind", "name", "sha256"),
         on_servers=OnServers.LOCAL,
         on_secondaries=OnSecondaries.OWN,
     ),

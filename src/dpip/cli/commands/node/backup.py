@@ -12,10 +12,12 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base import output
 from dpip.base.units import counted, format_size
+from dpip.cli import team_pins
 from dpip.cli.output import Progress, print_result
 from dpip.store.backup import backup, restore
 from dpip.store.checks.home_check import REPAIR_HINT
 from dpip.store.state.restores import RESUME_HINT, WAITING
+from dpip.store.team_config import is_server_of_team
 
 if TYPE_CHECKING:
     import argparse
@@ -44,6 +46,8 @@ def run_restore(home: Path, args: argparse.Namespace) -> int:
     """Restore a backup, and say what has gone back in time; returns the exit code."""
     with Progress("restoring", unit="B") as progress:
         restored = restore(args.file, home, progress.show)
+    if is_server_of_team(home):
+        team_pins.share_all(home)
     manifest = restored.manifest
     facts = {
         **_facts(manifest),

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from dpip import settings
 from dpip.base.errors import AlreadyRunning, UsageError
 from dpip.base.units import counted
+from dpip.cli import team_pins
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
 from dpip.home import Home, check_format
@@ -55,6 +56,7 @@ def run(args: argparse.Namespace) -> int:
     was_cache = Home(loaded.home).cache_mark.exists()
     with home_lock(loaded.home), Progress("copying uploads", unit="B") as progress:
         migrated = move_to_postgres.migrate(loaded, progress.show)
+    team_pins.share_all(loaded.home)
     uploads, tokens = counted(migrated.uploads, "upload"), counted(migrated.tokens, "token")
     moved = f"Moved {uploads}, {tokens}, the rules and the key to the database and the bucket."
     print_result(

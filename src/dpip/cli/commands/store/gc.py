@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import shutil
+import sys
 import time
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.base.errors import NotRunning
+from dpip.base.errors import DpipError, NotRunning
 from dpip.base.units import counted, format_size
+from dpip.cli import team_pins
 from dpip.cli.arguments import add_json, seconds
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
@@ -127,6 +129,10 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
             with Progress("compacting", unit="B") as copying:
                 answer["freed"] += compact(archives.store, progress=copying.show).freed
         answer["size"] = disk.store_size(archives) + bytecode
+    try:
+        answer["freed"] += 0 if args.dry_run else team_pins.remove_unused(config.home)
+    except DpipError as error:
+        sys.stderr.write(f"warning: files of removed pins stay in the bucket: {error.message}\n")
     if not args.dry_run:
         command_table: CommandTable = args.command_table
         for notify in command_table.after_store_change():

@@ -10,20 +10,27 @@ from typing import TYPE_CHECKING
 from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.units import counted
+from dpip.cli import team_pins
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
-from dpip.client.environments.installed_archives import archives_of, matching_archives
+from dpip.client.environments.installed_archives import (
+    archives_of,
+    files_named_by,
+    matching_archives,
+)
 from dpip.ipfs import CID
 from dpip.ipfs.archive import is_sha256
-from dpip.ipfs.disk import PIN, Pins
+from dpip.ipfs.disk import PIN, ContentPin, Pins
 from dpip.ipfs.errors import InvalidCid
 from dpip.simple.filenames import release_of
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.archives.content_store import opened
 from dpip.store.catalog.deletions import vouch_for
 from dpip.store.databases import Databases
 from dpip.store.kept_pages import KeptPages
 from dpip.store.state.prefetched import stored_hashes
+from dpip.store.team_config import is_server_of_team
 
 if TYPE_CHECKING:
     import argparse
@@ -67,6 +74,8 @@ def run(args: argparse.Namespace) -> int:
             return 0
         pins = Pins(archives.store)
         is_add = args.action == "pin"
+        if is_add and is_server_of_team(loaded.home):
+            _take_from_bucket(loaded, archives, args.what)
         roots = [
             root
             for what in args.what
@@ -80,14 +89,20 @@ def run(args: argparse.Namespace) -> int:
                 raise UsageError(
                     "nothing to pin", hint="give a package, a file name or a CID, or --installed"
                 )
+            _vouch_for_single_files(loaded, args.what)
+            # First, so that a command which fails leaves no pin on this server alone.
+            team_pins.share(loaded.home, [ContentPin(root, args.name) for root in roots])
             for root in roots:
                 pins.add(root, args.name)
-            _vouch_for_single_files(loaded, args.what)
             _keep_pages(loaded, archives, roots)
             changed = len(roots)
         else:
             name = None if args.all_names else args.name
-            changed = sum(pins.remove(root, name) for root in roots)
+            of_team = (pin for pin in team_pins.holding(loaded.home) if name in {None, pin.name})
+            ended = team_pins.withdraw(loaded.home, [pin for pin in of_team if pin.cid in roots])
+            changed = len(
+                {root for root in roots if pins.remove(root, name)} | {p.cid for p in ended}
+            )
             if not changed and not args.json:
                 _name_other_pins(pins, roots)
         noun = "file" if all(map(archives.published_as, roots)) else "CID"
@@ -100,6 +115,23 @@ def run(args: argparse.Namespace) -> int:
         answer |= {"taken": installed.taken, "missing": installed.missing}
     print_result(answer, result[0].upper() + result[1:], as_json=args.json)
     return 0 if changed else 1
+
+
+def _take_from_bucket(loaded: Settings, archives: Archives, arguments: list[str]) -> None:
+    """Let this server of a team have the named packages that only others have downloaded."""
+    from dpip.store.page_entries import PageEntries  # noqa: PLC0415 - obstore is optional
+
+    with Databases(loaded.home) as databases:
+        entries = PageEntries(loaded, databases.state)
+        for text in arguments:
+            if (wanted := files_named_by(text)) is None:
+                continue
+            name, is_wanted = wanted
+            if databases.routes().source_of(name) != DEFAULT_SOURCE:
+                continue
+            for entry in entries.read(name):
+                if is_wanted(entry.file.filename):
+                    entry.adopt(databases, archives, loaded.max_file_size)
 
 
 def _keep_pages(loaded: Settings, archives: Archives, roots: list[CID]) -> None:

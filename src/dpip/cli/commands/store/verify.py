@@ -9,15 +9,17 @@ could not be checked.
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.base.errors import UsageError
+from dpip.base.errors import DpipError, UsageError
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
+from dpip.ipc.admin import Admin
 from dpip.simple.names import normalize
 from dpip.store.checks import verification
 from dpip.store.checks.home_check import REPAIR_HINT
@@ -82,6 +84,10 @@ def run(args: argparse.Namespace) -> int:
             report, lines = command_table.compare_index(
                 config, args.index, names, complete=args.complete, progress=progress.show
             )
+    # A node would look by itself in a few seconds, and serve a damaged file until then.
+    with contextlib.suppress(DpipError):
+        if args.index is None and (admin := Admin.find(config.home)) is not None:
+            admin.post("check_findings")
     for problem in report.problems:
         sys.stderr.write(f"warning: {problem}\n")
     if report.archives or report.blocks or report.projects or report.findings:

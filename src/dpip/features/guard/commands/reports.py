@@ -16,6 +16,7 @@ from dpip.cache.upstream_index import is_upstream
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
+from dpip.client.servers import note_only_here
 from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.rules import Subject, short_line, version_of
 from dpip.installer.places import cache as launcher_cache
@@ -85,8 +86,10 @@ def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
     if not lines:
         message = "\n".join([f"no file of {subject} is known", *sources])
         has_remark = any(each["remark"] for each in explanation["sources"])
-        hint = "if that is not the reason, " * has_remark + "check the name and the version"
-        raise FileNotFound(message, hint=hint)
+        hint = "check the name and the version"
+        raise FileNotFound(
+            message, hint=f"if that is not the reason, {hint}" if has_remark else hint
+        )
     return explanation, [*lines, *sources]
 
 
@@ -129,5 +132,6 @@ def _dismiss(args: argparse.Namespace, loaded: Settings) -> Result:
     subjects = [str(Subject.parse(text)) for text in args.subjects]
     admin = Admin(loaded.home, control.ensure_running(loaded))
     dismissed = admin.post("dismiss_alarms", subjects=subjects)
+    note_only_here(loaded.home, "the list of alarms")
     lines = [f"Dismissed {alarm['kind']}: {alarm['message']}" for alarm in dismissed]
     return dismissed, lines or ["There are no alarms"]

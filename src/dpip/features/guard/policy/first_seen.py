@@ -16,6 +16,7 @@ import msgspec
 
 from dpip.base.system.files import write_atomically
 from dpip.ipfs.archive import is_sha256
+from dpip.store.catalog.senders import is_from_bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -46,7 +47,9 @@ def first_seen(
         is_replaced = saved_key != file.key and is_sha256(saved_key) and is_sha256(file.key)
         if not saved_key or is_replaced:
             seen[file.filename] = file.key, arrivals.get(file.filename, default)
-    if seen != saved:
+    record = catalog.page_record(name)
+    # Beside a page from a team's bucket, all the files that it lacks would look new.
+    if seen != saved and not (record and is_from_bucket(record.sender)):
         # On a full disk, the catalog's times still apply.
         with contextlib.suppress(OSError):
             write_atomically(path, msgspec.json.encode(seen), 0o600)

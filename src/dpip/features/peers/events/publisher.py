@@ -26,7 +26,7 @@ from dpip.features.peers.events.rids import PrivateRelease, PypiProject
 from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.codecs import decode_json_page
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, project_of, uploads_of
-from dpip.store.catalog.senders import PEER_SENDER
+from dpip.store.catalog.senders import PEER_SENDER, is_from_bucket
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -142,8 +142,9 @@ class EventPublisher:
             return self._upload_events(project_of(name))
         if record is None or record.source != DEFAULT_SOURCE:
             return []
-        if not record.confirmed_at:
-            # It may be an excerpt (`store/kept_pages.py`), and the index will send the page again.
+        if not record.confirmed_at or is_from_bucket(record.sender):
+            # It may be an excerpt (`store/kept_pages.py`), or be from a team's bucket.
+            # The index will send the page again.
             return []
         page = None if record.absent else self._catalog.page(name)
         if page is None:

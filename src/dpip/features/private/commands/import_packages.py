@@ -14,6 +14,7 @@ from dpip.cache.configured import ConfiguredIndex
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
 from dpip.client import changes, control
+from dpip.client.servers import warn_of_missed_servers
 from dpip.features.private.changes import extend_project
 from dpip.features.private.commands.extend import require_at_upstream
 from dpip.features.private.import_source import ImportSource
@@ -37,7 +38,10 @@ def run(config: Settings, args: argparse.Namespace) -> int:
         nullcontext() if args.dry_run else databases.state.command(),
     ):
         # In this context, so that the report is not lost if the team's database fails at its end.
-        return _report(asyncio.run(_import(config, databases, args)), args)
+        exit_code = _report(asyncio.run(_import(config, databases, args)), args)
+    if not args.dry_run:
+        warn_of_missed_servers(config.home)
+    return exit_code
 
 
 def _report(results: list[ProjectResult], args: argparse.Namespace) -> int:

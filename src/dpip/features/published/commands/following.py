@@ -15,19 +15,24 @@ from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.http.addresses import is_loopback
 from dpip.cache.sharing import UpstreamSharing
-from dpip.cli.commands.config import apply, change
+from dpip.cli import team_pins
+from dpip.cli.commands.config import apply, change, update
 from dpip.cli.output import Progress
-from dpip.client import control
+from dpip.client import changes, control
 from dpip.features.peers.configuration import check_settings
 from dpip.features.published import kubo
 from dpip.features.published.following import reading
 from dpip.features.published.following import refresh_heads as refresh
 from dpip.features.published.indexes import Subscription, check_followed_indexes
-from dpip.features.published.keep import release
+from dpip.features.published.keep import release_ended
 from dpip.home import Home, prepare
 from dpip.ipc.process import read_record
+from dpip.ipfs import CID
+from dpip.ipfs.disk import ContentPin
 from dpip.store.archives.content_store import opened
+from dpip.store.archives.pin_names import IMPORTED
 from dpip.store.databases import Databases
+from dpip.store.team_config import change_followed_indexes, is_server_of_team
 
 if TYPE_CHECKING:
     import argparse
@@ -86,24 +91,25 @@ def _keep(config: settings.Settings, wanted: Subscription, *, quiet: bool) -> No
 
 
 def _save(config: settings.Settings, strings: list[str]) -> list[str]:
-    # An empty list is written, too: without the setting, a default index would come back.
-    before = change(config.home, "followed_indexes", ",".join(strings), [check_followed_indexes])
-    if tuple(strings) != config.followed_indexes and Home(config.home).has_state():
-        with Databases(config.home) as databases:
+    home = config.home
+    if tuple(strings) != config.followed_indexes and Home(home).has_state():
+        with Databases(home) as databases:
             databases.catalog.expire_all_pages().result()
-    if "DPIP_FOLLOWED_INDEXES" in os.environ:
-        sys.stderr.write("warning: this has no effect while DPIP_FOLLOWED_INDEXES is set\n")
-    apply(config.home, "followed_indexes", before)
+    if is_server_of_team(home):
+        before = list(config.followed_indexes)
+        strings = changes.change(home, change_followed_indexes, before=before, after=strings)
+    else:
+        if "DPIP_FOLLOWED_INDEXES" in os.environ:
+            sys.stderr.write("warning: this has no effect while DPIP_FOLLOWED_INDEXES is set\n")
+        # An empty list is written, too: without the setting, a default index would come back.
+        update(home, "followed_indexes", ",".join(strings), [check_followed_indexes])
     now = {one.label: one for one in map(Subscription.parse, strings)}
-    ended = [
-        one
-        for one in followed(config)
-        if one.label not in now or (one.keep and not now[one.label].keep)
-    ]
-    if ended:
-        with opened(config.home) as archives:
-            for one in ended:
-                release(archives, one.label, only_whole=one.label in now)
+    roots = [one.root for one in followed(config) if one.root and one.label not in now]
+    team_pins.withdraw(home, [ContentPin(CID.parse(root), IMPORTED + root) for root in roots])
+    ended = False
+    if config.followed_indexes:
+        with opened(home) as archives:
+            ended = release_ended(archives, config.followed_indexes, strings)
     if ended or any(one.keep or one.root for one in now.values()):
         kubo.update_daemon(config._replace(followed_indexes=tuple(strings)), "the setting is saved")
     return strings

@@ -23,6 +23,7 @@ from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary, terminal_of
+from dpip.client.servers import note_only_here
 from dpip.features.published.commands import following
 from dpip.features.published.following import reading
 from dpip.features.published.following import refresh_heads as refresh
@@ -33,6 +34,7 @@ from dpip.features.published.own_index import publish
 from dpip.home import check_format, prepare
 from dpip.ipfs import ipns
 from dpip.store.archives.content_store import ipfs_errors
+from dpip.store.team_config import settings_in_force
 
 if TYPE_CHECKING:
     import argparse
@@ -73,6 +75,7 @@ def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
     config = settings.load()
     check_format(config.home)
+    config = settings_in_force(config)
     if getattr(args, "serve", None):
         following.parse_address(args.serve)
     if args.action == "list":
@@ -89,6 +92,7 @@ def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
         key = keys(config).find(args.key)
     with Progress("publishing", quiet=args.quiet) as progress:
         done = publish(config, key, lifetime=_lifetime(args.lifetime), progress=progress.show)
+    note_only_here(config.home, "a published index, with its key,")
     name = key.name.encode("k")
     answer = {
         "name": name,

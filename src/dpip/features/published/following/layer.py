@@ -18,7 +18,7 @@ from dpip.features.published.following.refresh_heads import refresh
 from dpip.features.published.following.snapshot_pages import SnapshotPages
 from dpip.features.published.following.snapshot_rules import for_exact_version, with_added
 from dpip.features.published.following.subscribed import CACHE
-from dpip.features.published.indexes import Subscription, ipns_names
+from dpip.features.published.indexes import CLOSED_SINCE, Subscription, ipns_names
 from dpip.features.published.keep import Replicator
 from dpip.features.published.project_page import SCHEME
 from dpip.features.published.remotes import TeamGatewayHttp, open_remotes
@@ -34,6 +34,7 @@ from dpip.simple.routing import PRIVATE, TEAM
 from dpip.store.archives.content_store import splits_archives
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.state.rules_in_force import RulesInForce
+from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -79,7 +80,8 @@ class FollowedLayer(UpstreamLayer, Explainer):
         self.snapshots: SnapshotPages | None = None
         self._closing = contextlib.AsyncExitStack()
         """Also has the indexes that were followed before, because downloads may still use them."""
-        self.follow(foundation.settings, self.read_team_snapshots())
+        settings = with_team_settings(foundation.settings, foundation.stored.state)
+        self.follow(settings, self.read_team_snapshots())
 
     def _open(self, settings: Settings, of_team: Sequence[str]) -> tuple[FollowedIndex, ...]:
         subscriptions = [Subscription.parse(text) for text in settings.followed_indexes]
@@ -107,6 +109,14 @@ class FollowedLayer(UpstreamLayer, Explainer):
     def follow(self, settings: Settings, of_team: Sequence[str]) -> None:
         """Open the indexes of some settings and of the team. Raises UsageError."""
         self.indexes = self._open(settings, of_team)
+        if self._foundation.stored.state.is_in_postgres:
+            # Another server may close one of the others again, and its time begins anew then.
+            closed = {
+                one.subscription.marker(settings.home) for one in self.indexes if one.closed_since
+            }
+            for marker in self._foundation.stored.home.followed_indexes.glob(f"*/{CLOSED_SINCE}"):
+                if marker not in closed:
+                    marker.unlink(missing_ok=True)
         self.settings = settings
         self.of_team = of_team
 

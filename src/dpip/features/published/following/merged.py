@@ -225,7 +225,7 @@ class ClosedPages:
         if fetched.project is None:
             return fetched
         why = StepReason(_STEP, "it is in an index that you follow with --only", _HINT)
-        return fetched.after(PageStep(Project(name), fetched.project, why))
+        return replace(fetched.after(PageStep(Project(name), fetched.project, why)), is_closed=True)
 
     async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
         """Return a peer's copy of upstream's page, filtered as upstream's own are.

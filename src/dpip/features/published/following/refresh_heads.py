@@ -33,6 +33,7 @@ from dpip.ipfs import CID, ipns
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.ipns import DnsLinks, parse_name
 from dpip.ipfs.remote import in_thread
+from dpip.store.team_config import settings_in_force
 
 if TYPE_CHECKING:
     from dpip.ipfs.remote import Remote
@@ -213,7 +214,7 @@ def _row(settings: Settings, kind: str, index: Subscription) -> dict[str, Any]:
 def main(home: Path) -> None:
     """Refresh, unless another process already does."""
     with contextlib.suppress(Timeout), FileLock(Home(home).refresh_lock, timeout=0):
-        refresh(settings.load({"home": home}))
+        refresh(settings_in_force(settings.load({"home": home})))
 
 
 if __name__ == "__main__":

@@ -26,5 +26,6 @@ witnesses how far the database had come (decision 62).
     witness.py       how a database that has gone back in time gets its private names back
     markers.py       the objects in the bucket that show this
     watermarks.py    which changes each server has fetched
+    servers.py       the list of servers, and which of them have missed a change
     model.py         what other modules need even without psycopg
 """

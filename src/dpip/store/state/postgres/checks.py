@@ -9,12 +9,11 @@ All functions raise the errors of psycopg or sqlite3.
 from __future__ import annotations
 
 import hashlib
-import re
 from typing import TYPE_CHECKING, Any
 
 from dpip.store.state.postgres.model import incomplete
 from dpip.store.state.postgres.schema import CACHED_TABLES
-from dpip.store.state.schema import SQL_BY_FORMAT
+from dpip.store.state.schema import tables_of
 from dpip.store.state.tables import OnServers, on_servers
 
 if TYPE_CHECKING:
@@ -36,6 +35,12 @@ SELECT name FROM unnest(?::text[]) AS name WHERE NOT EXISTS (
   SELECT FROM pg_index WHERE indrelid=to_regclass(name) AND indisprimary
 ) LIMIT 1
 """
+_READ_ONLY = """
+SELECT name FROM unnest(?::text[]) AS name WHERE EXISTS (
+  SELECT FROM unnest(ARRAY['INSERT', 'UPDATE', 'DELETE']) AS privilege
+  WHERE NOT has_table_privilege(to_regclass(name), privilege)
+)
+"""
 _LAST_WRITTEN = """
 SELECT table_name FROM dpip_changes WHERE table_name=ANY(?) GROUP BY table_name
 HAVING max(change_number) > COALESCE(max(change_number) FILTER (WHERE is_deletion), 0) LIMIT 1
@@ -44,7 +49,8 @@ HAVING max(change_number) > COALESCE(max(change_number) FILTER (WHERE is_deletio
 
 def require_complete(database: SqlConnection, position: Position) -> None:
     """Raise DatabaseIncomplete unless a restore of the database, if there was one, has ended."""
-    tables = _tables_of(position.format)
+    # The database may have yet to be upgraded.
+    tables = [name for name in tables_of(position.format) if name in CACHED_TABLES]
     # This also locks the tables, so no restore can drop one before the transaction ends.
     has_rows = ", ".join(f"EXISTS (SELECT FROM {table})" for table in tables)
     query = f"SELECT last_value, {has_rows} FROM dpip_changes_change_number_seq"
@@ -59,10 +65,10 @@ def require_complete(database: SqlConnection, position: Position) -> None:
         raise incomplete("the sequence dpip_changes_change_number_seq is behind its table")
 
 
-def _tables_of(format_: int) -> list[str]:
-    """Return the cached tables of a database that may have yet to be upgraded."""
-    script = "".join(sql for number, sql in SQL_BY_FORMAT.items() if number <= format_)
-    return [name for name in re.findall(r"CREATE TABLE (\w+)", script) if name in CACHED_TABLES]
+def read_only_tables(database: SqlConnection) -> list[str]:
+    """Return the tables that the user of this connection may not change."""
+    rows = database.execute(_READ_ONLY, (["dpip_team", "dpip_changes", *CACHED_TABLES],))
+    return [name for (name,) in rows.fetchall()]
 
 
 def count_rows(database: SqlConnection) -> int:

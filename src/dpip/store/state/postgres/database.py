@@ -11,15 +11,18 @@ import tempfile
 import threading
 import time
 from contextlib import contextmanager, suppress
-from typing import IO, TYPE_CHECKING
+from math import inf
+from typing import IO, TYPE_CHECKING, Any
 
+from msgspec.structs import replace
 from psycopg.errors import UndefinedTable
 
+from dpip import __version__
 from dpip.base.system.databases import columns, keep_copy, open_existing
 from dpip.home import disk_errors
 from dpip.store.sqlite import from_sqlite
 from dpip.store.state import lost_changes
-from dpip.store.state.postgres import checks, schema, watermarks, witness
+from dpip.store.state.postgres import checks, schema, servers, watermarks, witness
 from dpip.store.state.postgres.connections import Connections
 from dpip.store.state.postgres.markers import Marker, Markers
 from dpip.store.state.postgres.model import (
@@ -33,6 +36,7 @@ from dpip.store.state.postgres.model import (
     check_database,
     incomplete,
 )
+from dpip.store.state.postgres.servers import HEARTBEAT_INTERVAL, ListedServer
 from dpip.store.state.postgres.witness import Witness
 from dpip.store.state.schema import FORMAT
 from dpip.store.state.sql import insert_into
@@ -50,6 +54,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 POLL_INTERVAL = 0.05
 """Seconds between a writer's looks at the watermarks that it waits for."""
+UPGRADE_TIMEOUT = 600.0
+"""Seconds for one statement of a migration, which may copy a large table."""
 _READ = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"
 # A server that hangs in a transaction must not keep the lock. And a commit must wait for the disk,
 # even where the default is not to; stricter settings stay as they are.
@@ -91,7 +97,11 @@ class TeamDatabase:
         self._home = home
         self._cache = cache
         self._updating = threading.Lock()
-        self._server_id = f"{socket.gethostname()}/{secrets.token_hex(4)}"
+        machine = socket.gethostname()
+        self._server_id = f"{machine}/{secrets.token_hex(4)}"
+        self._listed = ListedServer(machine, str(home.root), __version__, id=self._server_id)
+        self._last_listed: ListedServer | None = None
+        self._listed_at = -inf
         self._silent_server = settings.timeouts.silent_server
         self._writing_watermark = threading.Lock()
         self._watermark: Position | None = None
@@ -109,6 +119,8 @@ class TeamDatabase:
         """When this process last knew that the cache was current, in seconds since the epoch."""
         self.failure: DatabaseUnavailable | None = None
         """Why the last `update_cache` has failed."""
+        self.read_only_tables: list[str] = []
+        """Those for which this server lacks a privilege, as of the last `write_watermark`."""
         self.is_unresponsive = False
         """Whether the last `update_cache` has failed only after a long wait. Until the next one
         succeeds, changes and notes fail at once."""
@@ -119,6 +131,7 @@ class TeamDatabase:
             # If this fails, the next writer removes the watermark.
             with suppress(DatabaseUnavailable), self._for_watermark() as transaction:
                 watermarks.remove(transaction, self._server_id, self._watermark.change_number)
+                servers.remove(transaction, self._server_id)
         self._connections.close()
 
     @contextmanager
@@ -201,13 +214,27 @@ class TeamDatabase:
                     server_id,
                 )
 
+    def describe_server(self, **fields: Any) -> None:
+        """Change fields of this server's `ListedServer`. The next watermark carries them."""
+        self._listed = replace(self._listed, **fields)
+
     def write_watermark(self) -> None:
-        """Tell writers which changes the cache has, unless they know it already."""
+        """Tell writers which changes the cache has, and that this server is still there."""
         with self._writing_watermark:
-            if (position := self.position) != self._watermark:
-                with self._for_watermark() as transaction:
-                    watermarks.write(transaction, self._server_id, position.change_number)
-                self._watermark = position
+            position, listed, last = self.position, self._listed, self._last_listed
+            is_due = time.monotonic() - self._listed_at >= HEARTBEAT_INTERVAL
+            if not is_due and (position, listed) == (self._watermark, last):
+                return
+            with self._for_watermark() as transaction:
+                watermarks.write(transaction, self._server_id, position.change_number)
+                servers.write(transaction, listed)
+                if last is None or last.name != listed.name:
+                    servers.remove_earlier_runs(transaction, listed)
+                # A note shows that the database takes writes, but not that it takes them all.
+                read_only = checks.read_only_tables(transaction)
+            self._watermark, self._last_listed = position, listed
+            self._listed_at = time.monotonic()
+            self.read_only_tables = read_only
 
     def _for_watermark(self) -> AbstractContextManager[Transaction]:
         # With the short limit, a server can try again before writers give up on it.
@@ -415,6 +442,7 @@ class TeamDatabase:
 
     def _upgrade(self) -> None:
         with self._locked() as transaction:
+            transaction.timeout = max(transaction.timeout, UPGRADE_TIMEOUT)
             # Another server may be doing the same.
             schema.upgrade(transaction, read_position(transaction).format)
 
@@ -422,7 +450,7 @@ class TeamDatabase:
         """Write statements for the cache to a file: the rows after a change, or all for 0."""
         with self._cache() as cache:
             names = columns(cache, table)
-        replace = insert_into(table, names).replace("INSERT", "REPLACE", 1)
+        statement = insert_into(table, names).replace("INSERT", "REPLACE", 1)
 
         def write(statement: str, rows: list[tuple[object, ...]]) -> None:
             with disk_errors(self._home.root):
@@ -431,7 +459,7 @@ class TeamDatabase:
         if not after:
             write(f"DELETE FROM {table}", [()])
         for rows in checks.batches(database, table, [f'"{name}"' for name in names], after):
-            write(replace, rows)
+            write(statement, rows)
 
     @contextmanager
     def _changing_cache(self, cached: Position) -> Iterator[sqlite3.Connection | None]:

@@ -10,6 +10,8 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
+from dpip.store.state.sql import upsert_into
+
 if TYPE_CHECKING:
     from dpip.store.state.sql import SqlConnection
 
@@ -18,11 +20,14 @@ _KIND = "watermark"
 
 def write(database: SqlConnection, server_id: str, change_number: int) -> None:
     """Record that a server has all changes up to a number."""
-    database.execute(
-        "INSERT INTO notes (kind, subject, at, body) VALUES (?,?,?,?)"
-        " ON CONFLICT (kind, subject) DO UPDATE SET at=excluded.at, body=excluded.body",
-        (_KIND, server_id, time.time(), str(change_number)),
-    )
+    statement = upsert_into("notes", ("kind", "subject"), "at", "body")
+    database.execute(statement, (_KIND, server_id, time.time(), str(change_number)))
+
+
+def server_ids(database: SqlConnection) -> set[str]:
+    """Return the servers that have a watermark."""
+    rows = database.execute("SELECT subject FROM notes WHERE kind=?", (_KIND,)).fetchall()
+    return {server_id for (server_id,) in rows}
 
 
 def below(database: SqlConnection, change_number: int) -> dict[str, int]:

@@ -18,6 +18,7 @@ or has merged. After a race or a crash there are several for a moment, and each 
 
 from __future__ import annotations
 
+import json
 import logging
 import time
 from typing import TYPE_CHECKING
@@ -56,6 +57,10 @@ class Testimony(msgspec.Struct, frozen=True):
     """The time of the last rule entry for each topic."""
     revoked: list[str] = []
     """The IDs of tokens."""
+    followed: list[str] = []
+    """The followed indexes and snapshots, without their gateways, which may have passwords."""
+    pins: dict[str, float] = {}
+    """When each pin, by its CID and name, was last made or withdrawn."""
 
 
 class Witness:
@@ -192,12 +197,16 @@ def testimony_of(database: SqlConnection, at: float) -> Testimony:
     made_public = f"SELECT subject, max(at) FROM owner_log WHERE step IN ({steps}) GROUP BY subject"
     rules = rows("SELECT topic, max(at) FROM rulings GROUP BY topic")
     revoked = rows("SELECT subject FROM owner_log WHERE step=?", Step.REVOKE)
+    followed = rows("SELECT value FROM team_settings WHERE name='followed_indexes'")
+    pins = rows("SELECT cid, name, at FROM team_pins")
     return Testimony(
         issued_at=at,
         routes=routes | {page: TEAM for (page,) in pages if page == project_of(page)},
         made_public={name: float(at) for name, at in rows(made_public, *MAKING_PUBLIC)},
         rules={topic: float(at) for topic, at in rules},
         revoked=[token_id for (token_id,) in revoked],
+        followed=[x.partition("@")[0] for (value,) in followed for x in json.loads(value)],
+        pins={f"{cid} ({name})": float(at) for cid, name, at in pins},
     )
 
 
@@ -260,6 +269,13 @@ def _record_loss(
         if at > own.rules.get(topic, 0.0):
             subject = topic.partition(" False ")[2]
             lost_changes.note(database, f"the rule about {subject} of {moment(at)}")
+    for index in set(testimony.followed) - set(own.followed):
+        lost_changes.note(database, f"using the snapshot or index {index}")
+    for pin, at in testimony.pins.items():
+        if at > own.pins.get(pin, 0.0):
+            lost_changes.note(
+                database, f"the change of the pin {pin.partition(' ')[0]} of {moment(at)}"
+            )
     names = dict(database.execute("SELECT id, name FROM tokens").fetchall())
     for token_id in names.keys() & testimony.revoked:
         lost_changes.note(database, f"revoking the token {names[token_id]} ({token_id})")

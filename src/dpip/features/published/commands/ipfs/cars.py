@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base import output
+from dpip.cli import team_pins
 from dpip.features.published import ipfs_content, kubo
 from dpip.features.published.commands.ipfs.output import (
     action,
@@ -17,6 +18,7 @@ from dpip.features.published.commands.ipfs.output import (
 )
 from dpip.features.published.following import reading
 from dpip.ipfs import car, unixfs
+from dpip.ipfs.disk import ContentPin
 
 if TYPE_CHECKING:
     import argparse
@@ -45,6 +47,7 @@ def import_(args: argparse.Namespace) -> None:
                 store.put(reader)
             for root in filter(store.has, reader.roots):
                 store.archives.pins.add(root)
+                team_pins.share(home_settings().home, [ContentPin(root, "")])
             roots = [str(root) for root in reader.roots]
             print_value(args, {"Roots": roots}, "\n".join(roots))
     kubo.update_daemon(home_settings(), "imported into this node")

@@ -1,4 +1,12 @@
-"""Whether a node is ready, and why not.
+"""The one list of a node's known problems, from which its status and its readiness follow.
+
+`dpip status`, `dpip doctor`, the web page, `/readyz` and the metric `dpip_problem` all show this
+list, so "ok" means that it is empty. A problem gets here in one of three ways:
+
+- A part of the node has a record of its own health, such as upstream or the database, and a method
+  below reads that.
+- It is recorded in `state.db`, because a command may have found it (`store/checks/problems.py`).
+- Whoever runs into it calls `KnownProblems.note`, and again with None when the same step succeeds.
 
 Without its database or its bucket, a running node is "degraded" but ready. All servers of a team
 lose those at the same moment, and a load balancer would then be left with none. So is one that
@@ -14,29 +22,32 @@ import os
 import shutil
 import tempfile
 import time
-from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import without_urls
 from dpip.base.units import format_duration
 from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
 from dpip.node.forgotten_database import ForgottenDatabase
 from dpip.store.archives.uploads import ObjectStoreUnavailable
+from dpip.store.checks.problems import DAMAGE, Problem, problems_of_home, status_of
 from dpip.store.state.postgres.model import DatabaseIncomplete
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
     from pathlib import Path
 
     from dpip.node.index import Index
+    from dpip.node.losses import LossWatch
     from dpip.node.supervisor import Supervisor
     from dpip.settings import Settings
     from dpip.store.stores import Stores
 
 log = logging.getLogger(__name__)
-PARTS = ("background", "bucket", "database", "disk", "routes", "store", "upstream")
+PARTS = (
+    "background", "bucket", "database", "disk", "pins", "restored", "routes", "rules", "store",
+    "upstream", *DAMAGE,
+)  # fmt: skip
+"""The values of `Problem.part`."""
 CHECK_INTERVAL = 5.0
 """Seconds between checks for the log."""
 BUCKET_INTERVAL = 3.0
@@ -49,46 +60,20 @@ NEARLY_FULL = 256 * 2**20
 """Free bytes below which a disk is nearly full; for a small disk, a tenth of its size."""
 
 
-@dataclass(frozen=True, slots=True)
-class Problem:
-    """Why a node is not ready, or with `is_degraded` limited. `part` is one of `PARTS`.
-
-    Everybody may see `message` and `hint`, only the owner `detail`. `tasks` are failing background
-    tasks.
-    """
-
-    part: str
-    message: str
-    hint: str
-    detail: str = ""
-    tasks: tuple[str, ...] = ()
-    is_degraded: bool = False
-
-    def as_dict(self, *, detailed: bool) -> dict[str, Any]:
-        """Return the JSON form."""
-        # The hint may be that of any error.
-        hint = self.hint if detailed else without_urls(self.hint)
-        fields: dict[str, Any] = {"part": self.part, "message": self.message, "hint": hint}
-        if self.tasks:
-            fields["tasks"] = list(self.tasks)
-        if self.detail and detailed:
-            fields["detail"] = self.detail
-        return fields
-
-
-def status_of(problems: Sequence[Problem]) -> str:
-    """Return "ok", "degraded" or "not-ready"."""
-    if not problems:
-        return "ok"
-    return "degraded" if all(problem.is_degraded for problem in problems) else "not-ready"
-
-
-class Readiness:
-    """Checks whether a node is ready. Only the bucket needs a background task for that."""
+class KnownProblems:
+    """The problems of a node. Only the bucket needs a background task of its own to find them."""
 
     def __init__(
-        self, settings: Settings, stored: Stores, index: Index, supervisor: Supervisor
+        self,
+        settings: Settings,
+        stored: Stores,
+        index: Index,
+        supervisor: Supervisor,
+        losses: LossWatch,
     ) -> None:
+        self._stored = stored
+        self._losses = losses
+        self._noted: dict[str, Problem] = {}
         self._settings = settings
         self._team_database = stored.state.database
         self.forgotten_database = ForgottenDatabase(settings)
@@ -101,15 +86,31 @@ class Readiness:
         self._disk: Problem | None = None
         self._disk_at = -inf
 
+    def note(self, step: str, problem: Problem | None) -> None:
+        """Note the outcome of a step, which any text identifies; None stands for success."""
+        if problem is None:
+            self._noted.pop(step, None)
+        else:
+            self._noted[step] = problem
+
+    @property
+    def is_bucket_down(self) -> bool:
+        """Whether the last `check_bucket` has failed."""
+        return self._bucket is not None
+
+    def has_failed(self, step: str) -> bool:
+        """Return whether the last outcome of a step was a problem."""
+        return step in self._noted
+
     async def describe(self, *, detailed: bool, part: str = "") -> dict[str, Any]:
         """Return the JSON of `/readyz`, for all parts or one; `detailed` is for the owner."""
-        problems = [one for one in await asyncio.to_thread(self.problems) if part in {"", one.part}]
+        problems = [one for one in await asyncio.to_thread(self.current) if part in {"", one.part}]
         description: dict[str, Any] = {"status": status_of(problems)}
         if problems:
             description["problems"] = [problem.as_dict(detailed=detailed) for problem in problems]
         return description
 
-    def problems(self, disk_age: float = DISK_AGE) -> tuple[Problem, ...]:
+    def current(self, disk_age: float = DISK_AGE) -> tuple[Problem, ...]:
         """Return the current problems.
 
         The disk is checked if the last check is older than `disk_age` seconds. That may block, so
@@ -118,6 +119,8 @@ class Readiness:
         if time.monotonic() - self._disk_at > disk_age:
             self._disk, self._disk_at = disk_problem(self._settings.home), time.monotonic()
         problems = (
+            *problems_of_home(self._stored.home, self._stored.state, self._losses.state_damage),
+            *list(self._noted.values()),
             self._database(),
             self._bucket,
             self._marker(),
@@ -131,7 +134,7 @@ class Readiness:
 
     async def log_changes(self) -> None:
         """Log new problems since the last call, and when all are solved."""
-        before, now = self._logged, await asyncio.to_thread(self.problems, DISK_INTERVAL)
+        before, now = self._logged, await asyncio.to_thread(self.current, DISK_INTERVAL)
         self._logged = now
         parts = {problem.part for problem in before}
         for problem in now:

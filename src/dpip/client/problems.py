@@ -1,0 +1,52 @@
+"""The known problems of a home, for `dpip status` and `dpip doctor`."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.errors import DpipError
+from dpip.client import control
+from dpip.home import Home
+from dpip.store.archives.content_store import open_uploads, opened
+from dpip.store.checks import damage
+from dpip.store.checks.home_check import current_losses
+from dpip.store.checks.problems import problems_of_home, status_of
+from dpip.store.databases import Databases
+from dpip.store.state import findings
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+def known_problems(home: Path, node_url: str | None) -> dict[str, Any]:
+    """Make a quick check of a home; return its `status`, `problems` and `lost_uploads` as JSON.
+
+    With `node_url`, the node does that. It knows more, and may have settings and credentials for a
+    bucket that this command lacks. Raises NotRunning and the errors of `State`.
+    """
+    if node_url is None:
+        return _without_node(home)
+    lost = []
+    # An outdated node may not know this query.
+    with contextlib.suppress(DpipError):
+        lost = control.admin(home).get("losses")["uploads"]
+    return {"lost_uploads": lost, **control.readiness(home, node_url)}
+
+
+def _without_node(home: Path) -> dict[str, Any]:
+    if not Home(home).has_state():
+        return {"status": "ok", "lost_uploads": []}
+    with Databases(home) as databases:
+        state = databases.state
+        losses = current_losses(state, open_uploads(home))
+        if not losses.state and findings.recorded(state):
+            with contextlib.suppress(DpipError, OSError), opened(home) as archives:
+                damage.forget_mended(databases, archives)
+        problems = problems_of_home(databases.home, state, losses.state)
+    return {
+        "status": status_of(problems),
+        "problems": [problem.as_dict(detailed=True) for problem in problems],
+        "lost_uploads": list(map(asdict, losses.uploads)),
+    }

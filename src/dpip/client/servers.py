@@ -1,0 +1,56 @@
+"""What a command says on a team with several servers, if its effect is not the same on all."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.base.errors import DpipError
+from dpip.ipc.admin import Admin
+from dpip.store.state.postgres.servers import ListedServer
+from dpip.store.state.roles import Role, role_of
+from dpip.store.state.state import State
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+def listed_servers(home: Path) -> list[ListedServer]:
+    """Return the servers of a home's team. Raises the errors of `Admin` and of `State`."""
+    # The node is preferred, because this command may lack the password of the database.
+    if (admin := Admin.find(home)) is not None:
+        return msgspec.convert(admin.get("servers"), list[ListedServer])
+    with contextlib.closing(State(home)) as state:
+        return state.listed_servers()
+
+
+def warn_of_missed_servers(home: Path) -> None:
+    """Name the servers on which a change that has just been made does not apply yet."""
+    if role_of(home) is not Role.SERVER:
+        return
+    try:
+        missed = [server for server in listed_servers(home) if server.has_missed_changes]
+    except DpipError as error:
+        sys.stderr.write(f"warning: cannot tell if all servers have this change: {error.message}\n")
+        return
+    for server in missed:
+        sys.stderr.write(
+            f"warning: the server {server.name} has missed this change; its rules are"
+            f" {server.age} old\n"
+        )
+    if missed:
+        sys.stderr.write(
+            "hint: if it is running, reconnect it to the database or stop it. If it is gone, run"
+            f" `dpip team forget {missed[0].name}`\n"
+        )
+
+
+def note_only_here(home: Path, what: str) -> None:
+    """Say that something, such as "a mirror", stays with this one of several servers."""
+    if role_of(home) is Role.SERVER:
+        sys.stderr.write(
+            f"note: {what} belongs to this server alone, and is lost with its data directory\n"
+        )

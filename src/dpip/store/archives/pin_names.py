@@ -1,0 +1,15 @@
+"""The names of the pins that dpip makes for indexes. Users choose all others."""
+
+from dpip.ipfs.disk import PARTIAL, PIN
+
+WHOLE = "kept "
+"""Prefix of the name of the pin of a whole followed index."""
+IMPORTED = "imported "
+"""The same for an index from a file, which stays for as long as it is followed."""
+PUBLISHED = "index "
+"""The same for an index that the home publishes."""
+
+
+def is_of_one_home(name: str) -> bool:
+    """Return whether a home makes pins of this name by itself, so that no other needs them."""
+    return name == PIN or name.startswith((PARTIAL, WHOLE, PUBLISHED))

@@ -1,0 +1,110 @@
+"""The servers of a team, as each has last described itself in the database.
+
+A server renews its description with its watermark (`watermarks.py`), every few seconds, and removes
+both when it stops. A writer that gives up on a server removes only the watermark. So a server that
+is listed without one has missed a change: it has crashed, or is cut off and uses outdated rules.
+The database cannot tell which, so commands name it until it is back, or has been forgotten.
+
+Each is a row of the table `notes`. All functions raise the errors of psycopg.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.base.units import format_duration
+from dpip.store.state.postgres import watermarks
+from dpip.store.state.sql import on_conflict_update
+
+if TYPE_CHECKING:
+    from dpip.store.state.sql import SqlConnection
+
+HEARTBEAT_INTERVAL = 2.0
+"""Seconds after which a server describes itself again, even if nothing has changed."""
+MAX_AGE = 86400.0
+"""Seconds after which a server that is silent counts as gone."""
+_KIND = "server"
+_NOW = "extract(epoch FROM now())::float8"
+"""By the clock of the database, because those of the servers may differ."""
+
+
+class ListedServer(msgspec.Struct, frozen=True):
+    """A server of the team."""
+
+    name: str
+    """The name of its machine, and its port once it listens."""
+    home: str
+    version: str
+    pins_until: int = 0
+    """The number of the change up to which it has fetched the team's pins, or has tried to."""
+    pins_failure: str = ""
+    """Why it lacks some of them."""
+    id: str = ""
+    """Of its process."""
+    seen_at: float = 0.0
+    """When it last had all changes, in seconds since the epoch."""
+    has_missed_changes: bool = False
+
+    @property
+    def is_answering(self) -> bool:
+        """Whether it has all changes, and has said so lately."""
+        return not self.has_missed_changes and time.time() - self.seen_at < 5 * HEARTBEAT_INTERVAL
+
+    @property
+    def age(self) -> str:
+        """The age of its rules, in words."""
+        return format_duration(max(0.0, time.time() - self.seen_at))
+
+    @property
+    def state(self) -> str:
+        """Whether its rules are those of the team, in words."""
+        if self.has_missed_changes:
+            return "outdated"
+        return "current" if self.is_answering else "not answering"
+
+
+def write(database: SqlConnection, server: ListedServer) -> None:
+    """Record that a server has all changes now."""
+    database.execute(
+        f"INSERT INTO notes (kind, subject, at, body) VALUES (?, ?, {_NOW}, ?)"
+        + on_conflict_update(("kind", "subject"), ("at", "body")),
+        (_KIND, server.id, msgspec.json.encode(server).decode()),
+    )
+
+
+def read(database: SqlConnection) -> list[ListedServer]:
+    """Return the servers, sorted by name."""
+    query = f"SELECT {_NOW} - at, body FROM notes WHERE kind=? AND at>{_NOW} - ?"
+    rows = database.execute(query, (_KIND, MAX_AGE)).fetchall()
+    awaited = watermarks.server_ids(database)
+    listed = []
+    for age, body in rows:
+        at = time.time() - age
+        server = msgspec.json.decode(body, type=ListedServer)
+        has_missed = server.id not in awaited
+        listed.append(msgspec.structs.replace(server, seen_at=at, has_missed_changes=has_missed))
+    return sorted(listed, key=lambda server: server.name)
+
+
+def remove(database: SqlConnection, server_id: str) -> None:
+    """Take a server off the list."""
+    database.execute("DELETE FROM notes WHERE kind=? AND subject=?", (_KIND, server_id))
+
+
+def remove_earlier_runs(database: SqlConnection, server: ListedServer) -> None:
+    """Take off the list the processes that a new one replaces, and those that are long gone."""
+    database.execute(f"DELETE FROM notes WHERE kind=? AND at<{_NOW} - ?", (_KIND, MAX_AGE))
+    machine = server.name.partition(":")[0]
+    for other in read(database):
+        has_same_home = other.home == server.home and other.name.partition(":")[0] == machine
+        has_same_port = other.name == server.name != machine
+        if other.id != server.id and (has_same_home or has_same_port):
+            remove(database, other.id)
+
+
+def remove_all(database: SqlConnection) -> None:
+    """Delete the list that was copied from another database."""
+    database.execute("DELETE FROM notes WHERE kind=?", (_KIND,))
