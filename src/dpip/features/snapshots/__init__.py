@@ -1,6 +1,6 @@
 """Snapshots: the packages of a project in one file, for a machine without a network.
 
-`commands.py` lets `features/prefetch/` fetch what the projects need, and `snapshot.py` writes that
+`creating.py` lets `features/prefetch/` fetch what the projects need, and `snapshot.py` writes that
 as a published index in a CAR file. On the other machine, `importing.py` verifies and stores it, and
 `checks.py` says what is in it.
 

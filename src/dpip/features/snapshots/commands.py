@@ -13,31 +13,22 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import sys
 from collections import Counter
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base import output
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.git_sources import is_repository_archive
 from dpip.base.units import counted, format_size
 from dpip.cache.files.restricted_files import PrivateFiles
-from dpip.cache.sharing import UpstreamSharing
 from dpip.cli.arguments import add_json, add_targets
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client import changes
-from dpip.features.prefetch import platforms, projects
-from dpip.features.prefetch.excluded import task_without
-from dpip.features.prefetch.fetch import prefetch
-from dpip.features.prefetch.project_tools import tool_of
-from dpip.features.prefetch.stored_packages import project_for_hash
 from dpip.features.private.changes import add_upload
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content, kubo
@@ -49,52 +40,43 @@ from dpip.features.snapshots.checks import (
     check_private_names,
     compare_with_index,
 )
+from dpip.features.snapshots.common import (
+    PrivateInSnapshot,
+    coverage_of,
+    format_cids,
+    is_file,
+    mention_repositories,
+    named_snapshot,
+    names_of,
+    print_coverage,
+    shortened,
+    summary_of,
+)
+from dpip.features.snapshots.creating import create_snapshot
 from dpip.features.snapshots.importing import (
     BadSnapshot,
     files_of,
-    root_of,
     store_index,
     verified,
 )
-from dpip.features.snapshots.snapshot import PIN, SnapshotFile, blocks_of, make_snapshot, write_car
-from dpip.home import check_format, prepare
+from dpip.features.snapshots.snapshot import PIN, SnapshotFile
+from dpip.home import check_format
 from dpip.ipfs import CID
-from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.names import normalize
-from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of, uploads_of
+from dpip.simple.routing import TEAM, uploads_of
 from dpip.simple.upload import FileExists
 from dpip.store.archives.content_store import NotInStore, opened, with_file_errors
-from dpip.store.catalog.digest_paths import DigestPath
-from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterator, Sequence
 
-    from dpip.features.prefetch.projects import InstallTask
     from dpip.features.snapshots.importing import VerifiedFile, VerifiedIndex
     from dpip.ipfs import Blockstore
     from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
-    from dpip.simple.routing import Routes
-    from dpip.store.catalog.file_records import FileRecord
-
-MAX_NAMED = 10
-"""Number of packages or problems that an error names."""
-
-
-class IncompleteSnapshot(DpipError):
-    """A snapshot was not made, because a package that the project needs is not available."""
-
-    slug = "incomplete-snapshot"
-
-
-class PrivateInSnapshot(UsageError):
-    """A snapshot has private packages, and `--include-private` is not given."""
-
-    slug = "private-in-snapshot"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -165,222 +147,20 @@ def run(args: argparse.Namespace) -> int:
     return 0
 
 
-# Making a snapshot
-
-
-def _create(config: Settings, args: argparse.Namespace) -> None:
-    prepare(config.home)
-    if args.output is None and (args.since or args.include_private):
-        option = "--since" if args.since else "--include-private"
-        raise UsageError(f"{option} is only for a file", hint="add -o FILE.car")
-    known: set[bytes] = set()
-    if args.output is not None:
-        output.check(args.output)
-    if args.since:
-        earlier = CID.parse(_named(args.since).root)
-        if _is_file(args.since) and args.output.exists() and args.output.samefile(args.since):
-            raise UsageError(
-                f"-o would overwrite {args.since}, without which the new file cannot be imported",
-                hint="write to another file, or leave out --since",
-            )
-        with opened(config.home) as archives:
-            known = blocks_of(ArchiveBlockstore(archives), earlier)
-    tasks = projects.read(args.places, args.python, args.platform, all_versions=True)
-    public, private = _needed_files(config, tasks, args)
-    _mention_repositories([*public, *private])
-    if is_restricted := UpstreamSharing(config).is_restricted():
-        sys.stderr.write(
-            "warning: upstream needs credentials, but a node that imports this snapshot shares it\n"
-            "hint: run `dpip config set share_upstream off` there first\n"
-        )
-    with opened(config.home) as archives:
-        with Progress("hashing", unit="B", quiet=args.quiet) as progress:
-            snapshot = make_snapshot(archives, public, private, progress.show)
-        written = None
-        if args.output is not None:
-            with (
-                Progress("writing", unit="B", quiet=args.quiet) as progress,
-                with_file_errors(),
-                output.OutputFile(args.output, private=bool(private) or is_restricted) as file,
-            ):
-                written = write_car(snapshot, file, known, progress.show)
-    kubo.update_daemon(config, f"the snapshot {snapshot.root} is stored on this node")
-    summary = f"Made a snapshot of {_summary([*public, *private])}"
-    summary += f", {len(private)} private" if private else ""
-    if written is not None:
-        summary += f"; wrote {format_size(written)} to {args.output}"
-    elif not args.serve:
-        summary += "; it is on this node only, -o FILE.car writes it to a file"
-    made_for = sorted(
-        {
-            f"Python {task.python} on {platforms.platform_name(platforms.system_of(task.target))}"
-            for task in tasks
-        }
-    )
-    covers = _coverage([*public, *private])
-    if not args.quiet:
-        sys.stderr.write(f"{summary}\nIt is made for {', '.join(made_for)}\n")
-        _print_coverage(covers)
-    answer = {
-        "root": str(snapshot.root),
-        "private_root": snapshot.private_root and str(snapshot.private_root),
-        "files": [file.filename for file in (*public, *private)],
-        "bytes": sum(file.size for file in (*public, *private)),
-        "written": written,
-        "made_for": made_for,
-        "covers": covers,
-    }
-    following.serve(config, args.serve, f"dpip snapshot use {snapshot.root}")
-    if args.output is None:
-        print_result(answer, str(snapshot.root), as_json=args.json)
-    else:
-        # The file may be standard output.
-        cids = _cids(snapshot.root, snapshot.private_root)
-        output.report(args.output, json.dumps(answer) if args.json else cids)
-
-
-def _needed_files(
-    config: Settings, tasks: list[InstallTask], args: argparse.Namespace
-) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
-    """Store all files that the projects need; return the public and the private ones."""
-    if not tasks:
-        raise UsageError(
-            f"no requirements found in {', '.join(str(each.absolute()) for each in args.places)}",
-            hint="name a lock file, a requirements file, or the folder of a project",
-        )
-    if args.exclude:
-        tasks = [task_without(task, args.exclude) for task in tasks]
-        sys.stderr.write(f"warning: left out of the snapshot: {', '.join(args.exclude)}\n")
-    records = _fetch(config, tasks, quiet=args.quiet)
-    with opened(config.home) as archives, Databases(config.home) as databases:
-        has_cutoff = any(task.needs.has_cutoff for task in tasks)
-        files = _stored_files(databases, records, with_times=has_cutoff)
-        public, private = _by_audience(
-            files, databases.routes(), PrivateFiles.of(databases, archives)
-        )
-    if private and not args.include_private:
-        raise PrivateInSnapshot(
-            f"the project needs packages that are private, by URL or from another index:"
-            f" {_names(private)}",
-            hint="to write them into a file, add -o FILE.car --include-private",
-        )
-    if not args.quiet:
-        _mention_other_hosts(tasks, records)
-    return public, private
-
-
-def _mention_other_hosts(tasks: list[InstallTask], records: list[FileRecord]) -> None:
-    """Say what a tool would request from other hosts than the server of the closed network."""
-    # Lock files name PyPI even if upstream is a mirror, and a server answers for both.
-    elsewhere = {
-        record.project or record.filename
-        for record in records
-        if record.index_url != OWN_INDEX
-        and DigestPath.of(record.url) is None
-        and not is_repository_archive(record.project, record.filename)
-    }
-    if elsewhere:
-        sys.stderr.write(
-            "note: use `dpip install` or `dpip run` for packages from URLs and other indexes; a"
-            " client without dpip may not get them:"
-            f" {printable(', '.join(_shortened(sorted(elsewhere))))}\n"
-        )
-    for tool in dict.fromkeys(tool_of(task.project.path) for task in tasks):
-        if tool.needs_mirror_plugin:
-            needed = "`dpip run`, or a mirror plugin,"
-            sys.stderr.write(f"note: {tool.name} needs {needed} to use a snapshot\n")
-
-
-def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[FileRecord]:
-    """Let the node download what is missing; return all files. Raises IncompleteSnapshot."""
-    fetched = prefetch(tasks, config, quiet=quiet)
-    if problems := _listed(tasks, [plan.problems for plan in fetched.plans]):
-        raise IncompleteSnapshot(
-            f"the snapshot would be incomplete:{problems}",
-            hint="see `dpip doctor`"
-            if fetched.not_stored
-            else "--exclude NAME makes the snapshot without that package",
-        )
-    if doubts := _listed(tasks, [plan.doubts for plan in fetched.plans]):
-        sys.stderr.write(f"warning: an install may need more than the snapshot has:{doubts}\n")
-    return fetched.needed
-
-
-def _listed(tasks: list[InstallTask], reasons: list[list[str]]) -> str:
-    """Return the reasons of all tasks, each on a new, indented line."""
-    lines = dict.fromkeys(
-        printable(f"{task.project}: {each}")
-        for task, task_reasons in zip(tasks, reasons, strict=True)
-        for each in task_reasons
-    )
-    return "".join(f"\n  {line}" for line in _shortened([*lines]))
-
-
-def _stored_files(
-    databases: Databases, records: Iterable[FileRecord], *, with_times: bool
-) -> list[SnapshotFile]:
-    """Return the files for a snapshot, sorted. Raises IncompleteSnapshot."""
-    by_name: dict[str, set[SnapshotFile]] = {}
-    for record in records:
-        stored = databases.catalog.archive(record.sha256 or "")
-        if stored is None:
-            raise IncompleteSnapshot(f"{record.filename} was removed from the store meanwhile")
-        uploaded = _upload_time(databases, record) if with_times else None
-        project = project_of(record.project)
-        file = SnapshotFile(project, record.filename, stored.sha256, stored.size, uploaded)
-        by_name.setdefault(file.filename, set()).add(file)
-    files: set[SnapshotFile] = set()
-    for filename, same in by_name.items():
-        if len(same) > 1:
-            sys.stderr.write(
-                f"warning: {len(same)} different files are named {printable(filename)};"
-                " only a lock file with their hashes finds them in the snapshot\n"
-            )
-        files.update(same if len(same) == 1 else map(_named_by_hash, same))
-    return sorted(files)
-
-
-def _named_by_hash(file: SnapshotFile) -> SnapshotFile:
-    """Return a file under a project of its own. On a page, it would be taken for its namesake."""
-    project = project_for_hash(file.sha256)
-    return replace(file, project=project, filename=f"{project.replace('-', '_')}-0.zip")
-
-
-def _upload_time(databases: Databases, record: FileRecord) -> str | None:
-    page = databases.catalog.for_index(record.index_url).project(record.project)
-    listed = page.files if page else ()
-    return next((file.upload_time for file in listed if file.filename == record.filename), None)
-
-
-def _by_audience(
-    files: Sequence[SnapshotFile], routes: Routes, private_files: PrivateFiles
-) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
-    """Return the public and the private files. One private file makes its project private."""
-    private = {
-        file.project
-        for file in files
-        if private_files.is_private(file.sha256) or routes.source_of(file.project) != DEFAULT_SOURCE
-    }
-    return (
-        [file for file in files if file.project not in private],
-        [file for file in files if file.project in private],
-    )
-
-
 # Using a snapshot
 
 
 def _use(config: Settings, args: argparse.Namespace) -> None:
     imported: list[SnapshotFile] = []
     private_root = None
-    if _is_file(args.snapshot):
+    if is_file(args.snapshot):
         index = _import(config, Path(args.snapshot), args)
         wanted = Subscription("", root=str(index.root))
         private_root = index.private_root
         public = [each.file for each in index.public]
         imported = [*public, *(each.file for each in index.private)]
     else:
-        wanted = _named(args.snapshot)
+        wanted = named_snapshot(args.snapshot)
         public = _files_if_readable(config, args.snapshot, wanted.root)
     comparison = _compare(config, public, quiet=args.quiet)
     order = map(Subscription.parse, following.follow(config, wanted, args))
@@ -399,7 +179,7 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
     }
     if comparison.not_on_index:
         answer["not_on_index"] = comparison.not_on_index
-    print_result(answer, _cids(wanted.root, private_root), as_json=args.json)
+    print_result(answer, format_cids(wanted.root, private_root), as_json=args.json)
 
 
 def _files_if_readable(config: Settings, address: str, root: str) -> list[SnapshotFile]:
@@ -467,7 +247,7 @@ def _import(config: Settings, path: Path, args: argparse.Namespace) -> VerifiedI
         store_index(archives, databases.catalog, index, storing.show)
     files = [each.file for each in (*index.public, *index.private)]
     if not args.quiet:
-        sys.stderr.write(f"Imported {_summary(files)}\n")
+        sys.stderr.write(f"Imported {summary_of(files)}\n")
     return index
 
 
@@ -477,7 +257,7 @@ def _check_private(
     """Raise unless the private files can become private packages of this home."""
     if private and not is_wanted:
         raise PrivateInSnapshot(
-            f"{path} has private packages: {_names(each.file for each in private)}",
+            f"{path} has private packages: {names_of(each.file for each in private)}",
             hint="add --include-private; these names will then never come from another index",
         )
     if len({release_key(each.file.filename) for each in private}) < len(private):
@@ -491,7 +271,7 @@ def _check_private(
     ]
     if of_team:
         raise UsageError(
-            f"{path} has packages that come only from the team server: {_names(of_team)}",
+            f"{path} has packages that come only from the team server: {names_of(of_team)}",
             hint="import it on a node that is not a member of the team",
         )
     try:
@@ -523,7 +303,7 @@ def _check_new_uploads(
 
 
 def _remove(config: Settings, args: argparse.Namespace) -> None:
-    gone = _named(args.snapshot)
+    gone = named_snapshot(args.snapshot)
     was_used = any(map(gone.is_same, following.followed(config)))
     if was_used:
         following.unfollow(config, gone)
@@ -553,7 +333,7 @@ def _mention_private(config: Settings) -> None:
         sys.stderr.write(
             "note: files that differ only in their private packages are one snapshot, so this has"
             " removed the public packages of all of them\n"
-            f"note: the private packages of all snapshots stay: {', '.join(_shortened(left))}\n"
+            f"note: the private packages of all snapshots stay: {', '.join(shortened(left))}\n"
             "hint: remove one with `dpip private delete FILE`\n"
         )
 
@@ -564,7 +344,7 @@ def _mention_private(config: Settings) -> None:
 def _show(config: Settings, args: argparse.Namespace) -> None:
     private: list[SnapshotFile] = []
     private_root = None
-    if _is_file(args.snapshot):
+    if is_file(args.snapshot):
         with (
             opened(config.home) as archives,
             Databases(config.home) as databases,
@@ -573,7 +353,7 @@ def _show(config: Settings, args: argparse.Namespace) -> None:
             root, public = str(index.root), [each.file for each in index.public]
             private_root, private = index.private_root, [each.file for each in index.private]
     else:
-        root = _named(args.snapshot).root
+        root = named_snapshot(args.snapshot).root
         with reading.opened(config, args.snapshot) as blocks:
             public = _files_in(blocks, root)
     files = [
@@ -582,10 +362,10 @@ def _show(config: Settings, args: argparse.Namespace) -> None:
         for group, is_private in ((public, False), (private, True))
         for file in sorted(group)
     ]
-    _mention_repositories([*public, *private])
+    mention_repositories([*public, *private])
     rows = [(_shown_name(x), format_size(x["size"]), "private" * x["private"]) for x in files]
     table = Table(("file", "size", ""), rows)
-    covers = _coverage([*public, *private])
+    covers = coverage_of([*public, *private])
     answer = {
         "root": root,
         "private_root": private_root and str(private_root),
@@ -596,20 +376,10 @@ def _show(config: Settings, args: argparse.Namespace) -> None:
     }
     print_result(answer, *table.lines(), as_json=args.json, table=table)
     if not args.quiet:
-        sys.stderr.write(f"The snapshot {root} has {_summary([*public, *private])}\n")
-        _print_coverage(covers)
+        sys.stderr.write(f"The snapshot {root} has {summary_of([*public, *private])}\n")
+        print_coverage(covers)
         if private_root is not None:
             sys.stderr.write(f"Its private packages have the CID {private_root}\n")
-
-
-def _mention_repositories(files: Iterable[SnapshotFile]) -> None:
-    """Say who can install the git dependencies in a snapshot, before it is carried anywhere."""
-    stored = {x.project for x in files if is_repository_archive(x.project, x.filename)}
-    if names := sorted({each.removeprefix("git-").rpartition("-")[0] for each in stored}):
-        sys.stderr.write(
-            "note: git dependencies install only with `dpip install` or `dpip run`, and git 2.31"
-            f" or later; a client without dpip cannot get them: {', '.join(_shortened(names))}\n"
-        )
 
 
 def _shown_name(file: dict[str, Any]) -> str:
@@ -634,7 +404,7 @@ def _list(config: Settings, args: argparse.Namespace) -> None:
                 "made_here": root in made,
             }
             state = ", ".join(key.replace("_", " ") for key, is_so in facts.items() if is_so)
-            rows.append((root, state, "not all stored" if files is None else _summary(files)))
+            rows.append((root, state, "not all stored" if files is None else summary_of(files)))
             size = None if files is None else sum(file.size for file in files)
             count = None if files is None else len(files)
             answer.append({"root": root, **facts, "file_count": count, "bytes": size})
@@ -655,66 +425,4 @@ def _files_in(blocks: Blockstore, root: str) -> list[SnapshotFile]:
         ) from None
 
 
-# Names and texts
-
-
-def _is_file(snapshot: str) -> bool:
-    """Return whether an argument names a file, even one that is missing, and no CID.
-
-    Raises UsageError for a pipe or a device: a snapshot is not read in order.
-    """
-    path = Path(snapshot)
-    if path.exists() and not (path.is_file() or path.is_dir()):
-        raise UsageError(
-            f"{snapshot} is not a regular file", hint="save the snapshot to a file, and name that"
-        )
-    return path.is_file() or (snapshot.endswith(".car") and "@" not in snapshot)
-
-
-def _named(snapshot: str) -> Subscription:
-    """Return the snapshot that an argument names; of a file, only the header is read."""
-    if _is_file(snapshot):
-        if not Path(snapshot).exists():
-            raise UsageError(
-                f"there is no file {snapshot}",
-                hint="give the path of the file, or its CID from `dpip snapshot list`",
-            )
-        with with_file_errors():
-            return Subscription("", root=str(root_of(Path(snapshot))))
-    with contextlib.suppress(UsageError):
-        if (subscription := Subscription.parse(snapshot)).root:
-            return subscription
-    raise UsageError(
-        f"{snapshot[:200]!r} is neither a file nor the CID of a snapshot",
-        hint="see `dpip snapshot list`; an index with a name is followed by `dpip index use`",
-    )
-
-
-def _cids(root: CID | str, private_root: CID | None) -> str:
-    """Return what the user of a file compares with its maker. Only both CIDs cover all of it."""
-    return f"{root}\n{private_root} (private packages)" if private_root else str(root)
-
-
-def _coverage(files: Iterable[SnapshotFile]) -> list[str]:
-    lines = platforms.coverage(file.filename for file in files)
-    return lines or ["any platform on which the project needs the same packages"]
-
-
-def _print_coverage(lines: list[str]) -> None:
-    sys.stderr.writelines(f"It covers {printable(line)}\n" for line in lines)
-
-
-def _summary(files: Sequence[SnapshotFile]) -> str:
-    return f"{counted(len(files), 'file')}, {format_size(sum(file.size for file in files))}"
-
-
-def _names(files: Iterable[SnapshotFile]) -> str:
-    return ", ".join(_shortened(sorted({file.project for file in files})))
-
-
-def _shortened(items: list[str]) -> list[str]:
-    more = [f"and {len(items) - MAX_NAMED} more"] if len(items) > MAX_NAMED else []
-    return [*items[:MAX_NAMED], *more]
-
-
-_ACTIONS = {"create": _create, "show": _show, "use": _use, "list": _list, "remove": _remove}
+_ACTIONS = {"create": create_snapshot, "show": _show, "use": _use, "list": _list, "remove": _remove}

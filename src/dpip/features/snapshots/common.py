@@ -1,0 +1,109 @@
+"""What the commands of `dpip snapshot` share: how they name a snapshot, and describe its files."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import UsageError
+from dpip.base.git_sources import is_repository_archive
+from dpip.base.units import counted, format_size
+from dpip.cli.text import printable
+from dpip.features.prefetch import platforms
+from dpip.features.published.indexes import Subscription
+from dpip.features.snapshots.importing import (
+    root_of,
+)
+from dpip.store.archives.content_store import with_file_errors
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from dpip.features.snapshots.snapshot import SnapshotFile
+    from dpip.ipfs import CID
+
+
+MAX_NAMED = 10
+"""Number of packages or problems that an error names."""
+
+
+class PrivateInSnapshot(UsageError):
+    """A snapshot has private packages, and `--include-private` is not given."""
+
+    slug = "private-in-snapshot"
+
+
+def is_file(snapshot: str) -> bool:
+    """Return whether an argument names a file, even one that is missing, and no CID.
+
+    Raises UsageError for a pipe or a device: a snapshot is not read in order.
+    """
+    path = Path(snapshot)
+    if path.exists() and not (path.is_file() or path.is_dir()):
+        raise UsageError(
+            f"{snapshot} is not a regular file", hint="save the snapshot to a file, and name that"
+        )
+    return path.is_file() or (snapshot.endswith(".car") and "@" not in snapshot)
+
+
+def named_snapshot(snapshot: str) -> Subscription:
+    """Return the snapshot that an argument names; of a file, only the header is read."""
+    if is_file(snapshot):
+        if not Path(snapshot).exists():
+            raise UsageError(
+                f"there is no file {snapshot}",
+                hint="give the path of the file, or its CID from `dpip snapshot list`",
+            )
+        with with_file_errors():
+            return Subscription("", root=str(root_of(Path(snapshot))))
+    with contextlib.suppress(UsageError):
+        if (subscription := Subscription.parse(snapshot)).root:
+            return subscription
+    raise UsageError(
+        f"{snapshot[:200]!r} is neither a file nor the CID of a snapshot",
+        hint="see `dpip snapshot list`; an index with a name is followed by `dpip index use`",
+    )
+
+
+def format_cids(root: CID | str, private_root: CID | None) -> str:
+    """Return what the user of a file compares with its maker. Only both CIDs cover all of it."""
+    return f"{root}\n{private_root} (private packages)" if private_root else str(root)
+
+
+def coverage_of(files: Iterable[SnapshotFile]) -> list[str]:
+    """Return a line for each platform that the files are for."""
+    lines = platforms.coverage(file.filename for file in files)
+    return lines or ["any platform on which the project needs the same packages"]
+
+
+def print_coverage(lines: list[str]) -> None:
+    """Print the result of `coverage_of`."""
+    sys.stderr.writelines(f"It covers {printable(line)}\n" for line in lines)
+
+
+def summary_of(files: Sequence[SnapshotFile]) -> str:
+    """Return the number and size of files, such as "3 files, 1.2 MB"."""
+    return f"{counted(len(files), 'file')}, {format_size(sum(file.size for file in files))}"
+
+
+def names_of(files: Iterable[SnapshotFile]) -> str:
+    """Return the first few projects of files."""
+    return ", ".join(shortened(sorted({file.project for file in files})))
+
+
+def shortened(items: list[str]) -> list[str]:
+    """Return the first few items, and how many more there are."""
+    more = [f"and {len(items) - MAX_NAMED} more"] if len(items) > MAX_NAMED else []
+    return [*items[:MAX_NAMED], *more]
+
+
+def mention_repositories(files: Iterable[SnapshotFile]) -> None:
+    """Say who can install the git dependencies in a snapshot, before it is carried anywhere."""
+    stored = {x.project for x in files if is_repository_archive(x.project, x.filename)}
+    if names := sorted({each.removeprefix("git-").rpartition("-")[0] for each in stored}):
+        sys.stderr.write(
+            "note: git dependencies install only with `dpip install` or `dpip run`, and git 2.31"
+            f" or later; a client without dpip cannot get them: {', '.join(shortened(names))}\n"
+        )
