@@ -28,7 +28,7 @@ PUBLIC_HOSTS = (
     "pypi", "download.pytorch.org/whl", "download-r2.pytorch.org/whl",
     "pypi.nvidia.com=pypi.nvidia.com",
     "github.com/*/*/releases/download", "codeberg.org/*/*/releases/download",
-    "gitlab.com/*/*/-/releases",
+    "gitlab.com/*/*/-/releases", "releases.astral.sh/github/python-build-standalone",
 )  # fmt: skip
 MIN_SECRET_LENGTH = 32
 MAX_PAGE_SIZE = 256 * 2**20

@@ -62,14 +62,14 @@ url = "{index}"
 }
 
 
-def project(tool: str, *dependencies: Dependency) -> dict[str, str]:
+def project(tool: str, *dependencies: Dependency, python: str = "3.11") -> dict[str, str]:
     """Return the files of a project before it is locked."""
     requirements = [each.name + each.specifier for each in dependencies]
     with_index = [each for each in dependencies if each.index_url]
     if tool == "pip":
         options = [f"--extra-index-url {each.index_url}" for each in with_index]
         return {"requirements.txt": "\n".join([*options, *requirements, ""])}
-    text = "[project]\nname = 'room'\nversion = '1'\nrequires-python = '>=3.11'\n"
+    text = f"[project]\nname = 'room'\nversion = '1'\nrequires-python = '>={python}'\n"
     text += f"dependencies = {requirements}\n{_SETTINGS[tool]}"
     text += "".join(
         _INDEX[tool].format(name=each.name, index=each.index_url) for each in with_index

@@ -12,6 +12,7 @@ import io
 import os
 import platform
 import re
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -21,6 +22,7 @@ from dataclasses import dataclass
 from functools import cache, cached_property
 from pathlib import Path
 
+from tests import programs
 from tests.air_gap.forge import Forge
 from tests.air_gap.pytorch import PyTorchIndex
 from tests.parity.indexes import Gate, Index, Sdist, Wheel, public_index
@@ -212,6 +214,24 @@ class World(contextlib.ExitStack):
         self.callback(machine.run, "dpip node stop || true")
         return machine
 
+    def without_dpip(self, name: str, *, has_oldest_pip: bool = False) -> Machine:
+        """Add a closed machine that has only Python 3.9 and its pip, in an active environment."""
+        home = self.folder / name
+        environment = home / "project/.venv"
+        python = programs.require("python-3.9", "python-3.9/bin/python")
+        options = ["--without-pip"] if has_oldest_pip else []
+        subprocess.run([python, "-m", "venv", *options, environment], check=True)
+        if has_oldest_pip:
+            peer = programs.require("oldest-pip", "oldest-pip/lib/python3.9/site-packages")
+            shutil.copytree(peer, environment / "lib/python3.9/site-packages", dirs_exist_ok=True)
+        environ = {
+            "HOME": str(home),
+            "PATH": f"{environment}/bin:{os.defpath}",
+            "VIRTUAL_ENV": str(environment),
+            "PIP_CONFIG_FILE": os.devnull,
+        }
+        return Machine(home, environ)
+
     def connected(self, name: str) -> Machine:
         """Add a machine with the internet, and with the password for the company's index."""
         machine = self.closed(name)
@@ -256,3 +276,10 @@ class World(contextlib.ExitStack):
             {fetch} {url}/uv.sh ~/.bashrc
         """)
         return image
+
+
+def follow_advice(output: str, connected: Machine, closed: Machine) -> None:
+    """Make the snapshot that a failed command has advised, and use it on the closed machine."""
+    [advice] = re.findall("not available offline: .*`(dpip snapshot create .*) FILE`", output)
+    connected.run(f"{advice} ../../advised.car")
+    closed.run("dpip snapshot use ../../advised.car")

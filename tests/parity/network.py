@@ -32,6 +32,7 @@ COMPANY, STORE, LOOPBACK = "packages.company.test", "store.cloud.test", "127.0.0
 TORCH = "download.pytorch.org"
 TORCH_FILES = "download-r2.pytorch.org"
 FORGE = "github.com"
+PYTHONS = "releases.astral.sh"
 
 
 @dataclass(frozen=True)
@@ -99,7 +100,7 @@ class Certificates:
         is_authority, now = key is self._key, dt.datetime.now(dt.UTC)
         names: list[x509.GeneralName] = [x509.IPAddress(ipaddress.ip_address(LOOPBACK))]
         names += map(
-            x509.DNSName, (PUBLIC, PUBLIC_FILES, COMPANY, STORE, TORCH, TORCH_FILES, FORGE)
+            x509.DNSName, (PUBLIC, PUBLIC_FILES, COMPANY, STORE, TORCH, TORCH_FILES, FORGE, PYTHONS)
         )
         builder = x509.CertificateBuilder(
             issuer_name=x509.Name.from_rfc4514_string("CN=authority"),

@@ -132,6 +132,18 @@ def add_targets(add: Callable[..., object]) -> None:
     )
 
 
+def add_with(add: Callable[..., object]) -> None:
+    """Add `--with` with the `add_argument` of a parser."""
+    add(
+        "--with",
+        dest="requirements",
+        metavar="REQUIREMENT",
+        action="append",
+        default=[],
+        help="Add a package and its dependencies, such as a tool; repeatable",
+    )
+
+
 def python_version(text: str) -> str:
     """Read a Python version; 39 means 3.9, as for pip. The type of an argument."""
     digits = text.strip(".")

@@ -270,6 +270,7 @@ class _LocalPackages:
     def _add_wheel(self, path: Path, given: UserRequirement) -> None:
         record = records.from_text(wheel_metadata(path, path.name), path.name)
         self.inputs.excluded.append(record.name)
+        self.inputs.local_wheels.append(record.name)
         for each in record.requires:
             meanings = {
                 algebra.given_extra(algebra.from_text(each.marker), extra)

@@ -24,11 +24,13 @@ import-contracts.toml keeps all others private.
     files                           TOML files that may be missing or invalid
     pip, uv, poetry, pdm, pipenv    for code that exists for one tool, such as a reader of its files
     uv_settings                     the configuration that uv uses
+    uv_pythons                      the names of the archives from which uv installs Python
 
 Each command imports all of this before it starts its tool. So nothing here does any work when it is
 imported, or needs a module that commands do without, such as `dataclasses`.
 """
 
+from dpip.tools.command_packages import named_packages
 from dpip.tools.lookup import (
     TOOLS,
     command_line,
@@ -54,6 +56,7 @@ __all__ = [
     "format_of",
     "is_lock",
     "lock_files_of",
+    "named_packages",
     "option_values",
     "package_tool",
     "tool_of_file",

@@ -9,10 +9,13 @@ from dpip import settings
 from dpip.base.errors import DpipError, NotRunning
 from dpip.client import control
 from dpip.ipc.admin import Admin
+from dpip.tools import named_packages
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
+
+    from dpip.tools import CommandLine
 
 _NOT_STORED = frozenset({"project-not-found", "not-stored"})
 _UNPRINTABLE = re.compile(r"[\x00-\x20\x7f-\x9f\u2028\u2029]+")
@@ -27,10 +30,12 @@ def failure_reason(began: float, *, says_offline: bool = True) -> str:
     return _UNPRINTABLE.sub(" ", next(_reasons(began, says_offline=says_offline), "")).strip()
 
 
-def missing_offline(began: float) -> str:
+def missing_offline(began: float, command: CommandLine) -> str:
     """Return what the command has lacked for want of a network, and how to get it; may be empty."""
+    named, reads_files = "\n".join(named_packages(command.argv)), "1" * command.tool.is_known
     try:
-        line = control.admin(settings.load().home).get("missing", since=began)
+        admin = control.admin(settings.load().home)
+        line = admin.get("missing", since=began, named=named, reads_files=reads_files)
     except DpipError:
         return ""
     return _UNPRINTABLE.sub(" ", line)

@@ -52,7 +52,7 @@ def run_through_node(
             code = start(command, {**os.environ, **marks})
     reason = ""
     if code != 0 and code not in _STOPPED and environ:
-        report.missing = missing_offline(began)
+        report.missing = missing_offline(began, parsed)
         reason = failure_reason(began, says_offline=not report.missing)
         if report.missing_commits:
             from dpip.client.git.redirects import missing_lines  # noqa: PLC0415 - rarely needed

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.units import counted, format_size
-from dpip.cli.arguments import add_json, add_targets
+from dpip.cli.arguments import add_json, add_targets, add_with
 from dpip.cli.output import print_result
 from dpip.cli.text import printable
 from dpip.client import control
@@ -22,6 +22,7 @@ from dpip.features.prefetch import projects, readiness
 from dpip.features.prefetch.fetch import PrefetchResult, prefetch
 from dpip.features.prefetch.project_pythons import Pythons
 from dpip.features.prefetch.readiness import OfflineAnswer, OfflineStatus
+from dpip.features.prefetch.seeds import fetch_seeds
 from dpip.features.prefetch.stored_packages import team_snapshots
 from dpip.features.prefetch.trial_install import Trial, try_install
 from dpip.home import Home
@@ -53,6 +54,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="Folders with projects, or lock and requirements files (default: this folder)",
     )
     add_targets(add)
+    add_with(add)
     mode = parser.add_mutually_exclusive_group().add_argument
     mode("--check", action="store_true", help="Only say what is missing")
     mode(
@@ -72,7 +74,13 @@ def run(args: argparse.Namespace) -> int:
     loaded = settings.load()
     # With a tag, --check answers for that very system.
     all_versions = bool(args.platform) and not args.check
-    tasks = projects.read(args.places, args.python, args.platform, all_versions=all_versions)
+    tasks = projects.read(
+        args.places,
+        args.python,
+        args.platform,
+        all_versions=all_versions,
+        requirements=args.requirements,
+    )
     if not tasks:
         raise UsageError(
             "no lock file, requirements file or pyproject.toml found",
@@ -84,16 +92,17 @@ def run(args: argparse.Namespace) -> int:
             " for this machine only; for all machines, run this there\n"
         )
     fetched = PrefetchResult() if args.check else _fetch(tasks, loaded, args)
-    trials = _build(tasks, loaded, args.command_table, quiet=args.quiet) if args.build else []
+    of_projects = [task for task in tasks if not task.project.requirement]
+    trials = _build(of_projects, loaded, args.command_table, quiet=args.quiet) if args.build else []
     with args.command_table.open_snapshots(loaded) as snapshots:
         answers = _with_reasons(readiness.check(tasks, loaded, snapshots), fetched, trials)
     team_notes: list[str] = []
     if args.check and any(answer.missing for answer in answers) and team_snapshots(loaded):
         answers, team_notes = _with_team(tasks, answers, loaded, args)
-    by_file: dict[Path, Answers] = {}
+    by_file: dict[str, Answers] = {}
     by_folder: dict[Path, Answers] = {}
     for task, answer in zip(tasks, answers, strict=True):
-        by_file.setdefault(task.project.path, []).append((task, answer))
+        by_file.setdefault(str(task.project), []).append((task, answer))
         by_folder.setdefault(task.project.folder, []).append((task, answer))
     size = sum(file.size or 0 for file in fetched.files)
     listed = [_as_json(folder, each) for folder, each in by_folder.items()]
@@ -164,7 +173,7 @@ def _as_json(folder: Path, answers: Answers) -> dict[str, Any]:
     failing = {task.python for task, answer in answers if answer.status is not OfflineStatus.READY}
     return {
         "folder": str(folder),
-        "files": list(dict.fromkeys(task.project.path.name for task, _ in answers)),
+        "files": list(dict.fromkeys(_file_name(task) for task, _ in answers)),
         "status": readiness.worst(each),
         "pythons": [python for python in pythons if python not in failing],
         "missing": list(dict.fromkeys(line for answer in each for line in answer.missing)),
@@ -172,6 +181,10 @@ def _as_json(folder: Path, answers: Answers) -> dict[str, Any]:
         "on_team_node": sorted({name for answer in each for name in answer.on_team_node}),
         "proved_by": list(dict.fromkeys(answer.proved_by for answer in each if answer.proved_by)),
     }
+
+
+def _file_name(task: InstallTask) -> str:
+    return str(task.project) if task.project.requirement else task.project.path.name
 
 
 def _lines(answers: Answers) -> Iterator[str]:
@@ -223,4 +236,5 @@ def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace)
     keep = partial(readiness.keep, loaded.home, tasks, is_final=False)
     fetched = prefetch(tasks, loaded, quiet=args.quiet, keep=keep)
     keep(fetched.plans, is_final=True)
+    fetched.files += fetch_seeds(tasks, loaded, quiet=args.quiet, keep=True).downloaded
     return fetched

@@ -45,6 +45,8 @@ class PrefetchResult:
     """Those that were downloaded."""
     needed: list[FileRecord] = field(default_factory=list)
     """All files that the projects need, except those that could not be downloaded."""
+    records: dict[CandidateFile, FileRecord] = field(default_factory=dict)
+    """The same, by the files of the plans."""
     plans: list[Plan] = field(default_factory=list)
     """One for each task. Its problems include the files that could not be downloaded."""
     not_stored: list[str] = field(default_factory=list)
@@ -106,6 +108,9 @@ def prefetch(
         proxy.wait_for_pages()
         records = {file: stored.for_file(file).record(file) for file in files.values()}
         result.needed = list(filter(None, records.values()))
+        # Two plans may describe the file at one URL differently, as with and without its hash.
+        planned = ((x, records.get(files.get(x.url, x))) for plan in plans for x in plan.files)
+        result.records = {file: record for file, record in planned if record}
         if with_wheels:
             # A file can be stored without its page. A snapshot would then silently lack it.
             failed |= {file: _NOT_STORED for file, record in records.items() if record is None}

@@ -22,7 +22,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import filterfalse, islice
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
@@ -64,6 +64,15 @@ MAX_LINES = 1000
 """Number of requirements that are solved one by one if they have no solution together."""
 
 
+class PlannedPackage(NamedTuple):
+    """A release that gets installed, and the files of it that the machines of a task choose."""
+
+    name: str
+    version: str
+    """Empty if a lock file has only the URL of an archive."""
+    files: frozenset[CandidateFile]
+
+
 @dataclass(slots=True)
 class Plan:
     """The files that an install needs, what is known to be missing, and why there may be more."""
@@ -71,6 +80,8 @@ class Plan:
     files: set[CandidateFile] = field(default_factory=set)
     problems: list[str] = field(default_factory=list)
     doubts: list[str] = field(default_factory=list)
+    packages: list[PlannedPackage] = field(default_factory=list)
+    """What ends up in the environment. The other files are for builds, or for newer systems."""
 
 
 class Planner:
@@ -87,12 +98,15 @@ class Planner:
         needs, plan = task.needs, Plan(problems=[*task.needs.problems], doubts=[*task.needs.doubts])
         plan.doubts += filter(None, map(self._read_links, needs.link_pages))
         for package in (each for each in needs.locked if each.is_archive):
-            plan.files.add(self._archive_of(package))
+            plan.files.add(file := self._archive_at(package.url, package.hashes))
+            plan.packages.append(PlannedPackage(package.name, package.version, frozenset([file])))
         for package, page in self._pages([x for x in needs.locked if not x.is_archive], task):
             if why := self._add_locked(package, page, task, plan):
                 plan.problems.append(f"{package.name} {package.version}".strip() + f": {why}")
         waiting = list(needs.requests)
-        built, locked = set[CandidateFile](), set(plan.files)
+        # Downloads are never built, although their names look like those of source archives.
+        built, locked = set(map(self._archive_at, needs.downloads)), set(plan.files)
+        plan.files |= built
         indexes = self._indexes(needs, solved=True)
         # The names that the tool will look up on its indexes.
         names = set[str]()
@@ -156,14 +170,16 @@ class Planner:
             () if isinstance(page, str) else locked_files(package, page, newest, _formats(task))
         )
         by_name = {file.filename: file for file in reversed(listed)}
-        lacking = []
+        offered, lacking = set[CandidateFile](), []
         for file in by_filename(wanted):
             if file.filename in by_name:
-                plan.files.add(by_name[file.filename])
+                offered.add(by_name[file.filename])
             elif self._stored.own.in_snapshots(project_for_hash(file.sha256 or "")):
-                plan.files.add(file)
+                offered.add(file)
             else:
                 lacking.append(file)
+        plan.files |= offered
+        plan.packages.append(PlannedPackage(package.name, package.version, frozenset(offered)))
         return lacking
 
     def _why_no_file(self, package: LockedPackage, target: Target) -> str:
@@ -183,11 +199,11 @@ class Planner:
             return f"--find-links {without_credentials(url)} is not stored"
         return ""
 
-    def _archive_of(self, package: LockedPackage) -> CandidateFile:
-        """Return the file of a package that is locked by its URL."""
-        file = archive_at(package.url)
-        if len(package.hashes) == 1 and not file.sha256:
-            file = replace(file, sha256=package.hashes[0].removeprefix("sha256:"))
+    def _archive_at(self, url: str, hashes: Sequence[str] = ()) -> CandidateFile:
+        """Return the file at a URL, for which a lock file may allow some `hashes`."""
+        file = archive_at(url)
+        if len(hashes) == 1 and not file.sha256:
+            file = replace(file, sha256=hashes[0].removeprefix("sha256:"))
         if self._node is not None:
             self._node.proxy.named_files.add_direct(file.url, file.sha256 or "")
         return file
@@ -335,6 +351,7 @@ class Planner:
         # Extras such as `cpu` and `gpu` may exclude each other, but each can be installed.
         requests = parts if parts and isinstance(self._solve(whole, indexes), str) else [whole]
         solutions: list[Solution | str] = []
+        is_own = task.needs.is_resolved and alternatives is task.needs.requests[-1]
         for request in requests:
             newer = list(self._on_newer_systems(request, indexes)) if task.all_versions else []
             solutions += newer
@@ -345,11 +362,11 @@ class Planner:
                 or isinstance(self._solve(request, indexes), Solution)
             ):
                 solutions += self._solutions(request, indexes)
+            # The last one is for the oldest system, and so it installs on all of them.
+            if is_own and not isinstance(last := solutions[-1], str):
+                plan.packages += (_package_of(pin, task) for pin in last.pins)
         pins = [pin for each in solutions if not isinstance(each, str) for pin in each.pins]
-        plan.files |= {pin.file for pin in pins}
-        if task.all_versions:
-            newest = platforms.with_version(task.target)
-            plan.files.update(*(platforms.wheels_for_all_versions(x.files, newest) for x in pins))
+        plan.files.update(*(_package_of(pin, task).files for pin in pins))
         reasons = (each for each in solutions if isinstance(each, str))
         plan.problems[:] = dict.fromkeys([*plan.problems, *reasons])
         return pins
@@ -430,6 +447,13 @@ class Planner:
                 solved = f"{solved.removesuffix('.')}; {why}"
             self._solved[key] = solved
         return self._solved[key]
+
+
+def _package_of(pin: Pin, task: InstallTask) -> PlannedPackage:
+    files = {pin.file}
+    if task.all_versions:
+        files |= platforms.wheels_for_all_versions(pin.files, platforms.with_version(task.target))
+    return PlannedPackage(pin.name, pin.version, frozenset(files))
 
 
 def _conclusion(result: Impossible) -> str:

@@ -66,7 +66,7 @@ class Pythons:
         named = (
             _search(folder / tool.project_file, _IN_PIPFILE) if tool.names_python_in_project else ""
         )
-        named = named or _in_version_file(folder)
+        named = named or in_version_file(folder)
         existing = _search(folder / ".venv" / ENVIRONMENT, _IN_ENVIRONMENT)
         # `uv sync` ignores an active environment, and replaces one that has another version.
         if tool.manages_pythons and (named or existing):
@@ -203,7 +203,7 @@ def _search(path: Path, pattern: str) -> str:
     return ""
 
 
-def _in_version_file(folder: Path) -> str:
+def in_version_file(folder: Path) -> str:
     """Return the version in the nearest .python-version of a repository."""
     folder = folder.resolve()
     top = repository_of(folder, folder)

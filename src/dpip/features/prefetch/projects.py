@@ -10,8 +10,8 @@ import hashlib
 import os
 import re
 from contextlib import suppress
-from dataclasses import dataclass, field
-from functools import lru_cache
+from dataclasses import dataclass, field, replace
+from functools import lru_cache, partial
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -62,6 +62,7 @@ from dpip.resolver.markers import environment
 from dpip.resolver.markers.environment import ALIASES, current_target
 from dpip.resolver.project_files import ProjectFiles, declared_indexes, repository_of
 from dpip.resolver.without_builds import LockedPackage, read_everything, read_lock
+from dpip.simple.model import is_valid_name
 from dpip.tools import IndexChoice, Tool, is_lock
 from dpip.tools.files import read_toml, text_of
 from dpip.tools.pdm import pdm_sources
@@ -80,6 +81,11 @@ MAX_DIGESTED = 50
 """Number of files of one kind that count for `Needs.digest` without being named anywhere."""
 _WITH_VERSION = re.compile("manylinux|musllinux|macosx")
 IGNORED = frozenset({"node_modules", "site-packages", "__pycache__"})
+PYTHON_MISSING = "Python {} is not installed"
+WHEELHOUSE_LIST = "dpip-wheelhouse.sha256"
+"""The file that marks a wheelhouse, whose requirements files are not those of a project."""
+_WITH = Path("--with")
+"""In place of a file, for a requirement on the command line."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +95,8 @@ class LocalProject:
     path: Path
     place: Path | None = None
     """The folder in which it was looked for. Outside a repository, includes must stay in there."""
+    requirement: str = ""
+    """The value of `--with`. It is read like a requirements file with this one line."""
 
     @property
     def folder(self) -> Path:
@@ -96,7 +104,7 @@ class LocalProject:
         return self.path.parent
 
     def __str__(self) -> str:
-        return str(self.path)
+        return f"{self.path} {self.requirement}" if self.requirement else str(self.path)
 
 
 @dataclass(slots=True)
@@ -109,6 +117,12 @@ class Needs:
     requests: list[tuple[ResolveRequest, ...]] = field(default_factory=list)
     """Each has everything in its first element. The others have one part each, such as an extra,
     because parts may exclude each other."""
+    is_resolved: bool = False
+    """Whether the last of the `requests` is the project's own. All others are for builds."""
+    downloads: list[str] = field(default_factory=list)
+    """The URLs of files that are no packages, such as the archive of a Python."""
+    local_names: list[str] = field(default_factory=list)
+    """The packages that come from an archive on this machine, and so are not fetched."""
     repositories: list[Requirement] = field(default_factory=list)
     """Requirements on git repositories, which belong to the last of the `requests`."""
     excluded: frozenset[str] = frozenset()
@@ -215,20 +229,23 @@ def read(
     platforms: Sequence[str] = (),
     *,
     all_versions: bool = False,
+    requirements: Sequence[str] = (),
 ) -> list[InstallTask]:
     """Read all projects below folders, for each Python version and platform.
 
     The default is each Python that a project may use, on this machine. A name such as "linux"
     stands for every version of that system. With `all_versions`, so do this machine and a tag
-    such as "manylinux_2_28_x86_64". Raises UsageError.
+    such as "manylinux_2_28_x86_64". Each of the `requirements` is resolved by itself, for the
+    Pythons of the projects; their tasks come last. Raises UsageError.
     """
     projects = {(each.folder.resolve(), each.path.name): each for each in find(places)}.values()
     target_of = lru_cache(maxsize=None)(_target)
     tasks: list[InstallTask] = []
     machine, own = Pythons(os.environ), minor(current_target().python)
-    for project in projects:
+    for project in (*projects, *map(_of_requirement, dict.fromkeys(requirements))):
         tool = tool_of(project.path)
-        for python in pythons or machine.candidates(project.path, tool):
+        of_projects = {x.python: x.target.python for x in tasks} if project.requirement else {}
+        for python in pythons or of_projects.values() or machine.candidates(project.path, tool):
             # This interpreter knows its tags best.
             named = None if not pythons and minor(python) == own else python
             for platform in platforms or (None,):
@@ -256,12 +273,29 @@ def read(
     return [task for task in tasks if not _is_covered(task.project, covered)]
 
 
+def task_for(requirement: str, like: InstallTask) -> InstallTask:
+    """Return the task of installing one requirement in the environment of another task."""
+    project = _of_requirement(requirement)
+    needs = needs_of(project, like.target)
+    _add_tool_settings(project, needs)
+    return replace(like, project=project, needs=needs)
+
+
+def _of_requirement(requirement: str) -> LocalProject:
+    if not re.fullmatch(r"[^-#\s][^\r\n]*", requirement):
+        raise UsageError(
+            f"--with {requirement!r} is not a requirement",
+            hint="give a package, such as --with 'tox>=4'; name a requirements file without --with",
+        )
+    return LocalProject(_WITH, requirement=requirement)
+
+
 def _python_doubts(project: LocalProject, tool: Tool, python: str, machine: Pythons) -> list[str]:
     if machine.chosen(tool) is None:
         return [f"the variable {tool.name.upper()}_PYTHON is not taken into account"]
     # uv would have to download it.
     is_there = (project.folder / ".venv" / ENVIRONMENT).is_file() or machine.program(python)
-    return [] if is_there else [f"Python {minor(python)} is not installed"]
+    return [] if is_there else [PYTHON_MISSING.format(minor(python))]
 
 
 def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
@@ -350,8 +384,8 @@ def _target(python: str | None, platform: str | None) -> Target:
 def find(places: Iterable[Path]) -> Iterator[LocalProject]:
     """Yield the projects below folders, and files that are given by name.
 
-    Hidden folders and virtual environments are skipped. Raises UsageError for a place that does
-    not exist or has too many folders.
+    Hidden folders, virtual environments and wheelhouses are skipped. Raises UsageError for a place
+    that does not exist or has too many folders.
     """
     for place in places:
         if place.is_file():
@@ -359,7 +393,8 @@ def find(places: Iterable[Path]) -> Iterator[LocalProject]:
             yield LocalProject(place, Path() if is_here else None)
             continue
         if not place.is_dir():
-            raise UsageError(f"{place}: no such file or directory")
+            hint = f"to add a package, write --with {place}" if is_valid_name(str(place)) else ""
+            raise UsageError(f"{place}: no such file or directory", hint=hint)
         for count, (name, folders, files) in enumerate(os.walk(place)):
             if count == MAX_FOLDERS:
                 raise UsageError(
@@ -367,7 +402,8 @@ def find(places: Iterable[Path]) -> Iterator[LocalProject]:
                     hint="name the folders with your projects",
                 )
             folder = Path(name)
-            inner = [each for each in folders if (folder / each / ENVIRONMENT).is_file()]
+            marks = (ENVIRONMENT, WHEELHOUSE_LIST)
+            inner = [each for each in folders for x in marks if (folder / each / x).is_file()]
             hidden = {each for each in folders if each.startswith(".")}
             folders[:] = sorted(set(folders) - IGNORED - hidden - set(inner))
             yield from (
@@ -397,6 +433,8 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
     files = ProjectFiles()
     try:
         files = ProjectFiles(inside=repository_of(project.folder, project.place or project.folder))
+        if project.requirement:
+            files = ProjectFiles(read_other=partial(_only_line, project))
         _read(path, files, target, needs)
     except DpipError as error:
         needs.problems.append(error.message)
@@ -414,6 +452,13 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
     needs.digest = _digest(sorted(set(files.texts.values())))
     needs.doubts = list(dict.fromkeys(needs.doubts))
     return needs
+
+
+def _only_line(project: LocalProject, location: str) -> bytes:
+    """Return the value of `--with` as a file. A local project may name other, missing files."""
+    if Path(location).name != project.path.name:
+        raise UsageError(f"cannot read {without_credentials(location)}")
+    return project.requirement.encode()
 
 
 def _read(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
@@ -440,6 +485,7 @@ def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> 
         needs.add_indexes([index.url for index in project_indexes(path.parent)])
     needs.locked += lock.packages
     needs.others += lock.others
+    needs.local_names += lock.local_archives
     _add_settings(needs.tool_settings, needs)
     needs.doubts += (f"the build of {name} may fetch more" for name in lock.source_archives)
     own = ["."] if tool.lock_omits_project else []
@@ -588,5 +634,7 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
     needs.add_credentials(sourced)
     needs.source_indexes.update(filter(None, map(index_root, sourced)))
     needs.repositories += everything.repositories
+    needs.local_names += everything.local_wheels
     if everything.requirements or everything.repositories:
+        needs.is_resolved = True
         needs.requests.append(tuple(to_request(inputs, target) for inputs, _ in parts))

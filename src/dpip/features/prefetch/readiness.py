@@ -10,6 +10,7 @@ from __future__ import annotations
 import enum
 import hashlib
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -27,7 +28,6 @@ from dpip.store.state.prefetched import keep_prefetched, stored_hashes
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
-    from pathlib import Path
 
     from dpip.features.prefetch.projects import InstallTask
     from dpip.features.prefetch.stored_packages import SnapshotFiles, StoredPackages
@@ -149,7 +149,9 @@ def keep(
     with Databases(home) as databases:
         for task, plan in zip(tasks, plans, strict=True):
             names, replace = [file.filename for file in plan.files], is_final and not plan.problems
-            keep_prefetched(databases.state, _key(task), task.project.path, names, replace=replace)
+            # The files are kept while this path exists.
+            path = Path.cwd() if task.project.requirement else task.project.path
+            keep_prefetched(databases.state, _key(task), path, names, replace=replace)
         # A round of the limit that has begun does not know these files, but spares what was used.
         needed = {file.filename for plan in plans for file in plan.files}
         with opened(home) as archives:
@@ -164,7 +166,7 @@ def _key(task: InstallTask) -> str:
     if not task.is_this_platform:
         # A later prefetch for this machine alone must not free the wheels of the others.
         platform.append(system_of(task.target).system)
-    text = repr((task.project.path.resolve(), task.python, platform))
+    text = repr((task.project.path.resolve(), task.python, platform)) + task.project.requirement
     return f"trial-{hashlib.sha256(text.encode()).hexdigest()}"
 
 

@@ -35,6 +35,10 @@ PAGE = "index.html"
 JSON_PAGE = "index.json"
 FILE_LIST = "_snapshot.sha256"
 """The list of files in the root of a snapshot. No project can have this name."""
+SEED_LIST = "_seeds.txt"
+"""Beside it: a line for each project that is only there for new environments, if there are any."""
+MAX_SEED_LIST = 4096
+"""Its maximum size in bytes."""
 MAX_PAGE = 64 * 2**20
 HEAD = b"""<!DOCTYPE html>
 <html>

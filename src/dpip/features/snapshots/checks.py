@@ -21,6 +21,7 @@ from dpip.features.snapshots.importing import ORIGIN
 from dpip.simple.repository import AccessDenied, UpstreamUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
 from dpip.store.stores import saved_index_url
+from dpip.tools.uv_pythons import PYTHON_PROJECT, python_version_in
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -66,7 +67,9 @@ async def compare_with_index(
     for file in files:
         if is_repository_archive(file.project, file.filename):
             continue  # No index has it. It is verified by its commit when it is used.
-        if routes.source_of(file.project) == DEFAULT_SOURCE:
+        if file.project == PYTHON_PROJECT and python_version_in(file.filename):
+            comparison.not_compared[file.filename] = "uv verifies a Python when it installs it"
+        elif routes.source_of(file.project) == DEFAULT_SOURCE:
             waiting.setdefault(file.project, []).append(file)
         else:
             reason = (

@@ -1,6 +1,7 @@
 """`dpip snapshot`: the packages of a project under one hash, to keep or to carry elsewhere.
 
     dpip snapshot create -o shop.car    what the projects in this folder need
+    dpip snapshot create --format wheelhouse -o DIR    the same as a folder for plain pip
     dpip snapshot show shop.car         check the file, and list its packages
     dpip snapshot use shop.car          import it, and install from it from now on
     dpip snapshot list
@@ -24,7 +25,7 @@ from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.units import counted, format_size
 from dpip.cache.files.restricted_files import PrivateFiles
-from dpip.cli.arguments import add_json, add_targets
+from dpip.cli.arguments import add_json, add_targets, add_with
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
@@ -45,6 +46,7 @@ from dpip.features.snapshots.common import (
     coverage_of,
     format_cids,
     is_file,
+    mention_pythons,
     mention_repositories,
     named_snapshot,
     names_of,
@@ -92,8 +94,22 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         default=[Path()],
         help="Lock files, requirements files, or folders with projects (default: this folder)",
     )
-    add("-o", "--output", metavar="FILE.car", type=Path, help="Write the snapshot to a file")
+    add(
+        "-o",
+        "--output",
+        metavar="FILE.car",
+        type=Path,
+        help="Write the snapshot to a file, or the wheelhouse to a folder",
+    )
+    add(
+        "--format",
+        choices=("car", "wheelhouse"),
+        default="car",
+        help="A file for dpip (default), or a folder that needs only pip or uv",
+    )
     add_targets(add)
+    add_with(add)
+    add("--with-python", action="store_true", help="Add the Python that uv would download")
     add(
         "--exclude",
         action="append",
@@ -248,6 +264,7 @@ def _import(config: Settings, path: Path, args: argparse.Namespace) -> VerifiedI
     files = [each.file for each in (*index.public, *index.private)]
     if not args.quiet:
         sys.stderr.write(f"Imported {summary_of(files)}\n")
+        mention_pythons(files)
     return index
 
 
@@ -378,6 +395,7 @@ def _show(config: Settings, args: argparse.Namespace) -> None:
     if not args.quiet:
         sys.stderr.write(f"The snapshot {root} has {summary_of([*public, *private])}\n")
         print_coverage(covers)
+        mention_pythons([*public, *private])
         if private_root is not None:
             sys.stderr.write(f"Its private packages have the CID {private_root}\n")
 

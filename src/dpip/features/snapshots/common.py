@@ -17,6 +17,7 @@ from dpip.features.snapshots.importing import (
     root_of,
 )
 from dpip.store.archives.content_store import with_file_errors
+from dpip.tools.uv_pythons import python_version_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -97,6 +98,13 @@ def shortened(items: list[str]) -> list[str]:
     """Return the first few items, and how many more there are."""
     more = [f"and {len(items) - MAX_NAMED} more"] if len(items) > MAX_NAMED else []
     return [*items[:MAX_NAMED], *more]
+
+
+def mention_pythons(files: Iterable[SnapshotFile]) -> None:
+    """Say how to install the Pythons in a snapshot. Left to itself, uv may choose a newer one."""
+    if versions := sorted({python_version_in(file.filename) for file in files} - {""}):
+        command = f"dpip run -- uv python install {' '.join(versions)}"
+        sys.stderr.write(f"It has Python itself, which `{command}` installs\n")
 
 
 def mention_repositories(files: Iterable[SnapshotFile]) -> None:

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 import sys
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING
 
+from packaging.version import Version
+
 from dpip.base import output
-from dpip.base.errors import DpipError, UsageError
+from dpip.base.errors import DpipError, OutputNotWritable, UsageError
 from dpip.base.git_sources import is_repository_archive
 from dpip.base.units import format_size
 from dpip.cache.files.restricted_files import PrivateFiles
@@ -18,7 +21,9 @@ from dpip.cli.text import printable
 from dpip.features.prefetch import platforms, projects
 from dpip.features.prefetch.excluded import task_without
 from dpip.features.prefetch.fetch import prefetch
+from dpip.features.prefetch.project_pythons import in_version_file
 from dpip.features.prefetch.project_tools import tool_of
+from dpip.features.prefetch.seeds import SEEDS, fetch_seeds
 from dpip.features.prefetch.stored_packages import project_for_hash
 from dpip.features.published import kubo
 from dpip.features.published.commands import following
@@ -27,6 +32,7 @@ from dpip.features.snapshots.common import (
     coverage_of,
     format_cids,
     is_file,
+    mention_pythons,
     mention_repositories,
     named_snapshot,
     names_of,
@@ -34,7 +40,10 @@ from dpip.features.snapshots.common import (
     shortened,
     summary_of,
 )
+from dpip.features.snapshots.pythons import find_pythons
 from dpip.features.snapshots.snapshot import SnapshotFile, blocks_of, make_snapshot, write_car
+from dpip.features.snapshots.wheelhouse import lay_out
+from dpip.features.snapshots.wheelhouse_folder import check_folder, write_wheelhouse
 from dpip.home import prepare
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ArchiveBlockstore
@@ -48,10 +57,15 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterable, Sequence
 
+    from dpip.features.prefetch.fetch import PrefetchResult
     from dpip.features.prefetch.projects import InstallTask
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
     from dpip.store.catalog.file_records import FileRecord
+
+
+OLDEST_PYTHON = Version("3.11")
+"""The oldest Python on which dpip runs."""
 
 
 class IncompleteSnapshot(DpipError):
@@ -60,15 +74,47 @@ class IncompleteSnapshot(DpipError):
     slug = "incomplete-snapshot"
 
 
+@dataclass(slots=True)
+class _Contents:
+    """What goes into a snapshot, in either format."""
+
+    tasks: list[InstallTask]
+    """Those of the projects, of `--with` and of `--with-python`. `fetched` has their plans."""
+    fetched: PrefetchResult
+    records: list[FileRecord]
+    """All files, with the seed packages."""
+    seeds: set[str]
+    """The projects that only the seed packages have brought."""
+    made_for: list[str]
+    uv_version: str
+    """That of the uv which has chosen the archives of Python; empty if there are none."""
+
+
 def create_snapshot(config: Settings, args: argparse.Namespace) -> None:
     """Run the command."""
     prepare(config.home)
+    if args.format == "wheelhouse":
+        _create_wheelhouse(config, args)
+    else:
+        _create_car(config, args)
+
+
+def _check_file_options(args: argparse.Namespace) -> None:
     if args.output is None and (args.since or args.include_private):
         option = "--since" if args.since else "--include-private"
         raise UsageError(f"{option} is only for a file", hint="add -o FILE.car")
-    known: set[bytes] = set()
     if args.output is not None:
+        if args.output.is_dir():
+            raise OutputNotWritable(
+                f"cannot write {args.output}: it is a directory",
+                hint="name a file; for a folder of packages, add --format wheelhouse",
+            )
         output.check(args.output)
+
+
+def _create_car(config: Settings, args: argparse.Namespace) -> None:
+    _check_file_options(args)
+    known: set[bytes] = set()
     if args.since:
         earlier = CID.parse(named_snapshot(args.since).root)
         if is_file(args.since) and args.output.exists() and args.output.samefile(args.since):
@@ -78,8 +124,10 @@ def create_snapshot(config: Settings, args: argparse.Namespace) -> None:
             )
         with opened(config.home) as archives:
             known = blocks_of(ArchiveBlockstore(archives), earlier)
-    tasks = projects.read(args.places, args.python, args.platform, all_versions=True)
-    public, private = _needed_files(config, tasks, args)
+    contents = _gather(config, args)
+    public, private = _needed_files(config, contents, args)
+    if not args.quiet:
+        _mention_other_hosts(contents.tasks, contents.records)
     mention_repositories([*public, *private])
     if is_restricted := UpstreamSharing(config).is_restricted():
         sys.stderr.write(
@@ -88,7 +136,7 @@ def create_snapshot(config: Settings, args: argparse.Namespace) -> None:
         )
     with opened(config.home) as archives:
         with Progress("hashing", unit="B", quiet=args.quiet) as progress:
-            snapshot = make_snapshot(archives, public, private, progress.show)
+            snapshot = make_snapshot(archives, public, private, progress.show, contents.seeds)
         written = None
         if args.output is not None:
             with (
@@ -104,23 +152,20 @@ def create_snapshot(config: Settings, args: argparse.Namespace) -> None:
         summary += f"; wrote {format_size(written)} to {args.output}"
     elif not args.serve:
         summary += "; it is on this node only, -o FILE.car writes it to a file"
-    made_for = sorted(
-        {
-            f"Python {task.python} on {platforms.platform_name(platforms.system_of(task.target))}"
-            for task in tasks
-        }
-    )
     covers = coverage_of([*public, *private])
     if not args.quiet:
-        sys.stderr.write(f"{summary}\nIt is made for {', '.join(made_for)}\n")
+        sys.stderr.write(f"{summary}\nIt is made for {', '.join(contents.made_for)}\n")
         print_coverage(covers)
+        mention_pythons([*public, *private])
+        _mention_uv(contents, args)
+    _warn_of_old_pythons(contents.tasks, has_python=args.with_python)
     answer = {
         "root": str(snapshot.root),
         "private_root": snapshot.private_root and str(snapshot.private_root),
         "files": [file.filename for file in (*public, *private)],
         "bytes": sum(file.size for file in (*public, *private)),
         "written": written,
-        "made_for": made_for,
+        "made_for": contents.made_for,
         "covers": covers,
     }
     following.serve(config, args.serve, f"dpip snapshot use {snapshot.root}")
@@ -132,22 +177,122 @@ def create_snapshot(config: Settings, args: argparse.Namespace) -> None:
         output.report(args.output, json.dumps(answer) if args.json else cids)
 
 
-def _needed_files(
-    config: Settings, tasks: list[InstallTask], args: argparse.Namespace
-) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
-    """Store all files that the projects need; return the public and the private ones."""
-    if not tasks:
+def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> None:
+    folder = args.output
+    if folder is None:
+        raise UsageError("a wheelhouse is a folder", hint="name it with -o DIR")
+    if args.since or args.serve:
+        option = "--since" if args.since else "--serve"
+        raise UsageError(f"{option} does not work with --format wheelhouse")
+    check_folder(folder)
+    contents = _gather(config, args)
+    planned = list(zip(contents.tasks, contents.fetched.plans, strict=True))
+    house = lay_out(contents.records, planned, contents.fetched.records)
+    public, private = _needed_files(config, contents, args)
+    is_secret = bool(private) or UpstreamSharing(config).is_restricted()
+    with opened(config.home) as archives, Progress("writing", unit="B", quiet=args.quiet) as bar:
+        size = write_wheelhouse(house, folder, archives, bar.show, private=is_secret)
+    covers = coverage_of([*public, *private])
+    if not args.quiet:
+        summary = summary_of([*public, *private]) + (f", {len(private)} private" if private else "")
+        sys.stderr.write(f"Wrote a wheelhouse of {summary} to {folder}\n")
+        print_coverage(covers)
+        _mention_uv(contents, args)
+    sys.stderr.writelines(f"note: {printable(x)}\n" for x in house.about_local_packages(folder))
+    answer = {
+        "folder": str(folder),
+        "files": list(house.archives),
+        "bytes": size,
+        "made_for": contents.made_for,
+        "covers": covers,
+        "requirements": [
+            {
+                "file": each.name,
+                "for": each.title,
+                "pip": each.pip_command(folder),
+                "uv": each.uv_command(folder),
+            }
+            for each in house.requirements
+        ],
+        "install_python": house.python_command(folder) if house.pythons else None,
+    }
+    print_result(answer, *map(printable, house.instructions(folder)), as_json=args.json)
+
+
+def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
+    """Store all files that the arguments ask for. Raises IncompleteSnapshot."""
+    read = partial(projects.read, pythons=args.python, platforms=args.platform, all_versions=True)
+    tasks = read(args.places, requirements=args.requirements)
+    if not (tasks or args.with_python):
         raise UsageError(
             f"no requirements found in {', '.join(str(each.absolute()) for each in args.places)}",
             hint="name a lock file, a requirements file, or the folder of a project",
         )
+    # A Python without a project is for the same targets as a package without one.
+    targets = tasks or read((), requirements=SEEDS[:1])
     if args.exclude:
         tasks = [task_without(task, args.exclude) for task in tasks]
         sys.stderr.write(f"warning: left out of the snapshot: {', '.join(args.exclude)}\n")
-    records = _fetch(config, tasks, quiet=args.quiet)
+    uv_version = ""
+    if args.with_python:
+        pythons = find_pythons(targets, args.python)
+        tasks, uv_version = (
+            [*map(_without_doubt_of_python, tasks), *pythons.tasks],
+            pythons.uv_version,
+        )
+    fetched = _fetch(config, tasks, quiet=args.quiet)
+    seeds = _seeds_to_add(config, fetched.needed, targets, args)
+    systems = ((x.python, platforms.platform_name(platforms.system_of(x.target))) for x in targets)
+    return _Contents(
+        tasks=tasks,
+        fetched=fetched,
+        records=[*fetched.needed, *seeds],
+        seeds={x.project for x in seeds} - {project_of(x.project) for x in fetched.needed},
+        made_for=sorted({f"Python {python} on {system}" for python, system in systems}),
+        uv_version=uv_version,
+    )
+
+
+def _without_doubt_of_python(task: InstallTask) -> InstallTask:
+    doubt = projects.PYTHON_MISSING.format(task.python)
+    doubts = [each for each in task.needs.doubts if each != doubt]
+    return replace(task, needs=replace(task.needs, doubts=doubts))
+
+
+def _seeds_to_add(
+    config: Settings,
+    needed: Sequence[FileRecord],
+    targets: Sequence[InstallTask],
+    args: argparse.Namespace,
+) -> list[FileRecord]:
+    """Fetch the seed packages, and return the files that change nothing for the `needed` ones."""
+    seeds = fetch_seeds(targets, config, quiet=args.quiet, excluded=args.exclude).records
     with opened(config.home) as archives, Databases(config.home) as databases:
-        has_cutoff = any(task.needs.has_cutoff for task in tasks)
-        files = _stored_files(databases, records, with_times=has_cutoff)
+        routes, private_files = databases.routes(), PrivateFiles.of(databases, archives)
+        # A private one would need --include-private, and would hide its project on the other side.
+        private = {
+            project_of(each.project)
+            for each in (*needed, *seeds)
+            if _is_private(project_of(each.project), each.sha256 or "", routes, private_files)
+        }
+    taken = {each.filename for each in needed}
+    seeds = [x for x in seeds if x.filename not in taken and project_of(x.project) not in private]
+    present = {*args.exclude, *(project_of(each.project) for each in (*needed, *seeds))}
+    if (absent := [name for name in SEEDS if name not in present]) and not args.quiet:
+        sys.stderr.write(
+            f"note: no public index of pip offers {', '.join(absent)}; if new environments on the"
+            " closed machine need one of them, add --with NAME\n"
+        )
+    return seeds
+
+
+def _needed_files(
+    config: Settings, contents: _Contents, args: argparse.Namespace
+) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
+    """Return the public and the private files. Raises PrivateInSnapshot."""
+    with opened(config.home) as archives, Databases(config.home) as databases:
+        has_cutoff = any(task.needs.has_cutoff for task in contents.tasks)
+        files = _stored_files(databases, contents.records, with_times=has_cutoff)
         public, private = _by_audience(
             files, databases.routes(), PrivateFiles.of(databases, archives)
         )
@@ -155,11 +300,39 @@ def _needed_files(
         raise PrivateInSnapshot(
             f"the project needs packages that are private, by URL or from another index:"
             f" {names_of(private)}",
-            hint="to write them into a file, add -o FILE.car --include-private",
+            hint="to write them into the wheelhouse, add --include-private"
+            if args.format == "wheelhouse"
+            else "to write them into a file, add -o FILE.car --include-private",
         )
-    if not args.quiet:
-        _mention_other_hosts(tasks, records)
     return public, private
+
+
+def _warn_of_old_pythons(tasks: Sequence[InstallTask], *, has_python: bool) -> None:
+    """Point to a wheelhouse if the closed machine may have no Python that can run dpip."""
+    versions = {Version(task.python) for task in tasks}
+    if old := sorted(each for each in versions if each < OLDEST_PYTHON):
+        # Whoever brings Python 3.9 along has dpip and uv there.
+        label = "note" if has_python else "warning"
+        sys.stderr.write(
+            f"{label}: using this snapshot needs dpip, which does not run on Python"
+            f" {', '.join(map(str, old))}\n"
+            f"hint: if the closed machine has no Python {OLDEST_PYTHON} or later, use `--format"
+            " wheelhouse -o DIR`, which needs only pip\n"
+        )
+
+
+def _mention_uv(contents: _Contents, args: argparse.Namespace) -> None:
+    """Say what the closed machine needs in order to get the project's Python."""
+    if version := contents.uv_version:
+        has_it = any(each.filename.startswith(f"uv-{version}-") for each in contents.records)
+        sys.stderr.write(
+            f"note: install its Python with uv {version}, because other versions ask for other"
+            f" archives{'' if has_it else f'; --with uv=={version} adds that uv'}\n"
+        )
+    elif not args.python and any(in_version_file(x.project.folder) for x in contents.tasks):
+        sys.stderr.write(
+            "note: if the closed machine lacks the Python in .python-version, add --with-python\n"
+        )
 
 
 def _mention_other_hosts(tasks: list[InstallTask], records: list[FileRecord]) -> None:
@@ -184,8 +357,8 @@ def _mention_other_hosts(tasks: list[InstallTask], records: list[FileRecord]) ->
             sys.stderr.write(f"note: {tool.name} needs {needed} to use a snapshot\n")
 
 
-def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[FileRecord]:
-    """Let the node download what is missing; return all files. Raises IncompleteSnapshot."""
+def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> PrefetchResult:
+    """Let the node download what is missing. Raises IncompleteSnapshot."""
     fetched = prefetch(tasks, config, quiet=quiet)
     if problems := _listed(tasks, [plan.problems for plan in fetched.plans]):
         raise IncompleteSnapshot(
@@ -196,7 +369,7 @@ def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[F
         )
     if doubts := _listed(tasks, [plan.doubts for plan in fetched.plans]):
         sys.stderr.write(f"warning: an install may need more than the snapshot has:{doubts}\n")
-    return fetched.needed
+    return fetched
 
 
 def _listed(tasks: list[InstallTask], reasons: list[list[str]]) -> str:
@@ -245,6 +418,10 @@ def _upload_time(databases: Databases, record: FileRecord) -> str | None:
     return next((file.upload_time for file in listed if file.filename == record.filename), None)
 
 
+def _is_private(project: str, sha256: str, routes: Routes, private_files: PrivateFiles) -> bool:
+    return private_files.is_private(sha256) or routes.source_of(project) != DEFAULT_SOURCE
+
+
 def _by_audience(
     files: Sequence[SnapshotFile], routes: Routes, private_files: PrivateFiles
 ) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
@@ -252,7 +429,7 @@ def _by_audience(
     private = {
         file.project
         for file in files
-        if private_files.is_private(file.sha256) or routes.source_of(file.project) != DEFAULT_SOURCE
+        if _is_private(file.project, file.sha256, routes, private_files)
     }
     return (
         [file for file in files if file.project not in private],

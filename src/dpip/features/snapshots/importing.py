@@ -27,7 +27,7 @@ from dpip.base.errors import DiskFull, DpipError
 from dpip.base.git_sources import is_repository_archive
 from dpip.features.published.keep import IMPORTED
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
-from dpip.features.snapshots.snapshot import SnapshotFile, root_files
+from dpip.features.snapshots.snapshot import SnapshotFile, root_files, seeds_of
 from dpip.home import disk_errors
 from dpip.ipfs import car, unixfs
 from dpip.ipfs.archive import is_sha256
@@ -173,7 +173,8 @@ def _listed(path: Path | CID, blocks: Blockstore, root: CID) -> list[Listed]:
         if len(listed) > MAX_FILES:
             raise BadSnapshot(f"{path} has more than {MAX_FILES:,} files", hint="")
     files = [file for file, *_ in listed]
-    beside = root_files(files)
+    with _blaming(path, "the list of seed packages"):
+        beside = root_files(files, seeds_of(blocks, root))
     _check_names(path, "", entries, {*beside, *(file.project for file in files)})
     for name in sorted(beside.keys() & entries.keys()):
         with _blaming(path, "a page"):

@@ -3,6 +3,7 @@
 A snapshot has the layout of any published index (`tree.py`), and a list of its files:
 
     /_snapshot.sha256      "HASH  project/file" on each line, as `sha256sum --check` reads it
+    /_seeds.txt            the projects that are only there for new environments, if any
 
 Its CID depends on the names and bytes of the files, and on nothing else. So the pages say only what
 the files themselves say. Upload times, yanks and serials are left out: they differ between mirrors,
@@ -22,10 +23,10 @@ from typing import TYPE_CHECKING
 
 from dpip.features.published import tree
 from dpip.features.published.publish import tsize
-from dpip.features.published.tree import FILE_LIST
+from dpip.features.published.tree import FILE_LIST, MAX_SEED_LIST, SEED_LIST
 from dpip.ipfs import RAW, BufferedBlockstore, FailoverBlockstore, MemoryBlockstore, car, unixfs
 from dpip.ipfs.disk import ArchiveBlockstore
-from dpip.ipfs.errors import NotFound
+from dpip.ipfs.errors import NoLink, NotFound
 from dpip.ipfs.unixfs import Directory, walk
 from dpip.simple.archive_metadata import read_metadata, requires_python
 from dpip.simple.model import File, Project, versions_of
@@ -74,10 +75,12 @@ def make_snapshot(
     public: Collection[SnapshotFile],
     private: Collection[SnapshotFile],
     progress: ShowProgress,
+    seeds: Collection[str] = (),
 ) -> Snapshot:
     """Store and pin the index of the public files, and make that of the private ones in memory.
 
-    Raises the errors of the content store.
+    `seeds` are those public projects that nothing has asked for (`prefetch/seeds.py`). Raises the
+    errors of the content store.
     """
     total, done = sum(file.size for file in (*public, *private)), 0
     for file in (*public, *private):
@@ -86,7 +89,7 @@ def make_snapshot(
         archives.add(file.sha256, split=False)
         done += file.size
     buffered, memory = BufferedBlockstore(archives.store), MemoryBlockstore()
-    root = _write_index(buffered, archives, public)
+    root = _write_index(buffered, archives, public, seeds)
     buffered.flush()
     archives.pins.add(root, PIN)
     private_root = _write_index(memory, archives, private) if private else None
@@ -94,7 +97,10 @@ def make_snapshot(
 
 
 def _write_index(
-    store: WritableBlockstore, archives: Archives, files: Collection[SnapshotFile]
+    store: WritableBlockstore,
+    archives: Archives,
+    files: Collection[SnapshotFile],
+    seeds: Collection[str] = (),
 ) -> CID:
     directory = Directory(store)
     for name, of_project in groupby(sorted(files), lambda file: file.project):
@@ -103,16 +109,29 @@ def _write_index(
         by_name = {file.filename: each for file, each in zip(listed, stored, strict=True)}
         link = tree.write_project(store, page, by_name)
         directory.set(name, link.cid, link.tsize)
-    for name, content in root_files(files).items():
+    for name, content in root_files(files, seeds).items():
         tree.add_file(directory, store, name, content)
     return directory.write().cid
 
 
-def root_files(files: Collection[SnapshotFile]) -> dict[str, bytes]:
+def root_files(files: Collection[SnapshotFile], seeds: Collection[str] = ()) -> dict[str, bytes]:
     """Return what lies beside the directories of the projects, by name."""
-    names = tree.encode_names(sorted({file.project for file in files}))
+    projects = sorted({file.project for file in files})
+    names = tree.encode_names(projects)
     lines = (f"{file.sha256}  {file.project}/{file.filename}\n" for file in sorted(files))
-    return {tree.PAGE: tree.HEAD + names + tree.TAIL, FILE_LIST: "".join(lines).encode()}
+    beside = {tree.PAGE: tree.HEAD + names + tree.TAIL, FILE_LIST: "".join(lines).encode()}
+    if listed := "".join(f"{name}\n" for name in projects if name in seeds):
+        beside[SEED_LIST] = listed.encode()
+    return beside
+
+
+def seeds_of(store: Blockstore, root: CID) -> list[str]:
+    """Return the projects that a snapshot has only for new environments. Raises IpfsError."""
+    try:
+        cid = unixfs.resolve(store, root, [SEED_LIST]).cid
+    except NoLink:
+        return []
+    return b"".join(unixfs.read(store, cid, 0, MAX_SEED_LIST)).decode("ascii", "replace").split()
 
 
 def _listed(archives: Archives, file: SnapshotFile) -> tuple[File, tree.PublishedFile]:

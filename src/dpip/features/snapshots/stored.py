@@ -17,6 +17,7 @@ from dpip.features.published import ipfs_content
 from dpip.features.published.following import snapshot_rules as rules
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import find_project, read_page
+from dpip.features.snapshots.snapshot import seeds_of
 from dpip.ipfs import CID
 from dpip.ipfs.errors import IpfsError
 from dpip.simple.repository import UpstreamInvalid
@@ -76,7 +77,7 @@ def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots | None]:
                     # With --only, even a page that cannot be read hides the later snapshots.
                     with suppress(IpfsError, UpstreamInvalid):
                         files += read_page(blocks, root, name).files
-                    if snapshot.only:
+                    if snapshot.only and name not in seeds_of(blocks, root):
                         break
             return files
 

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import re
+import shlex
 from typing import TYPE_CHECKING
 
+from dpip.tools.uv_pythons import PythonArchive
+
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
 MAX_NAMED = 5
 _SYSTEMS = {
@@ -19,33 +22,59 @@ _CPYTHON = re.compile(r"-cp3(\d+)-cp3\d+-")
 
 
 def describe_missing(
-    files: Sequence[str], projects: Sequence[str], own_tag: str, *, has_snapshots: bool
+    files: Sequence[str],
+    projects: Sequence[str],
+    own_tag: str,
+    *,
+    has_snapshots: bool,
+    requirements: Sequence[str] = (),
+    pythons: Collection[str] = (),
 ) -> str:
     """Return one line about missing `files`, or else about `projects` without a usable file.
 
     `own_tag` is the best platform tag of this machine, such as "manylinux_2_36_x86_64".
+    `requirements` are those that no file of a project has, so that the advice has to name them.
+    `pythons` are the versions for which the command has installed, such as "3.12".
     """
+    if python := next(filter(None, map(PythonArchive.parse, files)), None):
+        return _about_python(python, has_snapshots=has_snapshots)
     if files:
         what = f"not available offline: {_named(files)}"
     elif projects:
         what = f"not available offline: a suitable file of {_named(projects)}"
     else:
         return ""
+    added = [f"--with {shlex.quote(each)}" for each in requirements]
     if not has_snapshots:
-        return f"{what}; run `dpip prefetch` in this project while you are connected"
-    command = " ".join(["dpip snapshot create", *_options_for(files, own_tag), "-o FILE"])
+        # The Python of a tool need not be that of the project in this folder.
+        options = [*added, *(f"--python {each}" for each in sorted(pythons) if added)]
+        command = " ".join(["dpip prefetch", *options])
+        return f"{what}; run `{command}` in this project while you are connected"
+    options = [*added, *_options_for(files, own_tag, pythons)]
+    command = " ".join(["dpip snapshot create", *options, "-o FILE"])
     return f"{what}; run `{command}` in this project on a connected machine"
 
 
-def _options_for(files: Sequence[str], own_tag: str) -> list[str]:
+def _about_python(python: PythonArchive, *, has_snapshots: bool) -> str:
+    what = f"not available offline: Python {python.version} itself, which uv tried to download"
+    if not has_snapshots:
+        return f"{what}; run `uv python install {python.version}` while you are connected"
+    options = f"--with-python --python {python.version} --platform {python.triple}"
+    return (
+        f"{what}; run `dpip snapshot create {options} -o FILE` in this project on a connected"
+        " machine with the same version of uv"
+    )
+
+
+def _options_for(files: Sequence[str], own_tag: str, pythons: Collection[str]) -> list[str]:
     """Return the options with which another machine takes these files."""
     wheels = [each for each in files if each.endswith(".whl")]
     # A source archive or a pure wheel may be missing because only this system needs it.
     platforms = set(filter(None, map(_platform_of, wheels))) or {own_tag}
-    pythons = {match[1] for each in wheels if (match := _CPYTHON.search(each))}
+    of_wheels = {f"3.{match[1]}" for each in wheels if (match := _CPYTHON.search(each))}
     return [
         *(f"--platform {platform}" for platform in sorted(platforms)),
-        *(f"--python 3.{minor}" for minor in sorted(pythons)),
+        *(f"--python {version}" for version in sorted(of_wheels or pythons)),
     ]
 
 

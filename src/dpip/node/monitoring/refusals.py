@@ -53,6 +53,7 @@ MAX_CHECKED = 256 * 2**20
 _PAGE = re.compile(r"/(?:simple|private|pypi)/([^/]+)/")
 _PAGE_ON_HOST = re.compile(r"/upstream/.+/([^/]+)/")
 """Other indexes have their pages below any path, such as /whl/cpu/."""
+_PYTHON_IN_AGENT = re.compile(r'"python":"(3\.\d{1,2})\.')
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +66,8 @@ class PackageRequest:
     error: tuple[str, str, str] | None
     is_passed_on: bool = False
     """Whether the proxy was told to ask the host itself."""
+    python: str = ""
+    """The Python for which the tool installs, such as "3.12", if its User-Agent says so."""
 
     @property
     def file_of(self) -> str | None:
@@ -99,8 +102,10 @@ class RecentRequests:
         strings = None
         if error is not None:
             strings = error.slug, error.message[:LONGEST_TEXT], error.hint[:LONGEST_TEXT]
+        match = _PYTHON_IN_AGENT.search(request.headers.get("user-agent", ""))
+        python = match[1] if match else ""
         self._requests.append(
-            PackageRequest(began, client_address(request), path, strings, is_passed_on)
+            PackageRequest(began, client_address(request), path, strings, is_passed_on, python)
         )
 
     def since(self, began: float, client: str) -> list[PackageRequest]:
@@ -210,14 +215,23 @@ class Refusals:
         requests = self._requests(since, client)
         return {"refusal": await self._reason(requests), "requests": len(requests)}
 
-    async def missing(self, since: str, client: str) -> str:
-        """Return what a client has lacked since a time because the node has no network, or ""."""
+    async def missing(
+        self, since: str, client: str, named: str = "", reads_files: str = "1"
+    ) -> str:
+        """Return what a client has lacked since a time because the node has no network, or "".
+
+        `named` has a line for each requirement on its command line. `reads_files` is empty if its
+        other requirements may be in no file that `dpip prefetch` reads.
+        """
         upstream = self._index.upstream
         if not (upstream.is_offline or upstream.health.is_doubted or upstream.health.is_down):
             return ""
         requests = self._requests(since, client)
         files = missing_files(requests)
         projects = missing_projects(requests)
+        if named and {request.page_of for request in requests} == {"pip"}:
+            # This is more than pip's look for a new version: pipx has failed to install it.
+            projects = ["pip"]
         errors = {each.error for each in refused(requests) if each.project in projects}
         is_closed = upstream.is_offline or self._index.has_snapshots()
         if errors and errors <= UNKNOWN and not (files or is_closed):
@@ -226,7 +240,15 @@ class Refusals:
         if not files and await asyncio.to_thread(self._left_out, projects) is not None:
             return ""
         own_tag = await asyncio.to_thread(_own_platform_tag)
-        return describe_missing(files, projects, own_tag, has_snapshots=self._index.has_snapshots())
+        lacking = {*projects, *map(project_from_filename, files)}
+        return describe_missing(
+            files,
+            projects,
+            own_tag,
+            has_snapshots=self._index.has_snapshots(),
+            requirements=named.splitlines() or ([] if reads_files or files else projects),
+            pythons={x.python for x in requests if (x.page_of or x.file_of) in lacking} - {""},
+        )
 
     def _requests(self, since: str, client: str) -> list[PackageRequest]:
         age = time.time() - float(since)

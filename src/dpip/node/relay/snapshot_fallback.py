@@ -15,6 +15,7 @@ from dpip.node.relay.link_pages import page_of_snapshots
 from dpip.simple.names import project_from_filename
 from dpip.simple.server import naming_outage, page_request
 from dpip.store.catalog.url_contents import LINKS, release_name
+from dpip.tools.uv_pythons import PythonArchive
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -43,7 +44,7 @@ class SnapshotFallback:
         """Return the file of a snapshot that has the requested name."""
         location = request.location
         archive = request.archive_name
-        if request.context.is_direct:
+        if request.context.is_direct or PythonArchive.parse(archive):
             archive = release_name(request.url)
             location = f"{location.rpartition('/')[0]}/{archive}"
         name = project_from_filename(archive)

@@ -58,6 +58,8 @@ class Lock(msgspec.Struct, frozen=True):
     """Names of packages that are built from an archive on this machine."""
     extras: frozenset[tuple[str, str]] = frozenset()
     """Of uv.lock and pdm.lock: the (package, extra) pairs that were asked for, normalized."""
+    local_archives: tuple[str, ...] = ()
+    """Names of packages that come from a wheel or a source archive on this machine."""
 
 
 def read(
@@ -90,9 +92,12 @@ def read(
     packages, others = (
         tuple(filterfalse(_is_local, each)) for each in (lock.packages, lock.others)
     )
-    local = filter(_is_local, lock.packages)
+    local = [*filter(_is_local, lock.packages)]
     archives = tuple(each.name for each in local if each.url and not each.url.endswith(".whl"))
-    return replace(lock, packages=packages, others=others, source_archives=archives)
+    names = tuple(each.name for each in local)
+    return replace(
+        lock, packages=packages, others=others, source_archives=archives, local_archives=names
+    )
 
 
 def _is_local(package: LockedPackage) -> bool:

@@ -119,6 +119,8 @@ class Inputs(msgspec.Struct):
     """A sentence for each requirement that `read_everything` has left out."""
     linked: list[str] = []
     """The names for which `read_everything` took a wheel in --find-links."""
+    local_wheels: list[str] = []
+    """The names of all wheels on this machine that it has replaced by their dependencies."""
 
     # Only projects and scripts have the rest; see `resolver/project/`.
     sources: list[PackageSource] = []

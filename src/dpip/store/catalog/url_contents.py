@@ -21,6 +21,7 @@ from dpip.ipfs.archive import is_sha256
 from dpip.simple.filenames import is_safe_filename, release_of
 from dpip.simple.page import Validators
 from dpip.store.catalog.file_records import PUBLIC_URLS, UNVERIFIED, FileRecord
+from dpip.tools.uv_pythons import PythonArchive
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -125,6 +126,9 @@ def release_name(url: str) -> str:
     project that is named after the URL: many repositories have a file of that name.
     """
     filename = filename_in(url)
+    if python := PythonArchive.parse(filename):
+        # uv may get it from any of several mirrors, so its name must not depend on the URL.
+        return python.release_name
     if is_safe_filename(filename) and release_of(filename):
         return filename
     suffix = ".zip" if filename.endswith(".zip") else ".tar.gz"

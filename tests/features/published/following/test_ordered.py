@@ -32,7 +32,10 @@ def has(name: str, filename: str) -> FakeIndex:
 
 
 def ordered(closed: Any, upstream: FakeIndex) -> ClosedPages:
-    return ClosedPages(closed, upstream, PublisherTimeout(60))
+    async def is_closed_for(_name: str) -> bool:
+        return True
+
+    return ClosedPages(closed, upstream, PublisherTimeout(60), is_closed_for)
 
 
 def first_file(*sources: FakeIndex, name: str = "thing") -> str:

@@ -12,9 +12,12 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.features.published.following import merged
 from dpip.features.published.following.subscribed import PublishedIndex
+from dpip.features.published.project_page import SCHEME
+from dpip.features.published.tree import MAX_SEED_LIST, SEED_LIST
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.unixfs import changed_entries
 from dpip.simple.model import Project
+from dpip.simple.repository import FileNotFound
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -63,11 +66,31 @@ class FollowedIndex(PublishedIndex):
         self.timeout = merged.PublisherTimeout(settings.timeouts.publisher)
         self._compared: CID | None = None
         """The root at the last call of `expire_changed`."""
+        self._seeds: list[str] | None = None
 
     @property
     def fills_gaps(self) -> bool:
-        """Whether it is a snapshot without `--only`, which adds only what upstream lacks."""
-        return bool(self.subscription.root) and not self.subscription.only
+        """Whether it is a snapshot, which adds only what upstream lacks unless it is closed."""
+        return bool(self.subscription.root)
+
+    async def is_closed_for(self, name: str) -> bool:
+        """Return whether it is the only source of a project, provided that it has the project.
+
+        Nobody has chosen the seed packages of a snapshot, so `--only` does not apply to them.
+        """
+        if not (self.subscription.only and self.subscription.root):
+            return self.subscription.only
+        if self._seeds is None:
+            try:
+                listed = await self.read_range(
+                    f"{SCHEME}{self.root()}/{SEED_LIST}", 0, MAX_SEED_LIST
+                )
+                self._seeds = listed.data.decode("ascii", "replace").split()
+            except FileNotFound:
+                self._seeds = []
+            except DpipError:
+                return True  # An outage must not change the source of a project.
+        return name not in self._seeds
 
     def note_copies(self, name: str, files: Sequence[File], *, is_confirmed: bool) -> None:
         """Save which files of a project may be downloaded from this snapshot. Blocks.
@@ -90,14 +113,14 @@ class FollowedIndex(PublishedIndex):
     def with_pages(self, pages: PageFetcher, catalog: Catalog) -> PageFetcher:
         """Return pages with this index in front of them."""
         if self.subscription.only:
-            return merged.ClosedPages(self, pages, self.timeout)
+            return merged.ClosedPages(self, pages, self.timeout, self.is_closed_for)
         if self.fills_gaps:
             return pages  # `SnapshotPages` applies all snapshots together
         return merged.MergedPages(self, pages, self._saved, catalog, self.timeout)
 
     def with_files(self, files: FileFetcher) -> FileFetcher:
         """Return files with the copies of this index in front of them."""
-        if self.subscription.only:
+        if self.subscription.only and not self.fills_gaps:
             return files  # its pages have only its own URLs
         self.merged_files = merged.MergedFiles(self, files, self._saved, self.timeout)
         return self.merged_files

@@ -216,7 +216,7 @@ class FollowedLayer(UpstreamLayer, Explainer):
     async def has_closed(self, name: str) -> bool:
         """Return whether a closed index has a project. Raises UpstreamUnavailable."""
         for index in self.indexes:
-            if index.subscription.only:
+            if await index.is_closed_for(name):
                 with contextlib.suppress(ProjectNotFound):
                     await index.fetch(name)
                     return True

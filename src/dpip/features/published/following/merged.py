@@ -51,7 +51,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Mapping
+    from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
     from pathlib import Path
 
     from dpip.cache.protocols import FileFetcher, PageFetcher
@@ -197,17 +197,26 @@ class ClosedPages:
 
     It notices an outage although the pages are kept here. The node then lists only the files that
     it has, so that installers choose those.
+
+    A project for which `is_closed_for` is false comes from `upstream` in any case.
     """
 
     def __init__(
-        self, index: PublishedIndex, upstream: PageFetcher, timeout: PublisherTimeout
+        self,
+        index: PublishedIndex,
+        upstream: PageFetcher,
+        timeout: PublisherTimeout,
+        is_closed_for: Callable[[str], Awaitable[bool]],
     ) -> None:
+        self._is_closed_for = is_closed_for
         self._index = index
         self._upstream = upstream
         self._timeout = timeout
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a page. Raises UpstreamUnavailable for a known one whose files are cut off."""
+        if not await self._is_closed_for(name):
+            return await self._upstream.fetch(name, known)
         try:
             fetched = await self._index.fetch(name, known)
         except ProjectNotFound:
@@ -232,10 +241,11 @@ class ClosedPages:
 
         Raises UpstreamUnavailable if the project may belong to the index.
         """
-        with contextlib.suppress(ProjectNotFound):
-            with contextlib.suppress(UpstreamInvalid):
-                await self._index.fetch(name)
-            raise UpstreamUnavailable(f"{name!r} comes from a closed index")
+        if await self._is_closed_for(name):
+            with contextlib.suppress(ProjectNotFound):
+                with contextlib.suppress(UpstreamInvalid):
+                    await self._index.fetch(name)
+                raise UpstreamUnavailable(f"{name!r} comes from a closed index")
         upstream = self._upstream
         return await upstream.filter_page(name, fetched) if is_filtering(upstream) else fetched
 

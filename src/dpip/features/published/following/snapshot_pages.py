@@ -1,8 +1,8 @@
 """Upstream's pages with the files that snapshots may add; `snapshot_rules.py` says which.
 
-This concerns every index that is followed by its CID, without `--only`. All of them are applied in
-one step, after the other followed indexes, so that one snapshot is not taken for the index by the
-next one.
+This concerns every index that is followed by its CID; with `--only`, just its seed packages. All of
+them are applied in one step, after the other followed indexes, so that one snapshot is not taken
+for the index by the next one.
 
 While upstream cannot be reached, its last page speaks for it. If it has sent none since the
 snapshots were imported, as on a closed machine, their files are listed without a warning. Such a
@@ -210,7 +210,7 @@ class SnapshotPages:
                 log.warning("cannot read %s from %s: %s", name, index.label, error, extra=extra)
                 offer.error = error
                 page = None
-            if index.subscription.only:
+            if await index.is_closed_for(name):
                 # It has the project, or may have it, and so hides the snapshots after it.
                 break
             if page is not None:

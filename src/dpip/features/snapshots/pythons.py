@@ -1,0 +1,152 @@
+"""`--with-python`: finds the archives that uv would download for the Pythons of a snapshot.
+
+dpip manages no Pythons. It asks uv for a URL, and carries that file like any archive by URL. On the
+closed machine, uv compares it with the hash that is built into uv, and installs it.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from dataclasses import dataclass, replace
+from functools import cache
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.base.errors import DpipError
+from dpip.base.http.urls import filename_in, index_root, without_credentials
+from dpip.base.system.programs import find_program
+from dpip.features.prefetch import platforms
+from dpip.features.prefetch.project_pythons import in_version_file, minor
+from dpip.features.prefetch.projects import LocalProject, Needs
+from dpip.tools.uv import UV
+from dpip.tools.uv_pythons import PythonArchive
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from dpip.features.prefetch.projects import InstallTask
+
+TIMEOUT = 120.0
+_LIST = ("python", "list", "--only-downloads", "--all-platforms", "--all-arches", "--all-versions")
+_SYSTEMS = {"linux": "linux", "darwin": "macos", "win32": "windows"}
+_ARCHITECTURES = {
+    "amd64": "x86_64",
+    "arm64": "aarch64",
+    "i686": "x86",
+    "armv7l": "armv7",
+    "ppc64le": "powerpc64le",
+    "riscv64": "riscv64gc",
+}
+"""uv's names, where they differ from those of `platform_machine`."""
+
+
+class PythonNotFound(DpipError):
+    """`--with-python` found no archive, because uv is missing or offers none for a target."""
+
+    slug = "python-not-found"
+
+
+class _Download(msgspec.Struct):
+    """A row of `uv python list --output-format json`."""
+
+    url: str
+    implementation: str
+    variant: str
+    os: str
+    arch: str
+    libc: str
+
+
+@dataclass(frozen=True, slots=True)
+class PythonDownloads:
+    """A task for each archive. Another version of uv may ask for other archives."""
+
+    tasks: list[InstallTask]
+    uv_version: str
+
+
+def find_pythons(tasks: Sequence[InstallTask], chosen: Sequence[str]) -> PythonDownloads:
+    """Ask uv for the Python of each task. `chosen` are the values of `--python`.
+
+    Raises PythonNotFound.
+    """
+    if (uv := find_program(UV.name)) is None:
+        raise PythonNotFound(
+            "--with-python needs uv, which is not on PATH",
+            hint="install the version of uv that the closed machine will have",
+        )
+    downloads = cache(lambda version: _downloads(uv, version))
+    by_url: dict[str, InstallTask] = {}
+    # Requirements on the command line have the Pythons of the projects, if there are any.
+    for task in [task for task in tasks if not task.project.requirement] or tasks:
+        for version in _versions_for(task, chosen):
+            url = _url_for(task, version, downloads(version))
+            project = LocalProject(Path("--with-python"))
+            by_url[url] = replace(task, project=project, needs=Needs(downloads=[url]))
+    # Such as "uv 0.9.5 (x86_64-unknown-linux-gnu)".
+    return PythonDownloads([*by_url.values()], "".join(_ask(uv, "--version").split()[1:2]))
+
+
+def _versions_for(task: InstallTask, chosen: Sequence[str]) -> list[str]:
+    """Return what to ask uv for: "3.13" means its newest release, unless somebody names one."""
+    named = (*chosen, in_version_file(task.project.folder))
+    exact = [each for each in named if each != task.python == minor(each)]
+    return exact or [task.python]
+
+
+def _url_for(task: InstallTask, version: str, downloads: Sequence[_Download]) -> str:
+    variables, system = task.target.variables, platforms.system_of(task.target)
+    machine = variables["platform_machine"].lower()
+    wanted = (
+        *("cpython", "default", _SYSTEMS.get(variables["sys_platform"])),
+        *(_ARCHITECTURES.get(machine, machine), system.system == "musllinux"),
+    )
+    # The newest comes first. On ARM, the wheels of Linux need hardware floating point.
+    for x in (each for each in downloads if not each.libc.endswith("eabi")):
+        if (x.implementation, x.variant, x.os, x.arch, x.libc.startswith("musl")) != wanted:
+            continue
+        if not (index_root(x.url) and PythonArchive.parse(filename_in(x.url))):
+            raise PythonNotFound(
+                f"uv gets Python {version} from {without_credentials(x.url)}, which is not an"
+                f" `install_only` archive of python-build-standalone on a web server",
+                hint="copy that file yourself, and leave out --with-python",
+            )
+        return x.url
+    raise PythonNotFound(
+        f"uv has no download of Python {version} for {platforms.platform_name(system)}",
+        hint="see `uv python list --all-platforms --all-versions`; a newer uv knows newer Pythons",
+    )
+
+
+def _downloads(uv: str, version: str) -> list[_Download]:
+    printed = _ask(uv, *_LIST, "--output-format", "json", version)
+    try:
+        return msgspec.json.decode(printed, type=list[_Download])
+    except msgspec.DecodeError as error:
+        raise PythonNotFound(f"dpip cannot read the output of `uv python list`: {error}") from None
+
+
+def _ask(uv: str, *arguments: str) -> str:
+    """Return what uv prints. Raises PythonNotFound."""
+    # Whether uv may download a Python for this machine says nothing about the closed one.
+    environ = {**os.environ, "UV_PYTHON_DOWNLOADS": "manual"}
+    try:
+        done = subprocess.run(
+            [uv, *arguments],
+            env=environ,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            timeout=TIMEOUT,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise PythonNotFound(f"cannot run {uv}: {error}") from None
+    if done.returncode:
+        reason = done.stderr.strip().partition("\n")[0]
+        raise PythonNotFound(f"uv cannot list its Pythons: {reason}", hint="try a newer uv")
+    return done.stdout

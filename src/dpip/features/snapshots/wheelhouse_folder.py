@@ -1,0 +1,181 @@
+"""Writes a wheelhouse to a folder, without ever replacing a file of the user's.
+
+The folder has a list of the files that dpip has written, with their hashes. It is replaced only if
+it has nothing but those files, unchanged. The new files are first written to a hidden folder
+inside it, so that a failure leaves the old wheelhouse as it was. That also works for a mount point.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import shutil
+from typing import TYPE_CHECKING
+
+from dpip.base import output
+from dpip.base.errors import OutputNotWritable
+from dpip.base.system import files
+from dpip.cli.text import printable
+from dpip.features.prefetch.projects import WHEELHOUSE_LIST
+from dpip.resolver.project_files import ProjectFiles
+from dpip.store.archives.content_store import StoreDamaged, ipfs_errors
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from dpip.features.snapshots.snapshot import ShowProgress
+    from dpip.features.snapshots.wheelhouse import Wheelhouse
+    from dpip.ipfs.archive import StoredArchive
+    from dpip.ipfs.disk import Archives
+
+_STAGING = ".dpip-wheelhouse.new"
+_CHUNK = 2**20
+
+
+def check_folder(folder: Path) -> list[Path]:
+    """Return the files of an earlier wheelhouse in a folder, which need not exist.
+
+    Raises OutputNotWritable if the folder has anything else, or cannot be written.
+    """
+    with _write_errors(folder):
+        if not os.path.lexists(folder):
+            output.check(folder)
+            return []
+        if not folder.is_dir():
+            raise OutputNotWritable(f"cannot write a wheelhouse to {folder}: it is not a directory")
+        # After a crash while files were moved, the folder has some of the old and some of the new.
+        lists = (each / WHEELHOUSE_LIST for each in (folder, folder / _STAGING))
+        written = {x for each in lists if each.is_file() for x in _lines_of(each)}
+        found = []
+        for path in _files_below(folder):
+            name = path.relative_to(folder).as_posix()
+            if not _is_written_by_dpip(path, name, written):
+                raise OutputNotWritable(
+                    f"{folder} is not overwritten: {printable(name)} in it was not written by dpip,"
+                    " or has been changed",
+                    hint="name a new or empty folder",
+                )
+            found.append(path)
+        if not os.access(folder, os.W_OK):
+            raise OutputNotWritable(f"cannot write {folder}: no permission")
+        return found
+
+
+def write_wheelhouse(
+    house: Wheelhouse, folder: Path, archives: Archives, progress: ShowProgress, *, private: bool
+) -> int:
+    """Write a wheelhouse, and return the size of its archives in bytes.
+
+    With `private`, other users cannot read its files. Raises OutputNotWritable, DiskFull, and the
+    errors of the content store.
+    """
+    is_new, staging = not os.path.lexists(folder), folder / _STAGING
+    # Again, because the downloads may have taken long.
+    old = check_folder(folder)
+    with _write_errors(folder):
+        try:
+            shutil.rmtree(staging, ignore_errors=True)
+            staging.mkdir(parents=True)
+            size = _write_files(house, staging, archives, progress, 0o600 if private else 0o666)
+        except BaseException:
+            shutil.rmtree(staging, ignore_errors=True)
+            if is_new:
+                with contextlib.suppress(OSError):
+                    folder.rmdir()
+            raise
+        _move_in(staging, folder, old)
+    return size
+
+
+def _write_files(
+    house: Wheelhouse, folder: Path, archives: Archives, progress: ShowProgress, mode: int
+) -> int:
+    with ipfs_errors():
+        sizes = {path: _stored(archives, sha256).size for path, sha256 in house.archives.items()}
+    total, done = sum(sizes.values()), 0
+    for path, sha256 in house.archives.items():
+        (folder / path).parent.mkdir(parents=True, exist_ok=True)
+        digest = hashlib.sha256()
+        with files.create(folder / path, mode) as target:
+            for piece in _pieces(archives, sha256):
+                digest.update(piece)
+                done += target.write(piece)
+                progress(total, done)
+            # The drive may be pulled out as soon as the command has ended.
+            target.flush()
+            files.sync(target.fileno())
+        if digest.hexdigest() != sha256:
+            raise StoreDamaged(
+                f"the stored copy of {path} is damaged", hint="run `dpip store verify --repair`"
+            )
+    texts = {each.name: each.text().encode() for each in house.requirements}
+    hashes = house.archives | {name: hashlib.sha256(x).hexdigest() for name, x in texts.items()}
+    texts[WHEELHOUSE_LIST] = "".join(f"{hashes[x]}  {x}\n" for x in sorted(hashes)).encode()
+    for name, text in texts.items():
+        with files.create(folder / name, mode) as target:
+            target.write(text)
+            target.flush()
+            files.sync(target.fileno())
+    return total
+
+
+def _stored(archives: Archives, sha256: str) -> StoredArchive:
+    # `open` knows only the archives that have been hashed for IPFS, which a wheelhouse never needs.
+    return archives.files.find(sha256) or archives.open(sha256)
+
+
+def _pieces(archives: Archives, sha256: str) -> Iterator[bytes]:
+    with ipfs_errors(), _stored(archives, sha256).open() as source:
+        while piece := source.read(_CHUNK):
+            yield piece
+
+
+def _move_in(staging: Path, folder: Path, old: list[Path]) -> None:
+    """Replace the old files by the new ones. The list comes last, because it vouches for both."""
+    for path in old:
+        if path != folder / WHEELHOUSE_LIST:
+            path.unlink()
+        # Only `python/` has folders, and only those that are empty now are removed.
+        for parent in path.relative_to(folder).parents[:-1]:
+            with contextlib.suppress(OSError):
+                (folder / parent).rmdir()
+    for path in sorted(_files_below(staging), key=lambda path: path.name == WHEELHOUSE_LIST):
+        target = folder / path.relative_to(staging)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        files.replace(path, target)
+    shutil.rmtree(staging)
+    with contextlib.suppress(OSError):
+        files.sync_folder(folder)
+
+
+def _files_below(folder: Path) -> Iterator[Path]:
+    """Yield all that is not a real folder, except what an earlier run has left half written."""
+    for path in sorted(folder.iterdir()):
+        if path.is_symlink() or not path.is_dir():
+            yield path
+        elif path.name != _STAGING:
+            yield from _files_below(path)
+
+
+def _lines_of(path: Path) -> list[str]:
+    return ProjectFiles().text(path).splitlines()
+
+
+def _is_written_by_dpip(path: Path, name: str, written: set[str]) -> bool:
+    if not written or path.is_symlink() or not path.is_file():
+        return False
+    if name == WHEELHOUSE_LIST:
+        return True
+    with path.open("rb") as file:
+        return f"{hashlib.file_digest(file, 'sha256').hexdigest()}  {name}" in written
+
+
+@contextlib.contextmanager
+def _write_errors(folder: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        output.raise_if_full(folder, error)
+        raise OutputNotWritable(f"cannot write {folder}: {error.strerror or error}") from None

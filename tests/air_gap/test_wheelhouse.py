@@ -1,0 +1,152 @@
+"""A wheelhouse installs on a machine without dpip, by the very lines that `create` prints."""
+
+from __future__ import annotations
+
+import json
+import re
+import stat
+
+import pytest
+from tests.air_gap import pytorch
+from tests.air_gap.projects import LOCK, SOURCES, Dependency, project
+from tests.air_gap.world import DESK, VASE, Machine, SourceArchive, World
+from tests.parity.indexes import Wheel
+from tests.parity.network import FORGE, Response
+from tests.parity.tools import program_of
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
+CREATE = "dpip snapshot create --format wheelhouse -o ../../house --python 3.9"
+EVERYTHING = [each for source, each in SOURCES.items() if source != "git"] + [Dependency("rug")]
+INSTALLED = {
+    *("desk 1.0 by PyPI", "lamp 1.0+cpu by PyTorch", "bulb 2.0 by PyPI", "chair 1.0 by a build"),
+    *("safe 1.0 by the company", "vase 1.0+cpu by a nightly build", "rug 1.0 by glibc 2.31"),
+}
+
+
+def pip_lines(output: str) -> list[str]:
+    return re.findall(r"(?m)^python3? -m pip install .*", output)
+
+
+def with_uv(world: World, name: str) -> Machine:
+    machine = world.without_dpip(name, has_oldest_pip=True)
+    (machine.project / ".venv/bin/uv").symlink_to(program_of("uv"))
+    return machine
+
+
+@pytest.mark.full_except("uv")
+@pytest.mark.parametrize("tool", LOCK)
+def test_it_installs_with_nothing_but_python_3_9(world: World, tool: str) -> None:
+    connected = world.connected("connected")
+    connected.write(project(tool, *EVERYTHING, python="3.9"))
+    connected.run(LOCK[tool])
+    assert "add --include-private" in connected.run(CREATE, fails=True)
+    assert not (world.folder / "house").exists()
+    [line] = pip_lines(connected.run(f"{CREATE} --include-private"))
+    assert "--no-deps" in line
+    secret = world.folder / "house/safe-1.0-py3-none-any.whl"
+    assert stat.S_IMODE(secret.stat().st_mode) == 0o600
+
+    oldest = world.without_dpip("oldest", has_oldest_pip=True)
+    assert "pip 21.2" in oldest.run("python3 -m pip --version")
+    oldest.run(line)
+    assert oldest.installed() == INSTALLED
+
+    other = with_uv(world, "other")
+    other.pretend_glibc("2.27")
+    other.run("cd ../../house; sha256sum --check --quiet dpip-wheelhouse.sha256")
+    other.run("cd ../../house; eval $(grep -o 'uv pip install.*' requirements.txt)")
+    assert other.installed() ^ INSTALLED == {"rug 1.0 by glibc 2.17", "rug 1.0 by glibc 2.31"}
+
+
+@pytest.mark.full
+def test_each_project_and_target_has_a_file(world: World) -> None:
+    for_windows = Wheel("desk", "1.0", "Windows", tag="py3-none-win_amd64")
+    world.pypi.wheels.append(for_windows)
+    connected = world.connected("connected")
+    connected.run("mkdir cpu plain")
+    connected.write(
+        {
+            "cpu/requirements.txt": f"--extra-index-url {pytorch.INDEX}\nlamp==1.0+cpu",
+            "plain/requirements.txt": "lamp==1.0\ndesk\nsaw; os_name == 'nt'",
+        }
+    )
+    options = "--platform linux --platform windows --with 'bulb<2' --json 2>/dev/null"
+    files = {x["file"]: x for x in json.loads(connected.run(f"{CREATE} {options}"))["requirements"]}
+    assert list(files) == [
+        f"requirements-{name}-{platform}.txt"
+        for name in ("cpu-requirements.txt", "plain-requirements.txt", "with-bulb-2")
+        for platform in ("linux-x86_64-glibc", "win_amd64")
+    ]
+    closed = with_uv(world, "closed")
+    closed.run(files["requirements-plain-requirements.txt-linux-x86_64-glibc.txt"]["uv"])
+    assert closed.installed() == {"lamp 1.0 by PyPI", "bulb 2.0 by PyPI", "desk 1.0 by PyPI"}
+    closed.run(files["requirements-with-bulb-2-linux-x86_64-glibc.txt"]["pip"])
+    assert "bulb 1.0 by PyPI" in closed.installed()
+    line = files["requirements-plain-requirements.txt-win_amd64.txt"]["pip"]
+    closed.run(f"{line} --platform win_amd64 --target windows")
+    assert closed.run("cat windows/{desk,saw}.py") == "# desk 1.0 by Windows\n# saw 1.0 by PyPI\n"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("tool", ["pip", "uv"])
+def test_an_archive_without_a_name_gets_one(world: World, tool: str) -> None:
+    bench = SourceArchive("bench", "1.0", "a release")
+    world.network.hosts[FORGE] = lambda _request: Response(200, bench.content)
+    connected = world.connected("connected")
+    url = f"https://{FORGE}/joiner/bench/releases/download/v1/main.tar.gz"
+    connected.write(project(tool, Dependency("bench", f" @ {url}"), python="3.9"))
+    [line] = pip_lines(connected.run(f"{LOCK[tool]}; {CREATE}"))
+    closed = world.without_dpip("closed")
+    closed.run(line)
+    assert closed.installed() == {"bench 1.0 by a release"}
+
+
+@pytest.mark.full
+def test_what_it_cannot_hold_is_named(world: World) -> None:
+    connected = world.connected("connected")
+    connected.write(project("pip", SOURCES["git"], SOURCES["PyPI"]))
+    assert "cannot hold git dependencies: stool" in connected.run(CREATE, fails=True)
+    connected.run(f"{CREATE} --exclude stool")
+
+    world.pytorch.wheels.append(namesake := Wheel("desk", "1.0", "PyTorch"))
+    clash = f"{CREATE} --exclude stool --with 'desk @ {pytorch.url_of(namesake)}'"
+    assert f"have the same name: {DESK.filename}" in connected.run(clash, fails=True)
+
+    connected.run("rm *")
+    extras = "[project.optional-dependencies]\nold = ['bulb==1.0']\nnew = ['bulb==2.0']\n"
+    conflicts = "[tool.uv]\nconflicts = [[{extra = 'old'}, {extra = 'new'}]]\n"
+    connected.write({"pyproject.toml": project("uv")["pyproject.toml"] + extras + conflicts})
+    assert "need bulb 1.0 and 2.0" in connected.run(f"uv lock; {CREATE}", fails=True)
+    connected.run(f"uv export --extra old -o requirements.txt; {CREATE} requirements.txt")
+
+    (connected.project / VASE.filename).write_bytes(VASE.content)
+    assert "are not included: vase." in connected.run(f"{CREATE} requirements.txt --with ./*.whl")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("source", ["PyPI", "URL"])
+def test_a_stored_file_that_is_blocked_stays_out(world: World, source: str) -> None:
+    connected, name = world.connected("connected"), SOURCES[source].name
+    connected.write(project("uv", SOURCES[source], python="3.9"))
+    connected.run(f"uv lock; dpip prefetch --python 3.9 || true; dpip block {name} --why steals")
+    for create in (CREATE, "dpip snapshot create -o ../../house"):
+        assert "steals" in connected.run(create, fails=True)
+        assert not (world.folder / "house").exists()
+
+
+@pytest.mark.full
+def test_the_second_run_replaces_the_first(world: World) -> None:
+    connected = world.connected("connected")
+    create = "dpip snapshot create --format wheelhouse -o house"
+    connected.run(f"echo desk > requirements.txt; {create}; echo saw > requirements.txt; {create}")
+    assert connected.run("ls -A house").split() == [
+        *("dpip-wheelhouse.sha256", "requirements.txt", "saw-1.0-py3-none-any.whl")
+    ]
+
+
+@pytest.mark.full
+def test_a_car_file_for_an_old_python_points_to_it(world: World) -> None:
+    connected = world.connected("connected")
+    create = "echo desk > requirements.txt; dpip snapshot create -o ../a.car --python"
+    assert "--format wheelhouse" in connected.run(f"{create} 3.10")
+    assert "--format wheelhouse" not in connected.run(f"{create} 3.11")
