@@ -153,5 +153,12 @@ def test_a_private_url_is_not_taken_for_a_strangers(world: World, installer: str
     closed.write(connected.files())
     closed.run("dpip snapshot use --include-private ../../a.car")
     for _ in range(2):
-        assert "stranger" not in closed.run(f"dpip run -- {installer}")
+        assert "may be a stranger" not in closed.run(f"dpip run -- {installer}")
     assert closed.installed() == {"vase 1.0+cpu by a nightly build"}
+
+    # A file of the same name that its host really sends is still noticed.
+    world.pytorch.wheels[:] = [Wheel("vase", "1.0+cpu", "a stranger")]
+    other = world.connected("other")
+    other.run("dpip snapshot use --include-private ../../a.car")
+    output = other.run(f"dpip run -- uv pip install 'vase{SOURCES['URL'].specifier}'")
+    assert "may be a stranger's" in output

@@ -99,6 +99,7 @@ def test_an_archive_without_a_name_gets_one(world: World, tool: str) -> None:
     closed = world.without_dpip("closed")
     closed.run(line)
     assert closed.installed() == {"bench 1.0 by a release"}
+    assert "steals" in connected.run(f"dpip block bench --why steals; {CREATE}", fails=True)
 
 
 @pytest.mark.full

@@ -1,4 +1,4 @@
-"""What `dpip snapshot show` and `use` find out about the files of a snapshot.
+"""What the commands of `dpip snapshot` find out about the files of a snapshot.
 
 A valid snapshot proves only that it is what its maker has written. So its public files are compared
 with the index, and its private files have to pass the checks of an upload.
@@ -8,16 +8,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.git_sources import is_repository_archive
 from dpip.cache.configured import ConfiguredIndex
+from dpip.features.guard.policy.catalogs import Guards
+from dpip.features.guard.policy.policy import Guard, GuardPolicy
+from dpip.features.guard.rules import NoticeKind
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.private.public_names import NOT_CHECKED, check_route, is_served, listed_by
 from dpip.features.published.following.comparison import WORKERS, upstream_files
 from dpip.features.snapshots.importing import ORIGIN
+from dpip.simple.filenames import release_of
 from dpip.simple.repository import AccessDenied, UpstreamUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
 from dpip.store.stores import saved_index_url
@@ -26,8 +30,10 @@ from dpip.tools.uv_pythons import PYTHON_PROJECT, python_version_in
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
+    from dpip.features.prefetch.planner import PlannedPackage
     from dpip.features.snapshots.snapshot import SnapshotFile
     from dpip.settings import Settings
+    from dpip.store.catalog.file_records import FileRecord
     from dpip.store.databases import Databases
 
 
@@ -96,6 +102,27 @@ async def compare_with_index(
     async with contextlib.aclosing(_upstream(settings, databases)) as upstream:
         await asyncio.gather(*(work(upstream) for _ in range(WORKERS)))
     return comparison
+
+
+def why_blocked(
+    settings: Settings,
+    databases: Databases,
+    records: Iterable[FileRecord],
+    packages: Iterable[PlannedPackage],
+) -> list[str]:
+    """Return the reason for each stored file that is blocked, and so must not enter a snapshot.
+
+    The node applies its rules to pages and downloads, but a stored archive by URL needs neither.
+    `packages` tell the projects of such archives, whose names may be like `main.zip`.
+    """
+    policy, source_of = GuardPolicy(settings, databases.state), databases.routes().source_of
+    guards = Guards(Guard(policy, databases.catalog, source_of, lambda: settings.index_url or ""))
+    notices = [guards.of(x.index_url).about_file(x.sha256 or "", x.filename) for x in records]
+    for package in packages:
+        if not any(file.index or release_of(file.filename) for file in package.files):
+            rules = replace(guards.main.rules(package.name), quarantine=None)
+            notices.append(rules.block(package.version))
+    return sorted({each.message for each in notices if each and each.kind is NoticeKind.BLOCKED})
 
 
 async def check_private_names(

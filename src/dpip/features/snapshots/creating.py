@@ -27,6 +27,7 @@ from dpip.features.prefetch.seeds import SEEDS, fetch_seeds
 from dpip.features.prefetch.stored_packages import project_for_hash
 from dpip.features.published import kubo
 from dpip.features.published.commands import following
+from dpip.features.snapshots.checks import why_blocked
 from dpip.features.snapshots.common import (
     PrivateInSnapshot,
     coverage_of,
@@ -280,8 +281,8 @@ def _seeds_to_add(
     present = {*args.exclude, *(project_of(each.project) for each in (*needed, *seeds))}
     if (absent := [name for name in SEEDS if name not in present]) and not args.quiet:
         sys.stderr.write(
-            f"note: no public index of pip offers {', '.join(absent)}; if new environments on the"
-            " closed machine need one of them, add --with NAME\n"
+            f"note: new environments may need {', '.join(absent)}, which your index does not offer"
+            " as public wheels; --with NAME adds one, or says why it cannot\n"
         )
     return seeds
 
@@ -289,8 +290,14 @@ def _seeds_to_add(
 def _needed_files(
     config: Settings, contents: _Contents, args: argparse.Namespace
 ) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
-    """Return the public and the private files. Raises PrivateInSnapshot."""
+    """Return the public and the private files. Raises IncompleteSnapshot, PrivateInSnapshot."""
     with opened(config.home) as archives, Databases(config.home) as databases:
+        packages = (package for plan in contents.fetched.plans for package in plan.packages)
+        if blocked := why_blocked(config, databases, contents.records, packages):
+            raise IncompleteSnapshot(
+                f"the snapshot would be incomplete: {printable('; '.join(shortened(blocked)))}",
+                hint="--exclude NAME makes the snapshot without that package",
+            )
         has_cutoff = any(task.needs.has_cutoff for task in contents.tasks)
         files = _stored_files(databases, contents.records, with_times=has_cutoff)
         public, private = _by_audience(

@@ -22,8 +22,10 @@ from dpip.base.popular_names import PROJECTS
 from dpip.features.guard.copies.copies import Fault, Judgement, Suspects
 from dpip.features.guard.rules import NoticeKind, Subject, short_line, version_of
 from dpip.simple.page import Freshness, PageRequest
+from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import BY_URL, UNVERIFIED
 from dpip.store.catalog.quarantine_keys import location_digest
+from dpip.store.catalog.url_contents import last_content
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
@@ -184,9 +186,38 @@ class RulesJudge:
         # The stored page usually has the copy, and then nobody waits for a source that is away.
         for freshness in (Freshness.STORED, Freshness.RECENT):
             pages = self._wait_for(self._pages({copy.project for copy in left}, freshness))
-            left = [copy for copy in left if not _is_listed(copy, pages.get(copy.project))]
+            left = [copy for copy in left if not self._is_listed(copy, pages.get(copy.project))]
         text = "may be a stranger's: the name is private or routed, and its source has no such file"
         return [Judgement(copy, Fault.FOREIGN, f"{_release(copy)} {text}") for copy in left]
+
+    def _is_listed(self, copy: Copy, page: Page | None) -> bool:
+        """Return whether a page has the file of a copy; its version, if nothing else is known."""
+        release = Subject(copy.project, copy.version).key
+
+        def is_same(file: File) -> bool:
+            if not copy.url:
+                return Subject(copy.project, version_of(copy.project, file.filename)).key == release
+            is_at_url = without_credentials(file.url) == copy.url
+            return file.sha256 in copy.hashes or is_at_url or self._stands_in_for(file, copy)
+
+        with contextlib.suppress(DpipError):
+            return page is not None and any(map(is_same, page.content.project.files))
+        return False
+
+    def _stands_in_for(self, file: File, copy: Copy) -> bool:
+        """Return whether the node sends this private file in place of the URL of a copy.
+
+        With a snapshot, it does so for any URL that has the name of the file and cannot be reached
+        (`node/relay/snapshot_fallback.py`). uv records that URL, but no hash.
+        """
+        if copy.hashes or filename_in(copy.url) != file.filename:
+            return False
+        # On PyPI, a private name is a stranger's.
+        if not self._core.index.has_snapshots() or DigestPath.of(copy.url.partition("?")[0]):
+            return False
+        # The URL may have been reached after all.
+        last = last_content(self._guard.catalog, copy.url)
+        return last is None or last.sha256 == file.sha256
 
     def _cooldown(self, copy: Copy) -> Judgement | None:
         name, listed = copy.project, _on_pages(self._files(copy))
@@ -251,17 +282,3 @@ def _has_tags(filename: str, tags: Collection[str]) -> bool:
         return any(str(tag) in tags for tag in parse_wheel_filename(filename)[3])
     except InvalidWheelFilename:
         return not tags
-
-
-def _is_listed(copy: Copy, page: Page | None) -> bool:
-    """Return whether a page has the file of a copy; its version, if nothing else is known."""
-    release = Subject(copy.project, copy.version).key
-
-    def is_same(file: File) -> bool:
-        if copy.url:
-            return file.sha256 in copy.hashes or without_credentials(file.url) == copy.url
-        return Subject(copy.project, version_of(copy.project, file.filename)).key == release
-
-    with contextlib.suppress(DpipError):
-        return page is not None and any(map(is_same, page.content.project.files))
-    return False
