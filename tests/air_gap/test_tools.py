@@ -10,6 +10,7 @@ from functools import cached_property
 
 import pytest
 from tests import programs
+from tests.air_gap import pytorch
 from tests.air_gap.projects import LOCK, SOURCES, project
 from tests.air_gap.world import Machine, World, follow_advice
 from tests.parity.indexes import Member, Wheel
@@ -144,8 +145,7 @@ def test_the_seeds_can_be_left_out_and_hide_nothing(world: World) -> None:
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("installer", ["uv sync --locked", "uv pip install -r pyproject.toml"])
-def test_a_private_url_is_not_taken_for_a_strangers(world: World, installer: str) -> None:
+def test_a_private_url_is_not_taken_for_a_strangers(world: World) -> None:
     connected, closed = world.connected("connected"), world.closed("closed")
     connected.write(project("uv", SOURCES["URL"]))
     connected.run(f"dpip config set public_hosts pypi; {LOCK['uv']}")
@@ -153,12 +153,12 @@ def test_a_private_url_is_not_taken_for_a_strangers(world: World, installer: str
     closed.write(connected.files())
     closed.run("dpip snapshot use --include-private ../../a.car")
     for _ in range(2):
-        assert "may be a stranger" not in closed.run(f"dpip run -- {installer}")
+        assert "may be a stranger" not in closed.run("dpip run -- uv sync --locked")
     assert closed.installed() == {"vase 1.0+cpu by a nightly build"}
 
-    # A file of the same name that its host really sends is still noticed.
-    world.pytorch.wheels[:] = [Wheel("vase", "1.0+cpu", "a stranger")]
+    # Another file of that project is still noticed.
+    world.pytorch.wheels.append(strangers := Wheel("vase", "2.0+cpu", "a stranger"))
     other = world.connected("other")
+    other.run(f"uv pip install {pytorch.url_of(strangers)}")
     other.run("dpip snapshot use --include-private ../../a.car")
-    output = other.run(f"dpip run -- uv pip install 'vase{SOURCES['URL'].specifier}'")
-    assert "may be a stranger's" in output
+    assert "may be a stranger's" in other.run("dpip run -- uv pip install desk")

@@ -103,6 +103,35 @@ def test_an_archive_without_a_name_gets_one(world: World, tool: str) -> None:
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("lock", ["uv lock", "true"])
+def test_extras_that_exclude_each_other_have_a_file_each(world: World, lock: str) -> None:
+    connected = world.connected("connected")
+    text = project("uv", SOURCES["PyPI"], Dependency("lamp"), python="3.9")["pyproject.toml"]
+    text += "[project.optional-dependencies]\nold = ['bulb==1.0', 'saw']\n"
+    text += "[dependency-groups]\nnew = ['bulb==2.0']\n"
+    text += "[tool.uv]\nconflicts = [[{extra = 'old'}, {group = 'new'}]]\n"
+    connected.write({"pyproject.toml": text})
+    old, new = pip_lines(connected.run(f"{lock}; {CREATE}"))
+    assert old.endswith("requirements-old.txt")
+    closed, both = world.without_dpip("closed"), {"desk 1.0 by PyPI", "lamp 1.0 by PyPI"}
+    closed.run(new)
+    assert closed.installed() == {*both, "bulb 2.0 by PyPI"}
+    closed.run(old)
+    assert closed.installed() == {*both, "bulb 1.0 by PyPI", "saw 1.0 by PyPI"}
+
+
+@pytest.mark.full
+def test_so_have_those_of_poetry(world: World) -> None:
+    connected = world.connected("connected")
+    text = project("poetry", python="3.9")["pyproject.toml"] + "[project.optional-dependencies]\n"
+    text += """old = ['bulb==1.0; extra != "new"']\nnew = ['bulb==2.0; extra != "old"']\n"""
+    connected.write({"pyproject.toml": text})
+    connected.run(f"poetry lock; {CREATE}")
+    pins = connected.run("cd ../../house; grep -o 'bulb==...' requirements*").split()
+    assert pins == ["requirements-new.txt:bulb==2.0", "requirements-old.txt:bulb==1.0"]
+
+
+@pytest.mark.full
 def test_what_it_cannot_hold_is_named(world: World) -> None:
     connected = world.connected("connected")
     connected.write(project("pip", SOURCES["git"], SOURCES["PyPI"]))
@@ -113,15 +142,8 @@ def test_what_it_cannot_hold_is_named(world: World) -> None:
     clash = f"{CREATE} --exclude stool --with 'desk @ {pytorch.url_of(namesake)}'"
     assert f"have the same name: {DESK.filename}" in connected.run(clash, fails=True)
 
-    connected.run("rm *")
-    extras = "[project.optional-dependencies]\nold = ['bulb==1.0']\nnew = ['bulb==2.0']\n"
-    conflicts = "[tool.uv]\nconflicts = [[{extra = 'old'}, {extra = 'new'}]]\n"
-    connected.write({"pyproject.toml": project("uv")["pyproject.toml"] + extras + conflicts})
-    assert "need bulb 1.0 and 2.0" in connected.run(f"uv lock; {CREATE}", fails=True)
-    connected.run(f"uv export --extra old -o requirements.txt; {CREATE} requirements.txt")
-
     (connected.project / VASE.filename).write_bytes(VASE.content)
-    assert "are not included: vase." in connected.run(f"{CREATE} requirements.txt --with ./*.whl")
+    assert "are not included: vase." in connected.run(f"{CREATE} --exclude stool --with ./*.whl")
 
 
 @pytest.mark.full

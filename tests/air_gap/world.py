@@ -186,6 +186,7 @@ class World(contextlib.ExitStack):
         (self._programs / "dpip").symlink_to(Path(sys.executable).with_name("dpip"))
         for tool in ("uv", "poetry", "pdm", "pipenv"):
             (self._programs / tool).symlink_to(program_of(tool))
+        (self._programs / "uvx").symlink_to(program_of("uv").with_name("uvx"))
         pip = self._programs / "pip"
         pip.write_text(f'#!/bin/sh\nexec {program_of("pip")} -m pip --python .venv "$@"\n')
         pip.chmod(0o755)

@@ -41,3 +41,24 @@ def test_the_command_has_the_options_for_the_missing_wheel() -> None:
 def test_the_command_names_this_machine_if_the_file_names_none() -> None:
     for name in ("rug-1.0.tar.gz", "rug-1.0-py3-none-any.whl"):
         assert f"--platform {OWN_TAG} " in describe_missing([name], [], OWN_TAG, has_snapshots=True)
+
+
+def test_the_command_names_requirements_that_are_in_no_file() -> None:
+    line = describe_missing(
+        [], ["rug"], OWN_TAG, has_snapshots=True, requirements=["rug>=2"], pythons={"3.9"}
+    )
+    assert f"`dpip snapshot create --with 'rug>=2' --platform {OWN_TAG} --python 3.9 -o" in line
+
+
+def test_the_command_names_each_python_and_platform_once() -> None:
+    files = [RUG, "mat-1.0-cp312-cp312-manylinux_2_28_aarch64.whl"]
+    line = describe_missing(files, [], OWN_TAG, has_snapshots=True, pythons={"3.12"})
+    assert "create --platform aarch64-unknown-linux-gnu --python 3.12 -o FILE" in line
+
+
+def test_a_missing_python_is_called_that() -> None:
+    files = ["cpython-3.13.1+20250115-aarch64-apple-darwin-install_only_stripped.tar.gz"]
+    line = describe_missing(files, [], OWN_TAG, has_snapshots=True)
+    assert "Python 3.13.1 itself" in line
+    assert "--with-python --python 3.13.1 --platform aarch64-apple-darwin -o FILE" in line
+    assert "`uv python install 3.13.1`" in describe_missing(files, [], OWN_TAG, has_snapshots=False)

@@ -14,6 +14,7 @@ from tests.interpreters import SUPPORTED, VERSIONS
 from tests.programs import ROOT, require
 from tests.systems import not_on_windows
 
+from dpip.features.snapshots.creating import OLDEST_PYTHON
 from dpip.home import OLDEST_SQLITE
 from koinode import store
 
@@ -35,6 +36,10 @@ def test_no_version_of_python_is_left_out() -> None:
 def test_the_oldest_python_is_the_required_one(project: str) -> None:
     declared = tomllib.loads((ROOT / project).read_text("utf-8"))["project"]
     assert declared["requires-python"] == f">={OLDEST}"
+
+
+def test_snapshots_know_the_oldest_python() -> None:
+    assert str(OLDEST_PYTHON) == OLDEST
 
 
 def test_the_oldest_sqlite_is_the_required_one() -> None:

@@ -82,6 +82,8 @@ class Plan:
     doubts: list[str] = field(default_factory=list)
     packages: list[PlannedPackage] = field(default_factory=list)
     """What ends up in the environment. The other files are for builds, or for newer systems."""
+    alternatives: dict[str, set[tuple[str, str]]] = field(default_factory=dict)
+    """If extras or groups exclude each other: by their names, which `packages` go together."""
 
 
 class Planner:
@@ -103,6 +105,8 @@ class Planner:
         for package, page in self._pages([x for x in needs.locked if not x.is_archive], task):
             if why := self._add_locked(package, page, task, plan):
                 plan.problems.append(f"{package.name} {package.version}".strip() + f": {why}")
+        for name, packages in needs.locked_alternatives.items():
+            plan.alternatives[name] = {(each.name, each.version) for each in packages}
         waiting = list(needs.requests)
         # Downloads are never built, although their names look like those of source archives.
         built, locked = set(map(self._archive_at, needs.downloads)), set(plan.files)
@@ -352,7 +356,9 @@ class Planner:
         requests = parts if parts and isinstance(self._solve(whole, indexes), str) else [whole]
         solutions: list[Solution | str] = []
         is_own = task.needs.is_resolved and alternatives is task.needs.requests[-1]
+        part_names = iter(task.needs.part_names if requests is parts else ())
         for request in requests:
+            part_name = next(part_names, "")
             newer = list(self._on_newer_systems(request, indexes)) if task.all_versions else []
             solutions += newer
             # "linux" does not promise a certain glibc. The coverage says which one is needed.
@@ -365,6 +371,8 @@ class Planner:
             # The last one is for the oldest system, and so it installs on all of them.
             if is_own and not isinstance(last := solutions[-1], str):
                 plan.packages += (_package_of(pin, task) for pin in last.pins)
+                if part_name:
+                    plan.alternatives[part_name] = {(pin.name, pin.version) for pin in last.pins}
         pins = [pin for each in solutions if not isinstance(each, str) for pin in each.pins]
         plan.files.update(*(_package_of(pin, task).files for pin in pins))
         reasons = (each for each in solutions if isinstance(each, str))

@@ -119,6 +119,10 @@ class Needs:
     because parts may exclude each other."""
     is_resolved: bool = False
     """Whether the last of the `requests` is the project's own. All others are for builds."""
+    part_names: list[str] = field(default_factory=list)
+    """The extras and groups of the parts of that request, in their order."""
+    locked_alternatives: dict[str, tuple[LockedPackage, ...]] = field(default_factory=dict)
+    """By extra or group, if some exclude each other: what can be installed together with it."""
     downloads: list[str] = field(default_factory=list)
     """The URLs of files that are no packages, such as the archive of a Python."""
     local_names: list[str] = field(default_factory=list)
@@ -486,6 +490,7 @@ def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> 
     needs.locked += lock.packages
     needs.others += lock.others
     needs.local_names += lock.local_archives
+    needs.locked_alternatives = lock.alternatives
     _add_settings(needs.tool_settings, needs)
     needs.doubts += (f"the build of {name} may fetch more" for name in lock.source_archives)
     own = ["."] if tool.lock_omits_project else []
@@ -610,7 +615,9 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
     everything, folders = parts[0]
     needs.tool_settings.index_strategy = everything.index_strategy
     if is_project(path):
-        needs.extras = [*filter(None, dependencies_of(ProjectFolder(path.parent, files))[1])]
+        own = ProjectFolder(path.parent, files)
+        needs.extras = [*filter(None, dependencies_of(own)[1])]
+        needs.part_names = [*needs.extras, *group_names(own.document)]
     if tool_of(path).project_file:
         needs.universal = ",".join(everything.requires_python.values())
     needs.problems += [each for each in everything.problems if each not in everything.dynamic]

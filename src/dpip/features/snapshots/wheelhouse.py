@@ -49,10 +49,14 @@ class NotForWheelhouse(DpipError):
 
 @dataclass(frozen=True, slots=True)
 class RequirementsFile:
-    """The pinned packages of one task. `needs_build` says that some are source archives."""
+    """The pinned packages of one task. `needs_build` says that some are source archives.
+
+    If extras or groups of the task exclude each other, it is for one of them: the `alternative`.
+    """
 
     name: str
     task: InstallTask
+    alternative: str
     pins: list[str]
     needs_build: bool
 
@@ -60,10 +64,11 @@ class RequirementsFile:
     def title(self) -> str:
         """What it is for, such as "uv.lock, Python 3.9 on Linux x86_64 (glibc)"."""
         system = platforms.platform_name(platforms.system_of(self.task.target))
-        # A line break in a name would end the comment in which this is written.
-        return " ".join(
-            f"{_project_name(self.task)}, Python {self.task.python} on {system}".split()
+        project = _project_name(self.task) + (
+            f" with {self.alternative}" if self.alternative else ""
         )
+        # A line break in a name would end the comment in which this is written.
+        return " ".join(f"{project}, Python {self.task.python} on {system}".split())
 
     def pip_command(self, folder: PurePath) -> str:
         """Return the line that installs it with pip, from a wheelhouse at `folder`."""
@@ -156,14 +161,29 @@ def lay_out(
                 if name := _new_name(package, file):
                     renamed[record_of[file].sha256] = name
     house.archives = _by_path((renamed.get(x.sha256, x.filename), x.sha256 or "") for x in records)
-    installs = [(task, plan) for task, plan in planned if not task.needs.downloads]
+    installs = [
+        (task, alternative, packages)
+        for task, plan in planned
+        if not task.needs.downloads
+        for alternative, packages in _by_alternative(plan).items()
+    ]
     releases = filter(None, map(release_of, house.archives))
     with_local = {name for name, version in releases if version.local}
-    for name, (task, plan) in zip(_file_names([x for x, _ in installs]), installs, strict=True):
-        pins = _pins(task, plan.packages, record_of, with_local)
-        needs_build = any(file.kind != "wheel" for each in plan.packages for file in each.files)
-        house.requirements.append(RequirementsFile(name, task, pins, needs_build))
+    names = _file_names([each[0] for each in installs], [each[1] for each in installs])
+    for name, (task, alternative, packages) in zip(names, installs, strict=True):
+        pins = _pins(task, packages, record_of, with_local)
+        needs_build = any(file.kind != "wheel" for each in packages for file in each.files)
+        house.requirements.append(RequirementsFile(name, task, alternative, pins, needs_build))
     return house
+
+
+def _by_alternative(plan: Plan) -> dict[str, list[PlannedPackage]]:
+    """Return the packages that go with each extra or group; all under "" if they go together."""
+    chosen = {
+        name: [each for each in plan.packages if (each.name, each.version) in releases]
+        for name, releases in plan.alternatives.items()
+    }
+    return chosen or {"": plan.packages}
 
 
 def _refuse_repositories(records: Iterable[FileRecord]) -> None:
@@ -244,15 +264,16 @@ def _pins(
     return lines
 
 
-def _file_names(tasks: Sequence[InstallTask]) -> list[str]:
+def _file_names(tasks: Sequence[InstallTask], alternatives: Sequence[str]) -> list[str]:
     """Return a name for the requirements file of each task, with the parts in which they differ."""
     has_one_project = len({x.project for x in tasks if not x.project.requirement}) == 1
     has_one_python = len({task.python for task in tasks}) == 1
     systems = [platforms.platform_name(platforms.system_of(task.target)) for task in tasks]
     names: list[str] = []
-    for task, system in zip(tasks, systems, strict=True):
+    for task, alternative, system in zip(tasks, alternatives, systems, strict=True):
         parts = (
             "" if has_one_project and not task.project.requirement else _project_name(task),
+            alternative,
             "" if has_one_python else f"py{task.python}",
             "" if len(set(systems)) == 1 else system,
         )

@@ -216,12 +216,27 @@ class _UvManifest(msgspec.Struct, rename="kebab"):
     dependency_groups: _UvGroups = {}
 
 
+class UvConflict(msgspec.Struct, frozen=True):
+    """An extra or a group of a local project that cannot be installed with certain others."""
+
+    package: str = ""
+    extra: str = ""
+    group: str = ""
+
+    @property
+    def in_markers(self) -> str:
+        """The extra that stands for it in the markers of the lock file."""
+        kind = "extra" if self.extra else "group"
+        return f"{kind}-{len(self.package)}-{self.package}-{self.extra or self.group}"
+
+
 class UvLock(msgspec.Struct):
     """A uv.lock, or the lock file of a script."""
 
     version: int | None = None
     packages: list[UvPackage] = msgspec.field(default_factory=list, name="package")
     manifest: _UvManifest = msgspec.field(default_factory=_UvManifest)
+    conflicts: list[list[UvConflict]] = []
 
 
 # pylock.toml: https://packaging.python.org/en/latest/specifications/pylock-toml/

@@ -8,6 +8,7 @@ graph of dependencies with markers, which is followed here. All extras and group
 from __future__ import annotations
 
 import re
+from collections import Counter
 from itertools import filterfalse
 from typing import TYPE_CHECKING, Any
 
@@ -26,6 +27,7 @@ from dpip.resolver.formats.lock_parser import (
     PoetryPackage,
     Pylock,
     PylockPackage,
+    UvConflict,
     UvDependency,
     UvLock,
     UvPackage,
@@ -36,11 +38,13 @@ from dpip.resolver.names import normalize
 from dpip.simple.model import is_valid_name
 
 if TYPE_CHECKING:
-    from collections.abc import Hashable, Iterable, Iterator, Sequence
+    from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 
     from dpip.resolver.markers.environment import Target
 
 
+MAX_ALTERNATIVES = 32
+_EXTRA = r"""\bextra\s*([=!])=\s*['"]([^'"]+)['"]"""
 _MarkedPackage = PylockPackage | PoetryPackage | PdmPackage | PipenvPackage
 
 
@@ -60,6 +64,9 @@ class Lock(msgspec.Struct, frozen=True):
     """Of uv.lock and pdm.lock: the (package, extra) pairs that were asked for, normalized."""
     local_archives: tuple[str, ...] = ()
     """Names of packages that come from a wheel or a source archive on this machine."""
+    alternatives: dict[str, tuple[LockedPackage, ...]] = {}
+    """If `packages` has several versions of one: what is needed with each of the extras and groups
+    that exclude each other, by its name. Of uv.lock and poetry.lock only."""
 
 
 def read(
@@ -83,6 +90,8 @@ def read(
             lock = _follow_graph(document, target)
         else:
             lock = _select_by_markers(document, target, project or {})
+        if target is not None and (repeated := _repeated(lock.packages)):
+            lock = replace(lock, alternatives=dict(_alternatives(document, target, repeated)))
     except (ValueError, RecursionError) as error:
         # A marker may be nested too deeply, or have a number that is too long.
         raise BadLockFile(f"{filename} is invalid: {error}") from None
@@ -117,7 +126,48 @@ def _applies(marker: str, target: Target | None) -> bool:
         return True
 
 
-def _follow_graph(lock: UvLock, target: Target | None) -> Lock:
+def _without_extras(marker: str, omitted: Collection[str]) -> str:
+    """Return a marker as it is if all extras are installed but the `omitted` ones."""
+
+    def decided(match: re.Match[str]) -> str:
+        is_true = (match[1] == "=") != (match[2] in omitted)
+        return f"python_version {'>' if is_true else '<'} '0'"
+
+    return re.sub(_EXTRA, decided, marker) if omitted else marker
+
+
+def _repeated(packages: Iterable[LockedPackage]) -> set[str]:
+    """Return the names of the packages that have more than one version."""
+    counts = Counter(name for name, _ in {(each.name, each.version) for each in packages})
+    return {name for name, count in counts.items() if count > 1}
+
+
+def _alternatives(
+    lock: object, target: Target, repeated: Collection[str]
+) -> Iterator[tuple[str, tuple[LockedPackage, ...]]]:
+    """Yield each extra or group that excludes others, with all packages that can go with it."""
+    if isinstance(lock, UvLock):
+        conflicts = [each[:MAX_ALTERNATIVES] for each in lock.conflicts[:MAX_ALTERNATIVES]]
+        items = list(dict.fromkeys(item for each in conflicts for item in each))
+        for chosen in items[:MAX_ALTERNATIVES]:
+            omitted: set[UvConflict] = set()
+            # Of the conflicts that the chosen one has no part in, the first side is taken.
+            for item in (chosen, *items):
+                if item not in omitted:
+                    omitted |= {x for each in conflicts if item in each for x in each} - {item}
+            graph = _follow_graph(lock, target, {each.in_markers for each in omitted})
+            yield chosen.extra or chosen.group, graph.packages
+    elif isinstance(lock, PoetryLock):
+        # It does not record conflicts, but the markers of the versions name their extras.
+        texts = (str(each.markers) for each in lock.packages if normalize(each.name) in repeated)
+        extras = sorted({name for text in texts for _, name in re.findall(_EXTRA, text)})
+        for extra in extras[:MAX_ALTERNATIVES]:
+            needed = (x for x in lock.packages if _is_needed(x, target, {*extras} - {extra}))
+            yield extra, tuple(each.locked() for each in needed)
+
+
+def _follow_graph(lock: UvLock, target: Target | None, omitted: Collection[str] = ()) -> Lock:
+    """`omitted` are the extras and groups to leave out, each as its `UvConflict.in_markers`."""
     by_name: dict[str, list[UvPackage]] = {}
     for package in lock.packages:
         by_name.setdefault(package.name, []).append(package)
@@ -130,11 +180,14 @@ def _follow_graph(lock: UvLock, target: Target | None) -> Lock:
         for each in local
     ]
     waiting += lock.manifest.requirements
-    for group in (lock.manifest.dependency_groups, *(each.dev_dependencies for each in local)):
-        waiting += (each for dependencies in group.values() for each in dependencies)
+    groups = [("", lock.manifest.dependency_groups), *((x.name, x.dev_dependencies) for x in local)]
+    for owner, by_group in groups:
+        for group, dependencies in by_group.items():
+            if UvConflict(owner, group=group).in_markers not in omitted:
+                waiting += dependencies
     while waiting:
         wanted = waiting.pop()
-        if not _applies(wanted.marker, target):
+        if not _applies(_without_extras(wanted.marker, omitted), target):
             continue
         for package in by_name.get(wanted.name, ()):
             if wanted.version not in {"", package.version}:
@@ -143,7 +196,8 @@ def _follow_graph(lock: UvLock, target: Target | None) -> Lock:
                 continue
             needed[package.key] = package
             for extra in ("", *wanted.extra):
-                if (key := (package.key, extra)) not in seen:
+                is_omitted = extra and UvConflict(package.name, extra).in_markers in omitted
+                if (key := (package.key, extra)) not in seen and not is_omitted:
                     seen.add(key)
                     more = package.optional_dependencies.get(extra, [])
                     waiting += more if extra else package.dependencies
@@ -186,14 +240,17 @@ def _select_by_markers(
     return Lock(packages, folders, others, extras=extras)
 
 
-def _is_needed(package: _MarkedPackage, target: Target | None) -> bool:
+def _is_needed(
+    package: _MarkedPackage, target: Target | None, omitted: Collection[str] = ()
+) -> bool:
     if package.marker or not isinstance(package, PoetryPackage):
         return _applies(package.marker or "", target)
     if isinstance(package.markers, str):
-        return _applies(package.markers, target)
+        return _applies(_without_extras(package.markers, omitted), target)
     # A group that needs the package everywhere has no entry.
     groups = package.groups or package.markers
-    return any(_applies(package.markers.get(group, ""), target) for group in groups)
+    markers = (_without_extras(package.markers.get(group, ""), omitted) for group in groups)
+    return any(_applies(marker, target) for marker in markers)
 
 
 def _excluded_by_dependents(packages: list[PoetryPackage], target: Target | None) -> set[str]:

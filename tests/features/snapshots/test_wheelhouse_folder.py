@@ -1,0 +1,90 @@
+"""A wheelhouse replaces only what dpip has written. `tests/air_gap/` installs from wheelhouses."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from dpip.base.errors import OutputNotWritable
+from dpip.features.prefetch.projects import WHEELHOUSE_LIST, find
+from dpip.features.snapshots.wheelhouse import Wheelhouse
+from dpip.features.snapshots.wheelhouse_folder import write_wheelhouse
+from dpip.home import prepare
+from dpip.store.archives.content_store import NotInStore, opened
+
+LAMP, DESK, PYTHON = "lamp-1.0.tar.gz", "desk-1.0.tar.gz", "python/20250115/cpython.tar.gz"
+Write = Callable[..., None]
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Path:
+    return tmp_path / "project/house"
+
+
+@pytest.fixture
+def write(tmp_path: Path, folder: Path) -> Iterator[Write]:
+    """Write a wheelhouse with some of the three files; any other one is not stored."""
+    folder.parent.mkdir()
+    prepare(tmp_path / "home")
+    with opened(tmp_path / "home") as archives:
+        for name in (LAMP, DESK, PYTHON):
+            (tmp_path / "file").write_text(name)
+            archives.files.put(tmp_path / "file", sha256(name), Path(name).name)
+
+        def write(*names: str) -> None:
+            house = Wheelhouse({name: sha256(name) for name in names})
+            write_wheelhouse(house, folder, archives, lambda *_: None, private=False)
+
+        yield write
+
+
+def sha256(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+def contents(folder: Path) -> dict[str, bytes]:
+    paths = folder.rglob("*")
+    return {x.relative_to(folder).as_posix(): x.read_bytes() if x.is_file() else b"" for x in paths}
+
+
+def test_an_earlier_wheelhouse_is_replaced(write: Write, folder: Path) -> None:
+    write(LAMP, PYTHON)
+    write(DESK)
+    listed = f"{sha256(DESK)}  {DESK}\n"
+    assert contents(folder) == {DESK: DESK.encode(), WHEELHOUSE_LIST: listed.encode()}
+
+
+@pytest.mark.parametrize("name", ["notes.txt", LAMP, "python/notes.txt"])
+@pytest.mark.parametrize("is_wheelhouse", [False, True])
+def test_a_file_of_the_user_is_kept(
+    write: Write, folder: Path, name: str, is_wheelhouse: bool
+) -> None:
+    if is_wheelhouse:
+        write(LAMP)
+    (folder / name).parent.mkdir(parents=True, exist_ok=True)
+    (folder / name).write_text("mine")
+    before = contents(folder)
+    with pytest.raises(OutputNotWritable, match=f"{name} in it was not written by dpip"):
+        write(LAMP, DESK)
+    assert contents(folder) == before
+
+
+def test_a_failure_changes_nothing(write: Write, folder: Path) -> None:
+    with pytest.raises(NotInStore):
+        write(DESK, "rug-1.0.tar.gz")
+    assert not folder.exists()
+    write(LAMP)
+    before = contents(folder)
+    with pytest.raises(NotInStore):
+        write(DESK, "rug-1.0.tar.gz")
+    assert contents(folder) == before
+
+
+def test_its_requirements_are_not_taken_for_a_project(write: Write, folder: Path) -> None:
+    write(LAMP)
+    for each in (folder, folder.parent):
+        (each / "requirements.txt").write_text("lamp")
+    assert [each.folder for each in find([folder.parent])] == [folder.parent]
