@@ -20,7 +20,7 @@ import pytest
 from tests import programs
 from tests.air_gap.projects import SOURCES, project
 from tests.air_gap.world import Machine, World, follow_advice
-from tests.parity.network import PYTHONS, Response
+from tests.parity.network import FORGE, PYTHONS, Response
 from tests.parity.tools import program_of
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
@@ -53,18 +53,20 @@ def download(tmp_path_factory: pytest.TempPathFactory) -> Download:
         ):
             for each in prefix.glob(pattern):
                 archive.add(each, "python" / each.relative_to(prefix), filter=needed)
-    command = [program_of("uv"), "python", "list", "--only-downloads", "--output-format=json"]
+    command = [str(program_of("uv")), "python", "list", "--only-downloads", "--output-format=json"]
     listed = json.loads(subprocess.check_output([*command, "--no-cache", "cpython@3.13"]))[0]
     content = path.read_bytes()
-    row = {key: listed[key] for key in ("os", "libc", "url")} | listed["version_parts"]
+    row = {key: listed[key] for key in ("os", "libc")} | listed["version_parts"]
+    # uv's list has the URLs of GitHub, which it replaces by those of its own host or of a mirror.
+    row["url"] = listed["url"].replace(f"{PYTHONS}/github", f"{FORGE}/astral-sh")
     row |= {"name": "cpython", "arch": {"family": listed["arch"], "variant": None}}
     return Download(content, row | {"sha256": hashlib.sha256(content).hexdigest()})
 
 
 def serve(world: World, download: Download, *machines: Machine) -> None:
-    url = unquote(download.row["url"])
+    end = unquote(download.row["url"]).partition("/astral-sh")[2]
     world.network.hosts[PYTHONS] = lambda request: (
-        Response(200, download.content) if url.endswith(unquote(request.path)) else Response(404)
+        Response(200, download.content) if unquote(request.path).endswith(end) else Response(404)
     )
     (listing := world.folder / "downloads.json").write_text(json.dumps({"only": download.row}))
     for machine in machines:
@@ -121,8 +123,8 @@ def test_uv_refuses_a_forged_one(world: World, download: Download) -> None:
 def test_each_version_and_platform_gets_the_archive_that_uv_names(world: World) -> None:
     world.network.hosts[PYTHONS] = lambda request: Response(200, request.path.encode())
     connected = world.connected("connected")
-    triples = ("aarch64-apple-darwin", "x86_64-pc-windows-msvc", "aarch64-unknown-linux-gnu")
-    triples += ("x86_64-unknown-linux-musl",)
+    triples = ["aarch64-apple-darwin", "x86_64-pc-windows-msvc"]
+    triples += ["aarch64-unknown-linux-gnu", "x86_64-unknown-linux-musl"]
     connected.write({"requirements.txt": "desk", ".python-version": "3.12.11"})
     options = "--python 3.12 --python 3.13.5" + "".join(f" --platform {x}" for x in triples)
     connected.run(f"dpip snapshot create --format wheelhouse -o house --with-python {options}")

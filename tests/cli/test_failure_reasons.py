@@ -91,7 +91,8 @@ def test_a_project_that_a_peer_has_who_is_not_trusted(
         assert dpip("download", "demo", DPIP_HOME=str(peer.home), **environ).returncode == 0
         index.stop()
         missing, line = reasons(environ, "download", "demo")
-        assert "not available offline: a suitable file of demo; run `dpip prefetch`" in missing
+        assert "not available offline: a suitable file of demo" in missing
+        assert "run `dpip prefetch --with demo --python 3." in missing
         assert "The upstream index does not answer." in line
         while "has demo, but is not trusted; if you trust this peer" not in line:
             # The peer's events are still on their way.
