@@ -160,8 +160,6 @@ class Needs:
     """Those of the `indexes` that the project's own files name as extra indexes."""
     link_pages: list[str] = field(default_factory=list)
     """The URLs in --find-links."""
-    has_linked_files: bool = False
-    """Whether a requirement is met from a folder of --find-links, so nothing is fetched for it."""
     has_only_links: bool = False
     """Whether the tool asks no index besides those pages."""
     credentials: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
@@ -204,7 +202,7 @@ class Needs:
         self.indexes = tuple(dict.fromkeys((*self.indexes, *roots)))[:MAX_INDEXES]
 
     def __bool__(self) -> bool:
-        has_packages = self.locked or self.requests or self.has_linked_files
+        has_packages = self.locked or self.requests or self.local_names
         return bool(has_packages or self.problems or self.doubts)
 
 
@@ -624,7 +622,6 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
     needs.problems += everything.not_on_index
     needs.doubts += everything.dynamic
     _add_settings(everything, needs)
-    needs.has_linked_files = bool(everything.linked)
     if not everything.no_index:
         # The tool may prefer a release on an index, and uv fails if one of them does not answer.
         needs.doubts += (

@@ -271,8 +271,9 @@ def _file_names(tasks: Sequence[InstallTask], alternatives: Sequence[str]) -> li
     systems = [platforms.platform_name(platforms.system_of(task.target)) for task in tasks]
     names: list[str] = []
     for task, alternative, system in zip(tasks, alternatives, systems, strict=True):
+        project = re.sub(r"requirements|\.txt$", "", _project_name(task))
         parts = (
-            "" if has_one_project and not task.project.requirement else _project_name(task),
+            "" if has_one_project and not task.project.requirement else project,
             alternative,
             "" if has_one_python else f"py{task.python}",
             "" if len(set(systems)) == 1 else system,
