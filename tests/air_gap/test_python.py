@@ -102,10 +102,12 @@ def test_uv_installs_it_from_a_wheelhouse(world: World, download: Download) -> N
     (closed.home / "bin").mkdir()
     (closed.home / "bin/uv").symlink_to(program_of("uv"))
     closed.environ["PATH"] += f":{closed.home}/bin"
-    closed.run(json.loads(made)["install_python"])
-    closed.run(f"uv venv --clear --python 3.13; {json.loads(made)['requirements'][0]['uv']}")
+    closed.run(json.loads(made)["python_command"])
+    closed.run(
+        f"uv venv --clear --python 3.13; {json.loads(made)['requirements'][0]['uv_command']}"
+    )
     assert "3.13" in closed.run("python -c 'import desk, sys; print(sys.version)'")
-    assert "uv has no download of Python 3.13 for win" in connected.run(
+    assert "uv has no download of Python 3.13 for Windows" in connected.run(
         f"{create} --python 3.13 --platform windows", fails=True
     )
 

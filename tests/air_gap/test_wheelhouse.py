@@ -78,11 +78,11 @@ def test_each_project_and_target_has_a_file(world: World) -> None:
         for platform in ("linux-x86_64-glibc", "windows-amd64")
     ]
     closed = with_uv(world, "closed")
-    closed.run(files["requirements-plain-linux-x86_64-glibc.txt"]["uv"])
+    closed.run(files["requirements-plain-linux-x86_64-glibc.txt"]["uv_command"])
     assert closed.installed() == {"lamp 1.0 by PyPI", "bulb 2.0 by PyPI", "desk 1.0 by PyPI"}
-    closed.run(files["requirements-with-bulb-2-linux-x86_64-glibc.txt"]["pip"])
+    closed.run(files["requirements-with-bulb-2-linux-x86_64-glibc.txt"]["pip_command"])
     assert "bulb 1.0 by PyPI" in closed.installed()
-    line = files["requirements-plain-windows-amd64.txt"]["pip"]
+    line = files["requirements-plain-windows-amd64.txt"]["pip_command"]
     closed.run(f"{line} --platform win_amd64 --target windows")
     assert closed.run("cat windows/{desk,saw}.py") == "# desk 1.0 by Windows\n# saw 1.0 by PyPI\n"
 

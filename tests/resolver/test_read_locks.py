@@ -166,6 +166,7 @@ lock-version = "2.1"
         ),
         ("../local",),
         (LockedPackage("winonly", "1"), LockedPackage("old", "1")),
+        local_archives=("archive",),
     )
     assert "winonly 1" in names(read_locks.read("poetry.lock", text, WINDOWS))
 

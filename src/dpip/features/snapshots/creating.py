@@ -210,12 +210,12 @@ def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> None:
             {
                 "file": each.name,
                 "for": each.title,
-                "pip": each.pip_command(folder),
-                "uv": each.uv_command(folder),
+                "pip_command": each.pip_command(folder),
+                "uv_command": each.uv_command(folder),
             }
             for each in house.requirements
         ],
-        "install_python": house.python_command(folder) if house.pythons else None,
+        "python_command": house.python_command(folder) if house.pythons else None,
     }
     print_result(answer, *map(printable, house.instructions(folder)), as_json=args.json)
 
