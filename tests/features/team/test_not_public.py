@@ -16,9 +16,10 @@ from dpip.base.errors import DiskFull
 from dpip.base.system.files import is_private
 from dpip.cache.sharing import UpstreamSharing
 from dpip.compose import CompleteNode
+from dpip.features.prefetch.fetch import PrefetchResult
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published.kubo import _PublicContent
-from dpip.features.snapshots import commands as snapshot
+from dpip.features.snapshots import creating
 from dpip.features.team.stored_rules import leave_team
 from dpip.settings import Settings
 from dpip.simple.page import Freshness, PageRequest
@@ -102,7 +103,8 @@ def test_a_snapshot_of_what_needed_credentials_comes_with_a_warning(
 ) -> None:
     car = tmp_path / "shop.car"
     argv = ["snapshot", "create", str(tmp_path), "-o", str(car), "--home", str(tmp_path / "home")]
-    with patch.object(snapshot, "_needed_files", return_value=([], [])):
+    nothing = creating._Contents([], PrefetchResult(), [], set(), [], "")
+    with patch.object(creating, "_gather", return_value=nothing):
         assert (main(argv), "warning" in capsys.readouterr().err) == (0, False)
         UpstreamSharing(Settings(home=tmp_path / "home")).note_credentials()
         assert main(argv) == 0
