@@ -27,9 +27,17 @@ def test_each_tool_has_a_manual_and_names_of_its_own() -> None:
 @pytest.mark.parametrize(
     ("header", "tool", "properties"),
     [
-        ('pip/26.3 {"ci":null}', "pip", "only_installs takes_any_source skips_placeholders"),
-        ('pip/23.1.2 {"ci":null}', "pip", "only_installs takes_any_source"),
-        ('pip/26.3 {"user_data":"pipenv"}', "pip", "locks_all_files skips_placeholders"),
+        (
+            'pip/26.3 {"ci":null}',
+            "pip",
+            "only_installs takes_any_source skips_placeholders has_pip_cache",
+        ),
+        ('pip/23.1.2 {"ci":null}', "pip", "only_installs takes_any_source has_pip_cache"),
+        (
+            'pip/26.3 {"user_data":"pipenv"}',
+            "pip",
+            "locks_all_files skips_placeholders has_pip_cache",
+        ),
         ("uv/0.9.5 {}", "uv", "skips_placeholders"),
         (
             'uv/0.13 {"subcommand":["sync"]}',

@@ -14,6 +14,7 @@ from __future__ import annotations
 import hashlib
 import re
 from typing import NamedTuple
+from urllib.parse import unquote
 
 PUBLIC_FORGES = ("github.com", "gitlab.com", "codeberg.org", "bitbucket.org", "git.sr.ht")
 OBJECT_ID = "[0-9a-fA-F]{40}"
@@ -24,7 +25,13 @@ _SHORT_SSH_URL = rf"(?P<user>\w[\w.-]*)@(?P<host>\w[\w.-]*):{_PATH}"
 _SAFE_FOR_HTTP = r"https?://(?:[^%]|%[2-9a-fA-F])+"
 _SAFE_FOR_SSH = r"(?:ssh://|git://)?[\w.:@+\[\]~-]+(?:/(?:[^%@]|%20)*)?"
 _REQUIREMENT = r"""git\+[a-z]+://[^\s"'#;,]+"""
-_TOML_SOURCE = r"""\bgit *= *["']([^\s"']+)["'](?:[^{}\[]{0,200}?\brev *= *["'](\w+))?"""
+_TOML_REVISION = r"""\b(?:rev|ref|tag|branch) *= *["']([^\s"']+)"""
+_TOML_SOURCE = rf"""\bgit *= *["']([^\s"']+)["'](?:[^{{}}\[]{{0,200}}?{_TOML_REVISION})?"""
+_REF_NAME = r"(?!.*\.\.)\w[\w.+/-]{0,200}"
+_FULL_REF = r"refs/(?:heads|tags|pull|merge-requests|changes)/.+"
+"""Not every ref is harmless: one below refs/replace/ would put other files into a pinned commit."""
+REF_RECORD, INDIRECT_RECORD = "-ref", "-indirect"
+"""The ends of the names of projects whose files are records (`client/git/records.py`)."""
 
 
 class GitSource(NamedTuple):
@@ -46,6 +53,31 @@ class GitSource(NamedTuple):
     def commit(self) -> str:
         """The full id of the commit; empty for a branch, a tag or an abbreviation."""
         return self.revision.lower() if re.fullmatch(OBJECT_ID, self.revision) else ""
+
+    @property
+    def ref(self) -> str:
+        """The revision as git is given it; "HEAD" for the default branch."""
+        return unquote(self.revision) or "HEAD"
+
+    @property
+    def ref_names(self) -> tuple[str, ...]:
+        """The refs that the revision may mean, in pip's and uv's order; none if it is unsafe."""
+        # pip prefers a ref to a commit of the same name, so it could replace the locked code.
+        if not re.fullmatch(_REF_NAME, self.ref) or re.search(f"(^|/){OBJECT_ID}$", self.ref):
+            return ()
+        if self.ref == "HEAD" or re.fullmatch(_FULL_REF, self.ref):
+            return (self.ref,)
+        return f"refs/heads/{self.ref}", f"refs/tags/{self.ref}"
+
+    @property
+    def is_short_id(self) -> bool:
+        """Whether the revision may be the beginning of a commit's id."""
+        return bool(re.fullmatch("[0-9a-fA-F]{4,39}", self.revision))
+
+    def describe(self, commit: str) -> str:
+        """Return for the user which commit the revision stands for."""
+        what = "the default branch" if self.ref == "HEAD" else self.ref
+        return f"{what} of {self.location} is commit {commit}"
 
     @property
     def location(self) -> str:
@@ -73,17 +105,35 @@ class GitSource(NamedTuple):
 
     @property
     def project(self) -> str:
-        """The project under which stores and snapshots list the archive of this commit."""
-        digest = hashlib.sha256(f"{self.location} {self.commit}".encode()).hexdigest()
-        return f"git-{self.name}-{digest[:32]}"
+        """The project under which stores and snapshots list the archive of this commit.
 
-    def filename(self, sha256: str) -> str:
-        """Return the name for an archive of this commit.
-
-        The version is made from its hash. A new tag changes the archive, and a home would refuse
-        a private file that has the name of an earlier one but other content.
+        For any other revision, it is that of the record which names the commit.
         """
-        return f"{self.project.replace('-', '_')}-{int(sha256[:8], 16)}.zip"
+        digest = hashlib.sha256(f"{self.location} {self.commit or self.ref}".encode()).hexdigest()
+        return f"git-{self.name}-{digest[:32]}{'' if self.commit else REF_RECORD}"
+
+    @property
+    def indirect_project(self) -> str:
+        """The project of the record which says that this is an indirect dependency."""
+        # With the URL as it is written, because git is redirected by that.
+        digest = hashlib.sha256(f"{self.plain_url} {self.commit or self.ref}".encode()).hexdigest()
+        return f"git-{self.name}-{digest[:32]}{INDIRECT_RECORD}"
+
+
+def filename_for(project: str, sha256: str, commits: int = 0) -> str:
+    """Return the name for the archive or the record of a `git-…` project.
+
+    The version is made from its hash. A new tag changes an archive, and a home would refuse a
+    private file that has the name of an earlier one but other content. That of a ref's record
+    begins with the number of `commits` in its history, so that it grows as the branch moves on.
+    """
+    start = f"{commits}." if commits else ""
+    return f"{project.replace('-', '_')}-{start}{int(sha256[:8], 16)}.zip"
+
+
+def repository_name(project: str) -> str:
+    """Return "lamp" for each `git-…` project of a repository of that name."""
+    return re.sub(f"^git-|-[0-9a-f]{{32}}({REF_RECORD}|{INDIRECT_RECORD})?$", "", project)
 
 
 def requirement_url(address: str) -> str:
@@ -92,8 +142,9 @@ def requirement_url(address: str) -> str:
 
 
 def is_repository_archive(project: str, filename: str) -> bool:
-    """Return whether a project and its file are named like a stored repository."""
-    parts = re.fullmatch(r"(git_[a-z0-9_]+_[0-9a-f]{32})-[0-9]+\.zip", filename)
+    """Return whether a project and its file are named like a stored repository, or its record."""
+    name = "git_[a-z0-9_]+_[0-9a-f]{32}(?:_ref|_indirect)?"
+    parts = re.fullmatch(rf"({name})-(?:[0-9]{{1,12}}\.)?[0-9]+\.zip", filename)
     return parts is not None and parts[1].replace("_", "-") == project
 
 

@@ -80,7 +80,8 @@ def run_command_line(argv: Sequence[str], table: CommandTable) -> int:
     """Run one command line and return its exit code. Errors are printed without a traceback."""
     if "DPIP_OUTSIDE" in os.environ:
         _leave_proxy()
-    if _RUN_USERS_CODE.isdisjoint(argv if argv and argv[0].startswith("-") else argv[:1]):
+    names = argv if argv and argv[0].startswith("-") else argv[:1]
+    if _RUN_USERS_CODE.isdisjoint(names) and not ("prefetch" in names and "--" in argv):
         _drop_relative_path()
     try:
         return _dispatch(list(argv), table)
@@ -201,7 +202,12 @@ def _run(name: str, argv: list[str], table: CommandTable) -> int:
     parser = parser_of(name, table, argv)
     # Like pip, allow options between arguments: `dpip resolve flask -o FILE django`.
     parse = parser.parse_args if subcommands(parser) else parser.parse_intermixed_args
-    args = parse(argv)
+    if parser.get_default("users_command") is not None and "--" in argv:
+        # argparse would mix these up with the other arguments.
+        args = parse(argv[: argv.index("--")])
+        args.users_command = argv[argv.index("--") + 1 :]
+    else:
+        args = parse(argv)
     args.argv = argv
     before = os.environ.get("DPIP_HOME")
     if home := getattr(args, "home", None):

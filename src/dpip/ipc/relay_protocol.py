@@ -26,6 +26,8 @@ ROUTED = "dpip-routed"
 """Header with the name of a project whose route has kept the tool's index from being asked."""
 OLDER_PAGE = "dpip-older-page"
 """Header with the name of a project of which the index has sent an older page than before."""
+OLDER_RELEASE = "dpip-older-release"
+"""Header with the quoted `Page.older_release`, if an outage hides the newest release on a page."""
 PUBLIC_ONLY = "dpip-public-only"
 """Header of a node that will pass a file on to others. It gets no private one, even as a reader."""
 PASS_THROUGH = 421

@@ -17,6 +17,8 @@ from dpip.node.monitoring.metrics import RequestStats, answer_metrics
 from dpip.node.monitoring.monitor import RequestMonitor
 from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import answer_health, answer_ready
+from dpip.node.pip_cache import store_from_pip_cache
+from dpip.node.prefetched import PrefetchedProjects
 from dpip.node.relay.assembly import build_own_index, build_relay
 from dpip.node.repositories import RepositoryArchives
 from dpip.node.routing import AND_BELOW, router
@@ -135,6 +137,7 @@ class NodeApplication:
             "launch": live.launch,
             "settings": live.in_force,
             "repository": repositories.find,
+            "prefetched": PrefetchedProjects(core).for_folder,
             "refusal": refusals.latest,
             "missing": refusals.missing,
             "withheld": refusals.withheld,
@@ -151,6 +154,7 @@ class NodeApplication:
             "catch_up": self.shared_home.catch_up,
             "store_repository": repositories.store,
             "end_command": core.end_command,
+            "store_from_pip_cache": partial(store_from_pip_cache, core),
             **core.changes.operation(set_route),
             **core.changes.operation(remove_route),
             **core.changes.operation(set_team_setting),

@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.git_sources import is_repository_archive
+from dpip.base.git_sources import REF_RECORD
 from dpip.home import disk_errors
 from dpip.simple.page import PageRequest
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import PRIVATE, TEAM
 from dpip.store.archives.content_store import rebuild_archive
-from dpip.store.archives.repositories import archives_of_commit
+from dpip.store.archives.repositories import best_first, note_arrival, repository_files
 from dpip.store.catalog.file_records import PUBLIC_URLS, record_on_disk
 from dpip.store.catalog.records import ArchiveRecord
 
@@ -45,19 +45,20 @@ class RepositoryArchives:
     max_file_size: int
 
     async def find(self, project: str, skip: str = "0") -> dict[str, str] | None:
-        """Return the `filename` and `sha256` by which `/files/` has a commit, or None.
+        """Return the `filename` and `sha256` by which `/files/` has a `git-…` project, or None.
 
         Any snapshot can have a file of such a name, and only the command can verify it. `skip` is
         the number of archives that the command has rejected. Raises the error of a block.
         """
         await self.rules.wait_until_loaded()
         files = await asyncio.to_thread(self._stored, project)
-        if len(files) <= int(skip):
-            files += sorted(set(await self._listed(project)).difference(files))
+        # Any archive of a commit will do, but a snapshot may have a later record of a branch.
+        if len(files) <= int(skip) or project.endswith(REF_RECORD):
+            files += sorted(await self._listed(project, files))
+        files = await asyncio.to_thread(best_first, self.catalog, project, files)
         for filename, sha256 in files[int(skip) :]:
-            if is_repository_archive(project, filename):
-                await self.rules.check_file(sha256, filename)
-                return {"filename": filename, "sha256": sha256}
+            await self.rules.check_file(sha256, filename)
+            return {"filename": filename, "sha256": sha256}
         return None
 
     def _stored(self, project: str) -> list[tuple[str, str]]:
@@ -66,17 +67,17 @@ class RepositoryArchives:
         # `/files/` would not make an unlisted file from its chunks.
         return [
             (filename, sha256)
-            for filename, sha256 in archives_of_commit(self.catalog, project)
+            for filename, sha256 in repository_files(self.catalog, project)
             if contents.files.find(sha256, filename) or rebuild_archive(contents, sha256)
         ]
 
-    async def _listed(self, project: str) -> list[tuple[str, str]]:
+    async def _listed(self, project: str, stored: list[tuple[str, str]]) -> list[tuple[str, str]]:
         """Return the files of uploads and snapshots. On PyPI, anybody could register the name."""
         is_upload = self.index.routes().source_of(project) in {PRIVATE, TEAM}
         of_snapshots = {
             x for layer in self.index.layers for x in await layer.fallback_files(project)
         }
-        if is_upload or of_snapshots:
+        if is_upload or of_snapshots.difference(stored):
             with suppress(ProjectNotFound):
                 page = await (await self.pages.get(PageRequest(project))).decode()
                 await self.pages.writes.finish(project)
@@ -85,7 +86,7 @@ class RepositoryArchives:
         return []
 
     async def store(self, *, path: str, filename: str, sha256: str, is_public: bool) -> None:
-        """Move an archive into the store. Unless it is public, it is for the owner alone.
+        """Move a file into the store. Unless it is public, it is for the owner alone.
 
         Raises UsageError if it is too large, DiskFull and HomeNotWritable.
         """
@@ -108,6 +109,7 @@ class RepositoryArchives:
                 stored_at=time.time(),
             )
             self.catalog.put_archive(record, file, is_from_url=False).result()
+            note_arrival(self.catalog, file.project, sha256)
 
         as_fetched = file._replace(index_url=PUBLIC_URLS) if is_public else file
         await self.index.private_files.before_storing(as_fetched, sha256)

@@ -309,6 +309,8 @@ class Page:
     """Releases that rules have removed, for the user: "flask 3.1 (cooldown)"."""
     withheld_releases: tuple[WithheldRelease, ...] = ()
     """All of them, for tools that no command of dpip speaks for: `server/placeholders.py`."""
+    older_release: str = ""
+    """For the user, if an outage hides the newest release: "lamp 1.0 (the index has 2.0)"."""
     cookies: tuple[str, ...] = ()
     """The Set-Cookie headers with which the index has just answered."""
 

@@ -23,6 +23,7 @@ import-contracts.toml keeps all others private.
 
     files                           TOML files that may be missing or invalid
     pip, uv, poetry, pdm, pipenv    for code that exists for one tool, such as a reader of its files
+    pip_cache                       the downloads in pip's cache
     uv_settings                     the configuration that uv uses
     uv_pythons                      the names of the archives from which uv installs Python
 
@@ -44,6 +45,7 @@ from dpip.tools.lookup import (
     user_agent,
 )
 from dpip.tools.model import CommandLine, IndexChoice, NamedIndex, Tool, UserAgent, option_values
+from dpip.tools.programs import environment_managers_in
 
 __all__ = [
     "TOOLS",
@@ -53,6 +55,7 @@ __all__ = [
     "Tool",
     "UserAgent",
     "command_line",
+    "environment_managers_in",
     "format_of",
     "is_lock",
     "lock_files_of",

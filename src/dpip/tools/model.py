@@ -256,6 +256,8 @@ class UserAgent(NamedTuple):
     """
     skips_placeholders: bool = False
     """It goes on to other versions after a wheel whose metadata has a wrong name."""
+    has_pip_cache: bool = False
+    """It takes files from pip's cache without any request (`pip_cache.py`)."""
     is_mirror: bool = False
     """It asks about all projects."""
     appends_blindly: bool = False

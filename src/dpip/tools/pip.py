@@ -51,6 +51,7 @@ class _Pip(Tool):
             takes_any_source=not locks,
             locks_all_files=locks,
             skips_placeholders=version >= FIRST_WITH_METADATA,
+            has_pip_cache=bool(own),
         )
 
     def lock_files(self, command: CommandLine) -> list[Path] | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from itertools import takewhile
 from pathlib import PurePath
 from typing import TYPE_CHECKING
 
@@ -14,6 +15,19 @@ _PYTHON = re.compile(r"python|pypy|graalpy", re.IGNORECASE)
 _STARTERS = frozenset({"safe_path.py", "__pip-runner__.py"})
 """The scripts with which dpip and pip start pip, in a Python of any name."""
 _IMPORT_OF_PIP = r"""\b(?:import|from)\s+pip\b|run_module\(\s*['"]pip['"]"""
+
+
+def environment_managers_in(argv: Sequence[str]) -> set[str]:
+    """Return the programs that a command runs which install packages by settings of their own.
+
+    Such a program may be an argument, as in `uvx tox`, `python -m nox` or `sh -c "tox -r"`.
+    """
+    # In `pip install tox`, it is not run.
+    words = takewhile(
+        lambda word: word not in {"install", "add", "download"}, " ".join(argv).split()
+    )
+    names = (re.split(r"@|\.exe$", PurePath(word).name)[0].replace("_", "-") for word in words)
+    return {"tox", "nox", "hatch", "pre-commit"}.intersection(names)
 
 
 def program_of(command: Sequence[str]) -> str:

@@ -83,7 +83,7 @@ def test_what_only_pips_cache_still_has_is_taken_from_there(environment: dict[st
     archives.delete(DEMO.sha256)
     archives.delete(NEEDED.sha256)
     body = next(
-        path for path in Path(environment["PIP_CACHE_DIR"]).glob(installed_archives.BODIES)
+        path for path in Path(environment["PIP_CACHE_DIR"]).glob("http-v2/**/*.body")
         if path.stat().st_size == len(NEEDED.content)
     )  # fmt: skip
     body.write_bytes(b"?" * len(NEEDED.content))

@@ -169,7 +169,7 @@ def test_what_is_missing_is_named_and_the_rest_is_fetched(
         done = dpip("prefetch", str(tmp_path), DPIP_HOME=str(home))
     assert done.returncode == 1
     assert "1 of 2 projects install offline" in done.stdout
-    assert "git.example/repository: it is not pinned to a commit" in done.stdout
+    assert "git.example/repository: git ls-remote failed" in done.stdout
     assert "nowhere" in done.stdout
     good, bad = tmp_path / "good", tmp_path / "bad"
     assert f"{bad / 'requirements.txt'}: missing for Python {PYTHON}: " in done.stdout

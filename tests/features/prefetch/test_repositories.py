@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import zipfile
@@ -22,7 +23,7 @@ from tests.parity.network import COMPANY, FORGE, LOOPBACK, Certificates, Network
 from tests.simple.fixture_index import Archive
 
 from dpip.base.git import RepositoryUnusable, git
-from dpip.base.git_sources import GitSource
+from dpip.base.git_sources import GitSource, filename_for
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.git.archives import add_archive, create_repository, make_archive
 from dpip.client.git.named import git_sources
@@ -77,7 +78,7 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
 
 
 def names(snapshot: Any) -> set[str]:
-    return {filename.split("-")[0].rsplit("_", 1)[0] for filename in snapshot["files"]}
+    return {re.sub("(_[0-9a-f]{32})?(_ref|_indirect)?-.*", "", name) for name in snapshot["files"]}
 
 
 @pytest.mark.process
@@ -180,7 +181,7 @@ def test_what_cannot_be_carried_is_named_and_can_be_left_out(site: Site) -> None
     forge.git(LAMP, "update-index", "--add", "--cacheinfo", f"160000,{large},inner")
     nested = forge.commit(LAMP, {".gitmodules": ""})
     cases = {
-        "branch": (f"{URL}@main", "not pinned to a commit"),
+        "branch": (f"{URL}@mian", "no branch, tag or commit 'mian'"),
         "large": (f"https://{FORGE}/maker/large@{large}", "Git LFS"),
         "nested": (f"{URL}@{nested}", "submodules"),
         "local": (f"file://localhost{forge.folder}/{LAMP}.git@{site.commit}", "fetches only"),
@@ -278,7 +279,7 @@ def test_a_forged_archive_brings_no_other_code_and_no_hook(site: Site, tmp_path:
 @pytest.mark.full
 def test_a_forged_archive_does_not_hide_the_real_one(site: Site, tmp_path: Path) -> None:
     def use(number: int, content: bytes) -> None:
-        filename = GitSource(URL, site.commit).filename(str(number))
+        filename = filename_for(GitSource(URL, site.commit).project, str(number))
         export(path := tmp_path / f"{number}.car", [Archive(filename, content)])
         assert dpip("snapshot", "use", str(path)).returncode == 0
 

@@ -26,7 +26,7 @@ from dpip.simple.repository import ProjectNotFound
 from dpip.store.catalog.file_records import to_record
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Hashable, Set
+    from collections.abc import Awaitable, Callable, Hashable, Mapping, Set
 
     from dpip.simple.model import File, Project
     from dpip.simple.page import Page, PageRequest
@@ -51,6 +51,8 @@ class Selection(NamedTuple):
     """Wheels of which nothing but the metadata is stored, although the index offers none."""
     is_complete: bool
     """Whether all files of the page are available."""
+    older_release: str = ""
+    """As in `Page`."""
 
 
 class AvailableFiles:
@@ -89,7 +91,7 @@ class AvailableFiles:
         else:
             selection = await self._select(page, only_stored=False)
             self._selections[page.content.version] = selection
-        page = replace(page, is_stale=True)
+        page = replace(page, is_stale=True, older_release=selection.older_release)
         if selection.is_complete and not selection.described_only:
             return page
         # A complete page only gains metadata files, which `for_install` adds for any purpose.
@@ -129,12 +131,27 @@ class AvailableFiles:
             if files[key].is_wheel and files[key].core_metadata is None
         )
         is_complete = len(available) == len(files)
+        is_hiding = not (is_complete or only_stored)
         return Selection(
+            older_release=await asyncio.to_thread(_older_release, files, available)
+            if is_hiding
+            else "",
             available=frozenset(available),
             described=frozenset(described),
             described_only=described_only,
             is_complete=is_complete,
         )
+
+
+def _older_release(files: Mapping[str, File], available: Set[str]) -> str:
+    """Name the newest available release if the page has a newer one that tools would choose."""
+    releases = {key: release_of(file.filename) for key, file in files.items()}
+    offered = max(filter(None, map(releases.get, available)), default=None)
+    usual = (x for key, x in releases.items() if x and files[key].yanked is None)
+    newest = max((each for each in usual if not each[1].is_prerelease), default=None)
+    if offered is None or newest is None or newest[1] <= offered[1]:
+        return ""
+    return f"{offered[0]} {offered[1]} (the index has {newest[1]})"
 
 
 def for_install(project: Project, selection: Selection) -> Project:

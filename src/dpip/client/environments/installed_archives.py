@@ -16,7 +16,6 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-import msgspec
 from packaging.requirements import InvalidRequirement, Requirement
 from packaging.utils import canonicalize_name
 from packaging.version import InvalidVersion, Version
@@ -37,6 +36,7 @@ from dpip.store.archives.content_store import ipfs_errors
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.databases import Databases
+from dpip.tools.pip_cache import ORIGIN, all_bodies
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Iterator
@@ -51,12 +51,6 @@ if TYPE_CHECKING:
     from dpip.store.catalog.file_records import FileRecord
 
     FilterUpstream = Callable[[ConfiguredIndex, Path, Catalog], PageFetcher]
-
-ORIGIN = "pip-cache"
-BODIES = "http-v2/**/*.body"
-"""Cached downloads of pip 23.3 and later."""
-OLDER, MARK = "http/?/**/*", b"cc=4,"
-"""Cache entries of earlier versions, which contain the download."""
 
 
 class InstalledArchives(NamedTuple):
@@ -226,22 +220,7 @@ def _import_cached(
 
 def _bodies(cache: Path, sizes: Container[int | None] | None) -> Iterator[bytes]:
     """Yield the readable files in pip's cache that have one of the sizes."""
-    for pattern, content in ((BODIES, lambda data: data), (OLDER, _older)):
-        for path in cache.glob(pattern):
-            try:
-                if pattern == BODIES and sizes and path.stat().st_size not in sizes:
-                    continue
-                data = content(path.read_bytes()) if path.is_file() else None
-            except OSError:
-                continue
-            if data is not None and (sizes is None or len(data) in sizes):
-                yield data
-
-
-def _older(entry: bytes) -> bytes | None:
-    """Return the download in a cache entry of pip before 23.3."""
-    try:
-        body = msgspec.msgpack.decode(entry.removeprefix(MARK))["response"]["body"]
-    except (msgspec.MsgspecError, KeyError, TypeError):
-        return None
-    return body if isinstance(body, bytes) else None
+    for body in all_bodies(cache):
+        if sizes is None or body.size in sizes:
+            with contextlib.suppress(OSError):
+                yield b"".join(body.pieces())

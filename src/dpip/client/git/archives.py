@@ -23,7 +23,8 @@ import shutil
 import tempfile
 import zipfile
 from contextlib import suppress
-from typing import IO, TYPE_CHECKING
+from functools import partial
+from typing import IO, TYPE_CHECKING, TypeVar
 
 from dpip.base.git import (
     MAX_OUTPUT,
@@ -36,21 +37,29 @@ from dpip.base.git import (
 from dpip.base.git_sources import OBJECT_ID
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
     from pathlib import Path
 
     from dpip.base.git_sources import GitSource
 
 MAX_CHECKOUT = 2**32
 """Bytes in the files of one commit."""
+_Answer = TypeVar("_Answer")
+_ALL_BRANCHES = "+refs/heads/*:refs/remotes/origin/*"
 _PACK = "repository/objects.pack"
 _TAGS = "repository/tags"
 _NETWORK_VARIABLES = re.compile(r"(?i)(https?|all|no)_proxy|GIT_SSL_CA\w+|SSL_CERT_(FILE|DIR)")
 _NETWORK_SETTINGS = frozenset({"http.proxy", "http.sslcainfo", "http.sslcapath", "http.sslbackend"})
 _EMPTY_COMMIT = (
     "commit refs/heads/dpip-empty\ncommitter dpip <> 0 +0000\n"
-    "data <<END\ndpip has stored only pinned commits of this repository\nEND\n"
+    "data <<END\ndpip has not stored the default branch of this repository\nEND\n"
 )
+
+
+class NoSuchRevision(RepositoryUnusable):
+    """A git repository has no branch, tag or commit of the name that a requirement gives."""
+
+    slug = "no-such-revision"
 
 
 def make_archive(source: GitSource, archive: Path, *, may_be_public: bool, max_bytes: int) -> bool:
@@ -62,30 +71,71 @@ def make_archive(source: GitSource, archive: Path, *, may_be_public: bool, max_b
     """
     repository = archive.with_name("fetched.git")
     create_repository(repository)
-    is_public = False
-    if may_be_public:
-        with suppress(RepositoryUnusable):
-            _fetch(repository, source, _anonymous(repository, source.url), max_bytes)
-            is_public = True
-    if not is_public:
-        _fetch(repository, source, as_user(os.environ), max_bytes)
+    fetch = partial(_fetch, repository, source, max_bytes)
+    _, is_public = _ask_host(repository, source, fetch, may_be_public=may_be_public)
     _check_complete(repository, source.commit)
     tags = _tags(repository, source.commit)
     wanted = "".join(f"{line[:40]}\n" for line in (source.commit, *tags))
     options = ("--quiet", "--revs", "--threads=1", "--no-reuse-object", "--delta-base-offset")
     name = git(repository, "pack-objects", *options, str(repository / "new"), stdin=wanted).strip()
     with zipfile.ZipFile(archive, "w") as file:
-        file.writestr(_member("repository/source"), f"{source.location} {source.commit}\n")
-        file.writestr(_member(_TAGS), "\n".join(tags).encode(errors="surrogateescape"))
+        file.writestr(new_member("repository/source"), f"{source.location} {source.commit}\n")
+        file.writestr(new_member(_TAGS), "\n".join(tags).encode(errors="surrogateescape"))
         with (
             (repository / f"new-{name}.pack").open("rb") as pack,
-            file.open(_member(_PACK), "w", force_zip64=True) as target,
+            file.open(new_member(_PACK), "w", force_zip64=True) as target,
         ):
             shutil.copyfileobj(pack, target)
     return is_public
 
 
-def _member(name: str) -> zipfile.ZipInfo:
+def find_commit(
+    source: GitSource, folder: Path, *, may_be_public: bool, max_bytes: int
+) -> tuple[str, str, bool]:
+    """Ask a host what a revision names now; return the ref, its commit, and whether that is public.
+
+    The ref is "" for the short id of a commit. `folder` is for temporary files, and the rest is as
+    in `make_archive`.
+    """
+    create_repository(repository := folder / "asked.git")
+
+    def ask(environ: Mapping[str, str]) -> tuple[str, str]:
+        # For a tag with a message, `NAME^{}` has the commit, and `NAME` only the tag itself.
+        patterns = [name + end for name in source.ref_names for end in ("^{}", "")]
+        lines = git(repository, "ls-remote", "--", _url_of(source), *patterns, environ=environ)
+        listed = {name: value for value, name in re.findall(f"(?m)^({OBJECT_ID})\t(.+)", lines)}
+        for pattern in patterns:
+            if pattern in listed:
+                return pattern.removesuffix("^{}"), listed[pattern]
+        if source.is_short_id:
+            # No server looks an abbreviation up, so all branches have to be fetched for it.
+            _fetch_refs(repository, source, _ALL_BRANCHES, max_bytes, environ)
+            with suppress(RepositoryUnusable):
+                commit = git(repository, "rev-parse", "--verify", f"{source.ref}^{{commit}}")
+                return "", commit.strip()
+        raise NoSuchRevision(f"it has no branch, tag or commit {source.ref!r}")
+
+    (ref, commit), is_public = _ask_host(repository, source, ask, may_be_public=may_be_public)
+    return ref, commit, is_public
+
+
+def _ask_host(
+    repository: Path,
+    source: GitSource,
+    ask: Callable[[Mapping[str, str]], _Answer],
+    *,
+    may_be_public: bool,
+) -> tuple[_Answer, bool]:
+    """Call `ask` with the variables for git; return its result, and whether it needed no secret."""
+    patience = {"GIT_HTTP_LOW_SPEED_LIMIT": "1", "GIT_HTTP_LOW_SPEED_TIME": "120"}
+    if may_be_public:
+        with suppress(RepositoryUnusable):
+            return ask(patience | _anonymous(repository, source.url)), True
+    return ask(patience | as_user(os.environ)), False
+
+
+def new_member(name: str) -> zipfile.ZipInfo:
+    """Return the entry for a file in a zip, which is the same at any time and on any system."""
     member = zipfile.ZipInfo(name)
     member.create_system = 3  # Unix, so that Windows writes the same bytes
     return member
@@ -100,19 +150,26 @@ def _anonymous(repository: Path, url: str) -> dict[str, str]:
     return with_settings(isolated() | network, settings)
 
 
-def _fetch(repository: Path, source: GitSource, environ: Mapping[str, str], max_bytes: int) -> None:
-    environ = {"GIT_HTTP_LOW_SPEED_LIMIT": "1", "GIT_HTTP_LOW_SPEED_TIME": "120", **environ}
-    # A stranger's project must not get the values of variables, so credential helpers are used.
-    url = source.plain_url if "$" in source.url else source.url
-    fetch = ("fetch", "--quiet", "--tags", "--no-recurse-submodules", "--", url)
+def _fetch(repository: Path, source: GitSource, max_bytes: int, environ: Mapping[str, str]) -> None:
     try:
-        git(repository, *fetch, source.commit, environ=environ, max_bytes=max_bytes)
+        _fetch_refs(repository, source, source.commit, max_bytes, environ)
     except RepositoryUnusable as error:
         if source.commit not in error.message:
             raise
         # Not every server gives out a commit by its id.
-        branches = "+refs/heads/*:refs/remotes/origin/*"
-        git(repository, *fetch, branches, environ=environ, max_bytes=max_bytes)
+        _fetch_refs(repository, source, _ALL_BRANCHES, max_bytes, environ)
+
+
+def _fetch_refs(
+    repository: Path, source: GitSource, refspec: str, max_bytes: int, environ: Mapping[str, str]
+) -> None:
+    fetch = ("fetch", "--quiet", "--tags", "--no-recurse-submodules", "--", _url_of(source))
+    git(repository, *fetch, refspec, environ=environ, max_bytes=max_bytes)
+
+
+def _url_of(source: GitSource) -> str:
+    # A stranger's project must not get the values of variables, so credential helpers are used.
+    return source.plain_url if "$" in source.url else source.url
 
 
 def _check_complete(repository: Path, commit: str) -> None:
@@ -186,6 +243,19 @@ def add_archive(repository: Path, archive: IO[bytes], commit: str) -> None:
     git(repository, "update-ref", "--stdin", stdin="".join(updates))
     if not set(tags) <= set(_tags(repository, commit)):
         raise RepositoryUnusable("its archive has a tag that does not belong to the commit")
+
+
+def add_ref(repository: Path, name: str, commit: str) -> None:
+    """Let one of `GitSource.ref_names` lead to a commit that the repository has."""
+    if name == "HEAD":
+        # Not under the name that the branch has on its host: that one was not asked for.
+        name = "refs/heads/dpip-default"
+        git(repository, "symbolic-ref", "HEAD", name)
+    with suppress(RepositoryUnusable):
+        # The archive may have this very tag, with a message that `git describe` needs.
+        if git(repository, "rev-parse", "--verify", f"{name}^{{commit}}").strip() == commit:
+            return
+    git(repository, "update-ref", name, commit)
 
 
 def check_out(repository: Path, commit: str, folder: Path) -> None:

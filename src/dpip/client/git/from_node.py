@@ -16,7 +16,9 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, NamedTuple
 
 from dpip.base.git import RepositoryUnusable
-from dpip.client.git.archives import add_archive, create_repository
+from dpip.base.git_sources import filename_for
+from dpip.client.git.archives import add_archive, add_ref, create_repository
+from dpip.client.git.records import MAX_RECORD, read_indirect, read_ref
 from dpip.home import Home, disk_errors
 from dpip.ipc.admin import Admin, connect
 from dpip.ipc.messages import read_json, request
@@ -25,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
 
     from dpip.base.git_sources import GitSource
+    from dpip.client.git.records import RecordedRef
     from dpip.client.node_link import NodeLink
 
 KEPT_SECONDS = 7 * 86400
@@ -33,12 +36,19 @@ MAX_ARCHIVES = 8
 """How many archives of one commit are tried."""
 
 
-class StoredCommit(NamedTuple):
-    """A commit, and the archive that is said to have it."""
+class StoredFile(NamedTuple):
+    """An archive or a record that the node has."""
 
-    commit: str
     filename: str
     sha256: str
+
+
+class StoredCommit(NamedTuple):
+    """A commit, the archive that is said to have it, and the `ref` that is to lead to it."""
+
+    commit: str
+    archive: StoredFile
+    ref: str = ""
 
 
 class NodeRepositories:
@@ -49,34 +59,54 @@ class NodeRepositories:
         self._link = link
         self._folder = Home(home.absolute()).repositories
 
-    def find(self, source: GitSource, skip: int = 0) -> StoredCommit | None:
-        """Return the archive of a commit if the node, its snapshots or its team have one."""
-        admin = Admin(self._home, self._link.node)
-        file = admin.get("repository", project=source.project, skip=skip)
-        return StoredCommit(source.commit, **file) if file else None
+    def find(self, project: str, skip: int = 0) -> StoredFile | None:
+        """Return the file of a `git-…` project if the node, its snapshots or its team have one."""
+        file = Admin(self._home, self._link.node).get("repository", project=project, skip=skip)
+        return StoredFile(**file) if file else None
 
     def find_valid(self, source: GitSource) -> StoredCommit:
         """Return the first archive that really has a commit. Raises RepositoryUnusable if none."""
-        problem = RepositoryUnusable("it is not stored, and the node is offline")
+        problem = RepositoryUnusable(f"its commit {source.commit} is not stored")
         for skip in range(MAX_ARCHIVES):
-            if (stored := self.find(source, skip)) is None:
+            if (file := self.find(source.project, skip)) is None:
                 break
             try:
-                self.unpacked([stored])
+                self.unpacked([stored := StoredCommit(source.commit, file)])
             except RepositoryUnusable as error:
-                problem = RepositoryUnusable(f"{stored.filename}: {error.message}")
+                problem = RepositoryUnusable(f"{file.filename}: {error.message}")
             else:
                 return stored
         raise problem
 
-    def store(self, source: GitSource, archive: Path, *, is_public: bool) -> StoredCommit:
-        """Have the node move a new archive into its store."""
-        with archive.open("rb") as file:
+    def find_ref(self, source: GitSource) -> tuple[StoredFile, RecordedRef]:
+        """Return the last record of a branch or a tag. Raises RepositoryUnusable if none."""
+        if (file := self.find(source.project)) is None:
+            raise RepositoryUnusable(f"no commit is stored for {source.ref}")
+        with self._opened(file) as record:
+            return file, read_ref(record, source)
+
+    def indirect_source(self, project: str) -> GitSource:
+        """Return the indirect dependency that a project's record names."""
+        if (file := self.find(project)) is None:
+            raise RepositoryUnusable("its record is no longer stored")
+        with self._opened(file) as record:
+            return read_indirect(record, project)
+
+    @contextmanager
+    def _opened(self, stored: StoredFile) -> Iterator[IO[bytes]]:
+        # A record stays in memory, but a stranger's file of its name may have any size.
+        with tempfile.SpooledTemporaryFile(MAX_RECORD) as file:
+            self.download(stored, file)
+            yield file
+
+    def store(self, project: str, path: Path, *, is_public: bool, commits: int = 0) -> StoredFile:
+        """Have the node move a new file into its store. For `commits` see `filename_for`."""
+        with path.open("rb") as file:
             sha256 = hashlib.file_digest(file, "sha256").hexdigest()
-        names = {"filename": source.filename(sha256), "sha256": sha256}
+        stored = StoredFile(filename_for(project, sha256, commits), sha256)
         admin = Admin(self._home, self._link.node)
-        admin.post("store_repository", path=str(archive), is_public=is_public, **names)
-        return StoredCommit(source.commit, **names)
+        admin.post("store_repository", path=str(path), is_public=is_public, **stored._asdict())
+        return stored
 
     @contextmanager
     def temporary_folder(self) -> Iterator[Path]:
@@ -91,8 +121,8 @@ class NodeRepositories:
             with tempfile.TemporaryDirectory(dir=self._folder, ignore_cleanup_errors=True) as name:
                 yield Path(name)
 
-    def download(self, stored: StoredCommit, target: IO[bytes]) -> None:
-        """Write an archive to a file. The node fetches and stores it if necessary."""
+    def download(self, stored: StoredFile, target: IO[bytes]) -> None:
+        """Write an archive or a record to a file. The node fetches and stores it if necessary."""
         url = self._link.node.url
         path = f"/files/{stored.sha256}/{stored.filename}"
         headers = {"Authorization": f"Bearer {self._link.token}"}
@@ -113,10 +143,14 @@ class NodeRepositories:
             return repository
         with self.temporary_folder() as folder:
             create_repository(new := folder / "new.git")
-            for stored in sorted(commits):
+            for commit, file in sorted({(each.commit, each.archive) for each in commits}):
                 with tempfile.TemporaryFile(dir=folder) as archive:
-                    self.download(stored, archive)
-                    add_archive(new, archive, stored.commit)
+                    self.download(file, archive)
+                    add_archive(new, archive, commit)
+            # Last, because an archive may have a tag that has moved since.
+            for stored in sorted(commits):
+                if stored.ref:
+                    add_ref(new, stored.ref, stored.commit)
             try:
                 new.rename(repository)
             except OSError:

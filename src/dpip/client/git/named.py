@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from dpip.base.git_sources import GitSource, sources_in
-from dpip.client.command.command_files import read_text
+from dpip.client.command.command_files import MAX_FILES, read_text
 from dpip.client.command.lock_files import LockText, packages_in, repositories_of
 from dpip.client.command.named_files import lock_texts, project_texts
 from dpip.tools import TOOLS
@@ -26,7 +27,8 @@ def git_sources(command: ToolCommand) -> list[GitSource]:
         if tool.always_reads_lock and may_run:
             locks.append(LockText(tool.lock_name, command.project_text(tool.lock_name)))
     if not command.tool.is_known:
-        texts.append(read_text(command.project / "requirements.txt"))
+        for pattern in ("*requirements*.txt", "requirements/*.txt"):
+            texts += map(read_text, islice(command.project.glob(pattern), MAX_FILES))
     sources = [source for text in texts for source in sources_in(text)]
     for lock in locks:
         for summary in command.summaries([lock]):

@@ -2,8 +2,9 @@
 
 git's setting `url.….insteadOf` does that below the tool, so lock files and the records of installed
 packages keep the real URL. But it applies to every request for that URL, and a stored repository
-has only pinned commits. So the host is asked first. If it answers, nothing is changed, and
-`uv lock --upgrade` or another branch work as without dpip.
+has only the commits that were prefetched. So the host is asked first. If it answers, nothing is
+changed, and a branch has its newest commit, as without dpip. If not, each branch or tag that the
+command names leads to the commit that was recorded for it, and all other branches are missing.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import os
 import re
 import string
 import tempfile
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -23,9 +24,10 @@ from dpip.base.git_sources import sources_in
 from dpip.base.threads import in_parallel
 from dpip.client import control
 from dpip.client.git.from_node import NodeRepositories, StoredCommit
+from dpip.client.git.wrapper import GitWrapper, fetched_sources
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping
+    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 
     from dpip.base.git_sources import GitSource
     from dpip.client.node_link import NodeLink
@@ -39,6 +41,11 @@ _WANTS_CREDENTIALS = re.compile(
 )
 _IN_NAMES = string.ascii_letters + string.digits + "._-~%+"
 _WITH_REQUIREMENTS = ("*pyproject.toml", "*setup.py", "*setup.cfg", "*requirements*")
+_WITH_SYSTEM_GIT = {
+    "POETRY_SYSTEM_GIT_CLIENT": "true",
+    "POETRY_EXPERIMENTAL_SYSTEM_GIT_CLIENT": "true",
+}
+"""poetry's own git client would not be redirected. Before poetry 2.0, this was experimental."""
 
 
 class Redirects:
@@ -63,15 +70,42 @@ class Redirects:
         self._sources: dict[GitSource, StoredCommit | None] = {}
         self._repositories: dict[str, Path] = {}
         """The unpacked repositories, by the location that each replaces."""
+        self._errors: dict[str, str] = {}
+        """Why a stored copy cannot be used, by its location."""
 
     @contextmanager
-    def variables(self, sources: Iterable[GitSource]) -> Iterator[dict[str, str]]:
-        """Yield the variables to add for a command with these git dependencies."""
-        while new := [each for each in sources if each.location and each not in self._sources]:
-            sources = self._add(new[: MAX_SOURCES - len(self._sources)])
-        if not self._repositories:
+    def variables(
+        self, sources: Iterable[GitSource], indirect: Sequence[str] = ()
+    ) -> Iterator[dict[str, str]]:
+        """Yield the variables to add for a command with these git dependencies.
+
+        `indirect` are the projects of records with more, which the command may or may not have.
+        """
+        self._add_all(sources)
+        named = {source.location for source in self._sources}
+        self._add_all(self._indirect_sources(indirect))
+        if not (self._repositories or self._errors or self._report.is_recording):
+            self._report_on(named)
             yield {}
             return
+        # URLs may have credentials, so these files are not kept.
+        with tempfile.TemporaryDirectory(prefix="dpip-git-") as folder:
+            settings = self._write_settings(Path(folder, "config"))
+            wrapper = GitWrapper(Path(folder))
+            count = {"GIT_CONFIG_COUNT": self._environ.get("GIT_CONFIG_COUNT", "")}
+            variables = with_settings(count, settings) | wrapper.install(self._environ, settings)
+            if self._repositories:
+                variables |= _WITH_SYSTEM_GIT
+            yield variables
+            calls = wrapper.calls()
+        used = self._report.fetched_repositories = fetched_sources(calls or ())
+        self._report_on(named | {x.location for x in (self._sources if calls is None else used)})
+        # Such as another branch of a repository in a tox.ini.
+        stored = {source.project for source in self._sources if self._sources[source]}
+        self._report.missing_commits += (x for x in used if x.project not in stored)
+
+    def _write_settings(self, path: Path) -> dict[str, str]:
+        """Write git's configuration for the repositories; return the setting that includes it."""
         targets = {
             url: self._repositories[source.location]
             for source in self._sources
@@ -81,58 +115,84 @@ class Redirects:
                 string.Template(source.url).safe_substitute(self._environ),
             )
         }
-        # URLs may have credentials, so this file is not kept.
-        with tempfile.TemporaryDirectory(prefix="dpip-git-") as folder:
-            path = Path(folder, "config")
-            path.write_text(configuration(targets), "utf-8", "surrogateescape")
-            count = {"GIT_CONFIG_COUNT": self._environ.get("GIT_CONFIG_COUNT", "")}
-            # poetry's own git client does not read these variables. Before poetry 2.0, the setting
-            # that turns it off was experimental.
-            poetry = ("POETRY_SYSTEM_GIT_CLIENT", "POETRY_EXPERIMENTAL_SYSTEM_GIT_CLIENT")
-            yield with_settings(count, {"include.path": str(path)}) | dict.fromkeys(poetry, "true")
+        path.write_text(configuration(targets), "utf-8", "surrogateescape")
+        return {"include.path": str(path)}
 
     def repository_for(self, source: GitSource) -> Path | None:
         """Return the repository that replaces the host of one dependency; None to use the host."""
         if source.location:
             self._add([source])
+            self._report_on({source.location})
         return self._repositories.get(source.location)
+
+    def _indirect_sources(self, projects: Sequence[str]) -> list[GitSource]:
+        sources = []
+        for project in projects[:MAX_SOURCES]:
+            # The command may have nothing to do with it. If it has, git's own error follows.
+            with suppress(DpipError):
+                sources.append(self._node.indirect_source(project))
+        return sources
+
+    def _add_all(self, sources: Iterable[GitSource]) -> None:
+        while new := [each for each in sources if each.location and each not in self._sources]:
+            sources = self._add(new[: MAX_SOURCES - len(self._sources)])
 
     def _add(self, sources: Collection[GitSource]) -> list[GitSource]:
         """Unpack what has to replace a host; return the git dependencies that it has in turn."""
+        stored = []
         for source in sources:
             self._sources[source] = None
-            with self._reporting_errors(source):
-                self._sources[source] = self._node.find(source) if source.commit else None
-                if self._sources[source] is None:
+            with self._noting_errors(source):
+                if self._node.find(source.project):
+                    stored.append(source)
+                else:
                     self._report.missing_commits.append(source)
-        stored = [source for source in sources if self._sources[source]]
-        required = []
         absent = stored if self._is_offline else unreachable(stored, self._environ)
         for source in absent:
             # An invalid archive must not spoil the other commits of its repository.
-            self._sources[source] = None
-            with self._reporting_errors(source):
-                self._sources[source] = self._node.find_valid(source)
-        for source in filter(self._sources.get, absent):
+            with self._noting_errors(source):
+                self._sources[source] = self._commit_for(source)
+        required = []
+        for source in absent:
+            if (own := self._sources[source]) is None:
+                continue
             same = (self._sources[x] for x in self._sources if x.location == source.location)
-            commits = set(filter(None, same))
-            with self._reporting_errors(source):
-                repository = self._node.unpacked(commits)
+            with self._noting_errors(source):
+                repository = self._node.unpacked(set(filter(None, same)))
                 self._repositories[source.location] = repository
-                self._report.stored_repositories.add(source.location)
-                self._report.archives.update(each.filename for each in commits)
                 # Without a lock file, only the repository itself names them.
-                search = ("grep", "-hIE", "git([+]| ?=)", source.commit, "--", *_WITH_REQUIREMENTS)
-                required += [each for each in sources_in(git(repository, *search)) if each.commit]
+                search = ("grep", "-hIE", "git([+]| ?=)", own.commit, "--", *_WITH_REQUIREMENTS)
+                required += sources_in(git(repository, *search))
         return required
 
+    def _commit_for(self, source: GitSource) -> StoredCommit:
+        """Return a pinned commit, or the one that was recorded for a branch or a tag."""
+        if source.commit:
+            return self._node.find_valid(source)
+        record, ref = self._node.find_ref(source)
+        self._report.archives.add(record.filename)
+        return self._node.find_valid(source._replace(revision=ref.commit))._replace(ref=ref.name)
+
     @contextmanager
-    def _reporting_errors(self, source: GitSource) -> Iterator[None]:
+    def _noting_errors(self, source: GitSource) -> Iterator[None]:
         """Let the command run after an error: it may not need this repository."""
         try:
             yield
         except DpipError as error:
-            self._report.repository_errors.add(f"{source.location}: {error.message}")
+            self._errors[source.location] = error.message
+
+    def _report_on(self, locations: Set[str]) -> None:
+        """Note for the user what has become of some repositories."""
+        report = self._report
+        report.stored_repositories |= self._repositories.keys() & locations
+        report.repository_errors |= {
+            f"{x}: {self._errors[x]}" for x in self._errors.keys() & locations
+        }
+        for source, stored in self._sources.items():
+            if stored and source.location in report.stored_repositories:
+                report.archives.add(stored.archive.filename)
+                if not source.commit:
+                    report.recorded_refs.add(source.describe(stored.commit))
 
 
 def configuration(targets: Mapping[str, Path]) -> str:
@@ -172,21 +232,24 @@ def unreachable(sources: Collection[GitSource], environ: Mapping[str, str]) -> l
     return [source for source in sources if not has_answered[source.plain_url]]
 
 
-def missing_lines(report: ProxyReport) -> list[str]:
+def missing_lines(report: ProxyReport, advice: str) -> list[str]:
     """Return a line for each git dependency that a failed command could get from nowhere."""
-    # A project names a branch, and its lock file the commit. Only the latter matters then.
+    used = {each.project for each in report.fetched_repositories}
+    # A project names a branch, and its lock file the commit. Only the latter matters then, unless
+    # git was asked for the branch.
     pinned = {each.location for each in report.missing_commits if each.commit}
     pinned |= report.stored_repositories
     missing = [
-        each for each in report.missing_commits if each.commit or each.location not in pinned
+        each
+        for each in dict.fromkeys(report.missing_commits)
+        if each.commit or each.location not in pinned or each.project in used
     ]
     lines = []
     for source in unreachable(missing[:MAX_REQUESTS], os.environ):
-        reason = f"its commit {source.commit} is not stored;"
-        if not source.commit:
-            reason = "dpip stores only pinned commits; pin one by its full id, and"
+        what = "its default branch" if source.ref == "HEAD" else repr(source.ref)
+        what = f"its commit {source.commit}" if source.commit else what
         lines.append(
-            f"the git repository {source.plain_url} cannot be reached, and {reason}"
-            " run `dpip prefetch` or `dpip snapshot create` on a connected machine"
+            f"the git repository {source.plain_url} cannot be reached, and {what} is not stored;"
+            f" {advice}"
         )
     return list(dict.fromkeys(lines))

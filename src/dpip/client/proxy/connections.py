@@ -21,12 +21,14 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import ONLY_CACHED, REDIRECTS, origin
 from dpip.base.system.sockets import client_commands, send_together
 from dpip.client.proxy.messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
+from dpip.client.proxy.proxy import ARCHIVES
 from dpip.client.proxy.report import OWN_NODE, ProxyReport
 from dpip.ipc.relay_protocol import (
     FOLLOWED_PROJECT,
     INDEX_AUTHORIZATION,
     LOCKED_HASHES,
     OLDER_PAGE,
+    OLDER_RELEASE,
     PASS_THROUGH,
     RELAY,
     ROUTED,
@@ -45,7 +47,7 @@ CONNECT_TIMEOUT = 30.0
 PIECE = 2**18
 """Bytes that are copied at once."""
 _FAILURES = (OSError, DpipError)
-_ARCHIVES = (".whl", ".zip", ".tar.gz", ".tgz", ".tar.bz2")
+_STALE = b"x-dpip-stale"
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
@@ -193,11 +195,16 @@ class _Requests:
         host = OWN_NODE if proxy.node.is_at(place) else place[1]
         _note(proxy.report, host, response)
         name = unquote(path.partition("?")[0].rpartition("/")[2])
-        if (request.method, response.status) == ("GET", 200) and name.endswith(_ARCHIVES):
+        if (request.method, response.status) == ("GET", 200) and name.endswith(ARCHIVES):
             proxy.report.archives.add(name)
+            if proxy.report.is_recording:
+                proxy.report.archive_urls.add(_url(place) + path)
         elif not name and response.status in {200, 304}:
             # The path ends with a slash, as that of a project's page does.
-            proxy.note_page(_url(place) + path)
+            project = proxy.note_page(_url(place) + path)
+            agent = user_agent(request.header(b"user-agent").decode("latin-1"))
+            if agent.has_pip_cache and _STALE not in response.headers:
+                proxy.report.read_by_pip.add(project)
         elif response.status in REDIRECTS:
             location = response.headers.get(b"location", b"").decode("latin-1")
             proxy.note_redirect(_url(place) + path, location)
@@ -306,12 +313,13 @@ def _split(target: str) -> tuple[Origin, str]:
 
 def _note(report: ProxyReport, host: str, response: ResponseStart) -> None:
     """Add what the node says in a response."""
-    if b"x-dpip-stale" in response.headers:
+    if _STALE in response.headers:
         report.stale.add(host)
     notes = {
         WITHHELD_RELEASES: report.withheld,
         ROUTED: report.routed,
         OLDER_PAGE: report.older_pages,
+        OLDER_RELEASE: report.older_releases,
         FOLLOWED_PROJECT: report.followed,
     }
     for name, noted in notes.items():

@@ -53,6 +53,7 @@ if TYPE_CHECKING:
 
 Origin = tuple[str, str, int]
 USER = "dpip"
+ARCHIVES = (".whl", ".zip", ".tar.gz", ".tgz", ".tar.bz2")
 MAX_READ_FROM = 32
 """Indexes of one project that are named in a request to the node."""
 MAX_LOCKED = 400
@@ -107,6 +108,8 @@ class Proxy:
         self.node = node
         self.checks_user = False
         """For a password that other users may see: on Linux, they are refused all the same."""
+        self.expects_any_url = False
+        """Whether the command may require archives by URLs that are not in `named_files`."""
         self.extra: dict[Origin, dict[str, bool]] = {}
         """By the hosts of their pages and files: extra indexes, and if they are for all names."""
         self.add_extra(extra, {*map(origin, indexes)})
@@ -170,8 +173,8 @@ class Proxy:
         """Return whether package tools reach a host through the node."""
         return place in self.indexes or (self.takes_all_hosts and place not in self._left_to_tools)
 
-    def note_page(self, url: str) -> None:
-        """Note that a tool has got the page at `url`, and may now request the files on it."""
+    def note_page(self, url: str) -> str:
+        """Note that a tool may now request the files on the page at `url`; return its project."""
         # From https://host/simple/flask/ to https://host/simple. A script may name an index that
         # dpip has not found.
         parent, _, name = url.partition("?")[0].removesuffix("/").rpartition("/")
@@ -180,6 +183,7 @@ class Proxy:
             known = self._read_from.get(project, frozenset())
             if index and len(known) < MAX_READ_FROM:
                 self._read_from[project] = known | {index}
+        return project
 
     def note_redirect(self, url: str, location: str) -> None:
         """Note where a page of `--find-links` has moved, as when it lacks its final slash."""
@@ -189,9 +193,19 @@ class Proxy:
 
     def expected(self, url: str) -> tuple[tuple[str, ...], NamedFile]:
         """Return who says which file a URL has: the indexes in `read_from`, and the command."""
-        named = self.named_files.get(url) or NamedFile("", is_direct=False)
-        filename = unquote(url.partition("?")[0].rpartition("/")[2]).removesuffix(".metadata")
-        project = project_from_filename(filename)
+        filename = unquote(url.partition("?")[0].rpartition("/")[2])
+        project = project_from_filename(filename.removesuffix(".metadata"))
+        # A tool that has the URL from no page has it from a requirement, as in a tox.ini.
+        is_unlisted = (
+            self.expects_any_url
+            and filename.endswith(ARCHIVES)
+            and not (
+                project in self._read_from
+                or self.named_files.link_pages
+                or origin(url) in self.indexes
+            )
+        )
+        named = self.named_files.get(url) or NamedFile("", is_direct=is_unlisted)
         if project is None or named.is_direct:
             # If the command requires this very URL, a page cannot speak for it.
             return (), named

@@ -11,14 +11,20 @@ if TYPE_CHECKING:
 
 MAX_NAMED = 5
 """Hosts or releases in one line."""
+MAX_OLDER = 20
+"""Older releases in their line. Most are pinned anyway, and must not hide the one that is not."""
 OWN_NODE = "the node"
 """Stands for the host of a tool that has asked the node's own index, as after `dpip setup`."""
 
 
 class ProxyReport:
-    """What the proxy of a command has noted. Hosts are names, without a port."""
+    """What the proxy of a command has noted. Hosts are names, without a port.
 
-    def __init__(self) -> None:
+    With `is_recording`, the caller keeps what the command fetches: `dpip prefetch -- COMMAND`.
+    """
+
+    def __init__(self, *, is_recording: bool = False) -> None:  # noqa: PLR0915 - only fields
+        self.is_recording = is_recording
         self.stale: set[str] = set()
         """Hosts in whose place the node has sent stored pages, or `OWN_NODE`."""
         self.older_pages: set[str] = set()
@@ -31,12 +37,22 @@ class ProxyReport:
         """Hosts that git has reached. Only `dpip prefetch` and snapshots store repositories."""
         self.stored_repositories: set[str] = set()
         """Repositories that a stored copy has replaced, such as "git.example/lamp"."""
+        self.recorded_refs: set[str] = set()
+        """The commits that branches and tags have in these copies, as `GitSource.describe` says."""
+        self.fetched_repositories: list[GitSource] = []
+        """What git was asked to fetch, as far as that is known (`client/git/wrapper.py`)."""
         self.repository_errors: set[str] = set()
         """Why stored repositories could not be used."""
         self.missing_commits: list[GitSource] = []
         """The git dependencies of the command that the node does not have."""
         self.archives: set[str] = set()
         """Names of the wheels and source archives that the node has sent."""
+        self.archive_urls: set[str] = set()
+        """Their URLs, which may have secrets. They are noted only if it `is_recording`."""
+        self.read_by_pip: set[str] = set()
+        """Projects of which pip has got the current page, and may have had a file in its cache."""
+        self.older_releases: set[str] = set()
+        """Such as "lamp 1.0 (the index has 2.0)": the newest on a page during an outage."""
         self.not_stored: set[str] = set()
         """What the node has failed to store meanwhile and why, as in "storing a page failed: …"."""
         self.withheld: set[str] = set()
@@ -75,6 +91,11 @@ class ProxyReport:
     def lines(self, failure: str = "") -> list[str]:
         """Return a line for each kind of note. `failure` is why the command failed, if known."""
         lines = self._about_stored_pages()
+        if self.older_releases and not self.is_locked:
+            lines.append(
+                "warning: only stored releases were offered, and the newest were"
+                f" {_named(self.older_releases, MAX_OLDER)}"
+            )
         if self.older_pages:
             lines.append(
                 f"warning: the index has sent an older page of {_named(self.older_pages)} than"
@@ -143,16 +164,21 @@ class ProxyReport:
 
     def _about_repositories(self) -> list[str]:
         lines = []
-        if self.repositories:
+        if self.repositories and not (self.is_recording and self.fetched_repositories):
             lines.append(f"not cached: git repositories at {_named(self.repositories)}")
         if self.stored_repositories:
             lines.append(
                 f"note: {_named(self.stored_repositories)} not reached, so git was given dpip's"
-                " stored copy, which has the pinned commits and no branches"
+                " stored copy, which has only what was prefetched"
             )
+        lines += self.about_recorded_refs()
         if self.repository_errors:
             lines.append(f"warning: cannot use a stored copy of {_named(self.repository_errors)}")
         return lines
+
+    def about_recorded_refs(self) -> list[str]:
+        """Return a line for each branch or tag that had its commit from a record."""
+        return [f"note: as last prefetched, {_named({x})}" for x in sorted(self.recorded_refs)]
 
     def _about_rules(self) -> list[str]:
         lines = []
@@ -168,6 +194,6 @@ class ProxyReport:
         return lines
 
 
-def _named(names: set[str]) -> str:
-    shown = ", ".join(re.sub("[^ -~]", "?", name) for name in sorted(names)[:MAX_NAMED])
-    return f"{shown} and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else shown
+def _named(names: set[str], limit: int = MAX_NAMED) -> str:
+    shown = ", ".join(re.sub("[^ -~]", "?", name) for name in sorted(names)[:limit])
+    return f"{shown} and {len(names) - limit} more" if len(names) > limit else shown

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
+import shlex
 from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import DpipError, NotRunning
 from dpip.client import control
 from dpip.ipc.admin import Admin
-from dpip.tools import named_packages
+from dpip.tools import environment_managers_in, named_packages
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
 
     from dpip.tools import CommandLine
 
+MAX_COMMAND = 1000
+"""Characters of a command line that an advice repeats."""
 _NOT_STORED = frozenset({"project-not-found", "not-stored"})
 _UNPRINTABLE = re.compile(r"[\x00-\x20\x7f-\x9f\u2028\u2029]+")
 
@@ -32,13 +35,22 @@ def failure_reason(began: float, *, says_offline: bool = True) -> str:
 
 def missing_offline(began: float, command: CommandLine) -> str:
     """Return what the command has lacked for want of a network, and how to get it; may be empty."""
-    named, reads_files = "\n".join(named_packages(command.argv)), "1" * command.tool.is_known
+    named, program = "\n".join(named_packages(command.argv)), command_to_prefetch(command)
     try:
         admin = control.admin(settings.load().home)
-        line = admin.get("missing", since=began, named=named, reads_files=reads_files)
+        # A command line may have secrets, and the query may end up in the node's log.
+        line = admin.get("missing", since=began, named=named, program=program and "COMMAND")
     except DpipError:
         return ""
-    return _UNPRINTABLE.sub(" ", line)
+    return _UNPRINTABLE.sub(" ", line.replace("-- COMMAND`", f"-- {program}`"))
+
+
+def command_to_prefetch(command: CommandLine) -> str:
+    """Return a command line for `dpip prefetch --`; "" if files or arguments show what it needs."""
+    is_opaque = not (command.tool.is_known or named_packages(command.argv))
+    if not (is_opaque or environment_managers_in(command.argv)):
+        return ""
+    return re.sub(r"://[^/\s]*@", "://", shlex.join(command.argv))[:MAX_COMMAND]
 
 
 def no_solution_reason(explanation: str, began: float) -> str:

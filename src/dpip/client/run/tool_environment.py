@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import DpipError
+from dpip.base.http.pip_config import settings_on
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, origin
 from dpip.client import control
@@ -33,6 +34,7 @@ from dpip.client.git.named import git_sources
 from dpip.client.node_link import NodeLink
 from dpip.client.proxy.environment import as_activated, through_node, with_file_hosts, without_setup
 from dpip.client.proxy.proxy import NodeAccess, Proxy
+from dpip.client.run.failure import command_to_prefetch
 from dpip.client.run.tool_additions import ToolAdditions, ToolRun
 from dpip.client.run.without_node import (
     check_bypasses,
@@ -40,8 +42,11 @@ from dpip.client.run.without_node import (
     may_go_without_node,
 )
 from dpip.home import Home
+from dpip.ipc.admin import Admin
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, own_index_urls, plan_headers
+from dpip.simple.names import project_from_filename
 from dpip.tools.pip import is_run_as_module
+from dpip.tools.pip_cache import cache_folders
 from dpip.tools.uv import fewer_downloads
 
 if TYPE_CHECKING:
@@ -91,6 +96,7 @@ def environment_through_node(
         # Plain `uv sync` may have written it, and the node has no way to make uv print a warning.
         report.has_made_up_urls = FOLLOWED_FILES in command.uv_lock().text
     has_own_tls = has_own_certificates(command)
+    has_additions, indirect = _prefetched_for(command.project, loaded, link)
     known = _indexes_of_node(url, plan["urls"], loaded)
     extra = [index for index in named if index.url not in known]
     relayed = [
@@ -102,18 +108,14 @@ def environment_through_node(
     # A command can also use an index that dpip has not found, such as one that a script names. For
     # the rules to apply there too, the proxy takes all hosts but those that are known to be direct.
     # So it does with a page of links, which alone says where its files are.
-    needs_all_hosts = has_rules or (files.link_pages and not has_own_tls)
+    # And so it does for a command whose files are being kept, or may have been.
+    is_kept = report.is_recording or has_additions
+    needs_all_hosts = has_rules or ((files.link_pages or is_kept) and not has_own_tls)
     takes_all_hosts = has_routes or (needs_all_hosts and loaded.cache_extra_indexes)
     # For one run of `pip install`, a page that was confirmed after its start is current, however
     # often its builds ask. Any other command may run for hours, or upload a release and install it.
-    is_single_install = is_run_as_module(argv) and not INSTALLS.isdisjoint(argv)
+    started = time.time() if is_run_as_module(argv) and not INSTALLS.isdisjoint(argv) else None
     origins = [*plan["origins"], *_hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)]
-    access = NodeAccess(
-        url=url,
-        token=link.token,
-        started=time.time() if is_single_install else None,
-        connect=link.connect,
-    )
     # `at_end` waits for the process of the proxy, which meanwhile ends beside the steps in `stack`.
     with contextlib.ExitStack() as at_end, contextlib.ExitStack() as stack:
         for step in additions.steps_around_tool():
@@ -130,8 +132,9 @@ def environment_through_node(
             )
         # This runs after the proxy has sent its report.
         stack.callback(_wait_until_stored, loaded, report, time.time())
+        stack.callback(_store_what_pip_had, command, loaded, report)
         proxy = Proxy(
-            access,
+            NodeAccess(url=url, token=link.token, started=started, connect=link.connect),
             origins,
             connections,
             with_file_hosts(relayed, plan["file_origins"]),
@@ -143,17 +146,21 @@ def environment_through_node(
             named_files=files,
             locked=_locked_hashes(command, loaded, [*links, *(each.url for each in extra)]),
         )
+        # The additions of a snapshot may have such archives too.
+        proxy.expects_any_url = loaded.cache_extra_indexes and (
+            is_kept or (report.has_snapshots and bool(command_to_prefetch(command)))
+        )
         stack.enter_context(proxy.listener)
         # With routes, tools may name the node itself: the proxy has the token for private packages.
         others = [*direct, *links, *([url] if has_routes else [])]
         tools = Home(loaded.home.absolute()).tools
         environ = stack.enter_context(through_node(proxy, tools, own, others, at_end))
         _add_variables(environ, command, url, plan["urls"][0])
-        if sources := git_sources(command):
+        if (sources := git_sources(command)) or indirect or report.is_recording:
             from dpip.client.git.redirects import Redirects  # noqa: PLC0415 - rarely needed
 
             redirects = Redirects(loaded.home, link, own, report)
-            environ |= stack.enter_context(redirects.variables(sources))
+            environ |= stack.enter_context(redirects.variables(sources, indirect))
         yield environ
 
 
@@ -162,6 +169,30 @@ def _wait_until_stored(loaded: Settings, report: ProxyReport, began: float) -> N
     # A node that has ended, or is of an older version, has nothing left to store.
     with contextlib.suppress(DpipError):
         report.not_stored.update(control.admin(loaded.home).post("end_command", since=began))
+
+
+def _store_what_pip_had(command: ToolCommand, loaded: Settings, report: ProxyReport) -> None:
+    """Let the node store the files that pip has had in its own cache (`node/pip_cache.py`)."""
+    projects = report.read_by_pip.difference(map(project_from_filename, report.archives))
+    # pip looks for a new version of itself after each command. A recorded one has an empty cache.
+    if projects - {"pip"} and not report.is_recording:
+        with contextlib.suppress(DpipError):
+            configured = settings_on(["cache-dir"], command.environ).get("cache-dir")
+            if caches := [*map(str, cache_folders(command, configured))]:
+                admin = control.admin(loaded.home)
+                admin.post("store_from_pip_cache", projects=sorted(projects), caches=caches)
+
+
+def _prefetched_for(folder: Path, loaded: Settings, link: NodeLink) -> tuple[bool, list[str]]:
+    """Return whether a project has additions, and its indirect git dependencies.
+
+    `node/prefetched.py` explains the answer.
+    """
+    # A node of an older version has no such query.
+    with contextlib.suppress(DpipError):
+        answer = Admin(loaded.home, link.node).get("prefetched", folder=os.path.realpath(folder))
+        return answer["has_additions"], answer["indirect_repositories"]
+    return False, []
 
 
 def _link_to_node(loaded: Settings, additions: ToolAdditions) -> NodeLink:

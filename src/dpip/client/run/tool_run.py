@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from dpip.client.command.command_files import read_text
 from dpip.client.proxy.environment import run
 from dpip.client.proxy.report import ProxyReport
-from dpip.client.run.failure import failure_reason, missing_offline
+from dpip.client.run.failure import command_to_prefetch, failure_reason, missing_offline
 from dpip.client.run.tool_environment import environment_through_node
 from dpip.tools import CommandLine, command_line, lock_files_of
 from dpip.tools.pip import without_cert_option
@@ -30,17 +30,21 @@ def run_through_node(
     fallback: str,
     additions: ToolAdditions,
     launch: Callable[[Sequence[str], Mapping[str, str]], int] | None = None,
+    *,
+    variables: Mapping[str, str] | None = None,
+    report: ProxyReport | None = None,
 ) -> int:
     """Run a command in an environment that uses the node; returns its exit code.
 
     For `fallback` and errors see `environment_through_node`. If the command fails because of the
     node, a line with the reason is printed: pip says "no matching distribution" in any case.
-    `launch` runs the command with its variables, in place of `environment.run`.
+    `launch` runs the command with its variables, in place of `environment.run`. It gets the
+    `variables` too. A `report` that is given has afterwards what the proxy has seen.
     """
     parsed = command_line(command, Path.cwd(), os.environ)
     marks = parsed.tool.variables
-    arguments, variables = without_cert_option(command)
-    report = ProxyReport()
+    arguments, of_options = without_cert_option(command)
+    variables, report = {**(variables or {}), **of_options}, report or ProxyReport()
     start = launch or run
     locks_before = _lock_texts(parsed)
     with environment_through_node(arguments, fallback, variables, report, additions) as environ:
@@ -57,7 +61,11 @@ def run_through_node(
         if report.missing_commits:
             from dpip.client.git.redirects import missing_lines  # noqa: PLC0415 - rarely needed
 
-            sys.stderr.writelines(f"dpip: {line}\n" for line in missing_lines(report))
+            advice = "`dpip prefetch` or `dpip snapshot create`"
+            if program := command_to_prefetch(parsed):
+                advice = f"`dpip prefetch -- {program}`, before any `dpip snapshot create`,"
+            lines = missing_lines(report, f"run {advice} on a connected machine")
+            sys.stderr.writelines(f"dpip: {line}\n" for line in lines)
     if "--locked" in command or "--frozen" in command:
         # The note about followed indexes is a warning about the lock file, and uv has written none.
         # https://docs.astral.sh/uv/concepts/projects/sync/

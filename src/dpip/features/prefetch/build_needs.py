@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
     from dpip.resolver import UserRequirement
+    from dpip.resolver.search.facts import Requirement
 
 BUILD_FILES = (PROJECT_FILE, "setup.py", "setup.cfg", "hatch.toml", "pdm_build.py")
 KNOWN_BACKENDS = frozenset({"flit_core", "hatchling", "pdm", "poetry", "setuptools", "uv_build"})
@@ -39,6 +40,8 @@ class BuildNeeds(NamedTuple):
 
     requires: tuple[UserRequirement, ...]
     doubt: str = ""
+    repositories: tuple[Requirement, ...] = ()
+    """The requirements on git repositories, which are not among the others."""
 
 
 def build_needs(texts: Mapping[str, str], where: str) -> BuildNeeds:
@@ -74,7 +77,8 @@ def build_needs(texts: Mapping[str, str], where: str) -> BuildNeeds:
     if any(each.requirement.name in table(document, "tool", "uv", "sources") for each in listed):
         reasons.append("a requirement in tool.uv.sources")
     doubt = f"the build of {where} may fetch more, through {reasons[0]}" if reasons else ""
-    return BuildNeeds(requires, doubt)
+    from_git = (each.requirement for each in listed if each.requirement.url.startswith("git+"))
+    return BuildNeeds(requires, doubt, tuple(from_git))
 
 
 def _hatch_hooks(hatch: Mapping[str, object]) -> Iterator[str]:

@@ -18,10 +18,12 @@ from dpip.cli.arguments import add_json, add_targets, add_with
 from dpip.cli.output import print_result
 from dpip.cli.text import printable
 from dpip.client import control
-from dpip.features.prefetch import projects, readiness
+from dpip.client.environments.target_environment import users_path
+from dpip.features.prefetch import additions, projects, readiness, unread
 from dpip.features.prefetch.fetch import PrefetchResult, prefetch
 from dpip.features.prefetch.project_pythons import Pythons
 from dpip.features.prefetch.readiness import OfflineAnswer, OfflineStatus
+from dpip.features.prefetch.recording import record
 from dpip.features.prefetch.seeds import fetch_seeds
 from dpip.features.prefetch.stored_packages import team_snapshots
 from dpip.features.prefetch.trial_install import Trial, try_install
@@ -32,6 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from dpip.client.run.tool_additions import ToolAdditions
+    from dpip.features.prefetch.additions import FolderAdditions
     from dpip.features.prefetch.projects import InstallTask
     from dpip.settings import Settings
 
@@ -63,6 +66,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="Also install a copy of each project with its own tool, then again offline;"
         " this runs the project's code",
     )
+    mode(
+        "--forget",
+        action="store_true",
+        help="Drop what `dpip prefetch -- COMMAND` has added to these projects",
+    )
+    parser.set_defaults(users_command=())
+    parser.epilog = (
+        "`dpip prefetch -- COMMAND` runs a command, such as tox, with empty caches. What it fetches"
+        " is added to the project in this folder, and to its snapshots."
+    )
     add("-q", "--quiet", action="store_true", help="Hide progress")
     add_json(parser)
 
@@ -72,6 +85,11 @@ def run(args: argparse.Namespace) -> int:
     if args.build and args.platform:
         raise UsageError("--build installs on this machine, so it takes no --platform")
     loaded = settings.load()
+    if "--" in args.argv:
+        return _record(args, loaded)
+    added = additions.find(loaded.home, args.places)
+    if args.forget:
+        return _forget(added, loaded, as_json=args.json)
     # With a tag, --check answers for that very system.
     all_versions = bool(args.platform) and not args.check
     tasks = projects.read(
@@ -81,18 +99,18 @@ def run(args: argparse.Namespace) -> int:
         all_versions=all_versions,
         requirements=args.requirements,
     )
+    of_projects = [task for task in tasks if not task.project.requirement]
+    tasks += additions.tasks_of(added, tasks, args.python, args.platform, all_versions=all_versions)
+    not_read = additions.still_unread(args.places, tasks, added)
     if not tasks:
+        unread.warn_of(not_read)
         raise UsageError(
             "no lock file, requirements file or pyproject.toml found",
             hint="name the folders with your projects",
         )
-    if (home := Home(loaded.home)).is_secondary and not args.check:
-        sys.stderr.write(
-            f"warning: {home.primary()} is the primary, so what is fetched here is temporary, and"
-            " for this machine only; for all machines, run this there\n"
-        )
+    if not args.check:
+        _warn_on_secondary(loaded)
     fetched = PrefetchResult() if args.check else _fetch(tasks, loaded, args)
-    of_projects = [task for task in tasks if not task.project.requirement]
     trials = _build(of_projects, loaded, args.command_table, quiet=args.quiet) if args.build else []
     with args.command_table.open_snapshots(loaded) as snapshots:
         answers = _with_reasons(readiness.check(tasks, loaded, snapshots), fetched, trials)
@@ -107,6 +125,7 @@ def run(args: argparse.Namespace) -> int:
     size = sum(file.size or 0 for file in fetched.files)
     listed = [_as_json(folder, each) for folder, each in by_folder.items()]
     result = {"files": [file.filename for file in fetched.files], "bytes": size, "projects": listed}
+    result |= {"unread": [file.as_json() for file in not_read], "git_refs": fetched.git_refs()}
     lines = [
         printable(f"{path}: {line}") for path, each in by_file.items() for line in _lines(each)
     ]
@@ -116,12 +135,50 @@ def run(args: argparse.Namespace) -> int:
         lines.append("Nothing to download")
     statuses = [each["status"] for each in listed]
     lines.append(f"{statuses.count(OfflineStatus.READY)} of {len(listed)} projects install offline")
+    if not_read:
+        lines[-1] += f", apart from what {counted(len(not_read), 'unread file')} may need"
     if (unknown := statuses.count(OfflineStatus.UNKNOWN)) and not args.build:
         lines.append(
             f"{unknown} unknown: `dpip prefetch --build` finds out, and runs the project's code"
         )
+    unread.warn_of(not_read)
     print_result(result, *lines, *team_notes, as_json=args.json, is_prose=True)
     return int(statuses.count(OfflineStatus.READY) < len(listed))
+
+
+def _record(args: argparse.Namespace, loaded: Settings) -> int:
+    """Run the command after `--`."""
+    if not args.users_command or args.users_command[0].startswith("-"):
+        raise UsageError("no command given", hint="use it as in `dpip prefetch -- tox`")
+    options = (args.check, args.build, args.forget, args.python, args.platform, args.requirements)
+    if any(options) or args.places != [Path()]:
+        raise UsageError(
+            "a command runs in this folder and on this machine, so only --json and --quiet apply",
+            hint="run `dpip prefetch` with the other arguments afterwards",
+        )
+    _warn_on_secondary(loaded)
+    os.environ["PATH"] = users_path(os.environ.get("PATH", os.defpath))
+    return record(
+        args.users_command, loaded, args.command_table, quiet=args.quiet, as_json=args.json
+    )
+
+
+def _forget(added: list[FolderAdditions], loaded: Settings, *, as_json: bool) -> int:
+    additions.forget(loaded.home, added)
+    lines = [f"Dropped the {additions.describe(each)}" for each in added]
+    names = sorted({file.filename for each in added for file in each.files})
+    print_result(
+        {"files": names}, *lines or ["There are no additions"], as_json=as_json, is_prose=True
+    )
+    return 0
+
+
+def _warn_on_secondary(loaded: Settings) -> None:
+    if (home := Home(loaded.home)).is_secondary:
+        sys.stderr.write(
+            f"warning: {home.primary()} is the primary, so what is fetched here is temporary, and"
+            " for this machine only; for all machines, run this there\n"
+        )
 
 
 def _with_team(
@@ -184,6 +241,8 @@ def _as_json(folder: Path, answers: Answers) -> dict[str, Any]:
 
 
 def _file_name(task: InstallTask) -> str:
+    if task.project.is_additions:
+        return "additions"
     return str(task.project) if task.project.requirement else task.project.path.name
 
 
@@ -205,7 +264,7 @@ def _lines(answers: Answers) -> Iterator[str]:
 
 
 def _build(
-    tasks: list[InstallTask], loaded: Settings, additions: ToolAdditions, *, quiet: bool
+    tasks: list[InstallTask], loaded: Settings, features: ToolAdditions, *, quiet: bool
 ) -> list[Trial]:
     """Try to install each project, for --build."""
     # The tools run in other folders.
@@ -215,7 +274,7 @@ def _build(
         if not quiet:
             doing = f"installing a copy of {task.project} with Python {task.python}"
             sys.stderr.write(f"dpip: {printable(doing)}\n")
-        trials.append(try_install(task, machine.program(task.python), additions))
+        trials.append(try_install(task, machine.program(task.python), features))
         readiness.remember(task, trials[-1], loaded.home)
     return trials
 

@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
+from dpip.base.git_sources import is_repository_archive, repository_name
 from dpip.resolver import UserRequirement
-from dpip.resolver.search.facts import Requirement
+from dpip.resolver.search.facts import CandidateFile, Requirement
+from dpip.simple.names import project_from_filename
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -26,9 +28,16 @@ def task_without(task: InstallTask, names: Collection[str]) -> InstallTask:
             tuple(request_without(request, names) for request in alternatives)
             for alternatives in task.needs.requests
         ],
+        added=[file for file in task.needs.added if package_of(file) not in names],
         excluded=frozenset(names),
     )
     return replace(task, needs=needs)
+
+
+def package_of(file: CandidateFile) -> str:
+    """Return the name by which the user knows an added file, and by which `--exclude` takes it."""
+    project = project_from_filename(file.filename) or file.filename
+    return repository_name(project) if is_repository_archive(project, file.filename) else project
 
 
 def request_without(request: ResolveRequest, names: Collection[str]) -> ResolveRequest:

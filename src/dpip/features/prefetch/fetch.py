@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -12,24 +13,26 @@ from typing import TYPE_CHECKING
 
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.urls import index_root, split_credentials
+from dpip.cli.text import printable
 from dpip.client import control
 from dpip.client.proxy.own_proxy import HomeNode, own_proxy
 from dpip.features.prefetch.node_client import PrefetchClient
 from dpip.features.prefetch.planner import Planner, by_filename
-from dpip.features.prefetch.repositories import Repositories
+from dpip.features.prefetch.repositories import plan_with_repositories
 from dpip.features.prefetch.stored_packages import (
     extra_indexes_of,
     stored_packages,
 )
+from dpip.features.prefetch.stored_repositories import StoredRepositories
 from dpip.features.team.status import ensure_current
 from dpip.resolver.search.facts import (
     CandidateFile,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
-    from dpip.features.prefetch.planner import Plan
+    from dpip.features.prefetch.planner import Plan, RecordedCommit
     from dpip.features.prefetch.projects import InstallTask
     from dpip.settings import Settings
     from dpip.store.catalog.file_records import FileRecord
@@ -51,6 +54,23 @@ class PrefetchResult:
     """One for each task. Its problems include the files that could not be downloaded."""
     not_stored: list[str] = field(default_factory=list)
     """What the node has failed to store meanwhile, and why. The plans have these problems too."""
+
+    def git_refs(self) -> list[dict[str, str]]:
+        """Return for `--json` which commit each branch and tag of a git dependency has."""
+        found = (each for plan in self.plans for each in plan.commits)
+        rows = sorted({(x.source.location, x.source.ref, x.commit) for x in found})
+        return [dict(zip(("repository", "ref", "commit"), row, strict=True)) for row in rows]
+
+
+def print_commits(commits: Iterable[RecordedCommit]) -> None:
+    """Say on standard error which commits were taken for branches and tags."""
+    lines = (
+        f"warning: the host was not reached; as last prefetched, {source.describe(commit)}"
+        if is_earlier
+        else f"note: {source.describe(commit)}"
+        for source, commit, is_earlier in commits
+    )
+    sys.stderr.writelines(f"{printable(line)}\n" for line in dict.fromkeys(lines))
 
 
 def prefetch(
@@ -83,12 +103,12 @@ def prefetch(
         own_proxy(node, connection_settings(), relayed) as proxy,
         closing(PrefetchClient(node, proxy, credentials, quiet=quiet)) as client,
         stored_packages(settings.home, relayed, upstream) as stored,
-        Repositories(settings, node.link) as repositories,
+        StoredRepositories(settings, node.link) as repositories,
     ):
         planner, began = Planner(stored, client), time.time()
         # What a build needs is known only when its source archive is here.
         while True:
-            plans = [repositories.plan(planner, task) for task in tasks]
+            plans = [plan_with_repositories(planner, repositories, task) for task in tasks]
             # A file that has failed is not tried again, or this loop would never end.
             files = {file.url: file for plan in plans for file in plan.files if file not in failed}
             # Before the download, so that the size limit does not remove the first files to make
@@ -127,4 +147,5 @@ def prefetch(
         plan.problems[:0] = result.not_stored
         lacking = by_filename(plan.files & failed.keys())
         plan.problems += (f"{file.filename}: {failed[file]}" for file in lacking)
+    print_commits(each for plan in plans for each in plan.commits)
     return result

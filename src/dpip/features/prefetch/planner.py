@@ -31,6 +31,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.build_needs import BuildNeeds
+from dpip.features.prefetch.excluded import request_without
 from dpip.features.prefetch.node_client import FIRST_INDEX, in_one_line
 from dpip.features.prefetch.stored_packages import (
     OWN,
@@ -44,21 +45,25 @@ from dpip.resolver.inputs import FormatControl
 from dpip.resolver.markers.environment import matches_anywhere
 from dpip.resolver.search.facts import (
     CandidateFile,
+    DirectReference,
     ProjectPage,
     UnavailableFact,
 )
 from dpip.resolver.stored import archive_at, has_match, linked_project, locked_files, solve_stored
 from dpip.resolver.without_builds import LockedPackage, not_fetched
+from dpip.simple.filenames import release_of
 from dpip.simple.model import File
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
+    from dpip.base.git_sources import GitSource
     from dpip.features.prefetch.node_client import PrefetchClient
     from dpip.features.prefetch.projects import InstallTask, Needs
     from dpip.resolver import Impossible, Pin, Resolver
     from dpip.resolver.markers.environment import Target
+    from dpip.resolver.search.facts import Dependencies, Requirement
 
 MAX_LINES = 1000
 """Number of requirements that are solved one by one if they have no solution together."""
@@ -73,6 +78,14 @@ class PlannedPackage(NamedTuple):
     files: frozenset[CandidateFile]
 
 
+class RecordedCommit(NamedTuple):
+    """The commit of a branch or a tag. `is_earlier`: it is from a record, and not from the host."""
+
+    source: GitSource
+    commit: str
+    is_earlier: bool
+
+
 @dataclass(slots=True)
 class Plan:
     """The files that an install needs, what is known to be missing, and why there may be more."""
@@ -84,6 +97,11 @@ class Plan:
     """What ends up in the environment. The other files are for builds, or for newer systems."""
     alternatives: dict[str, set[tuple[str, str]]] = field(default_factory=dict)
     """If extras or groups exclude each other: by their names, which `packages` go together."""
+    repositories: list[Requirement] = field(default_factory=list)
+    """The git requirements in the metadata of the project's packages, for `repositories.py`."""
+    build_repositories: list[Requirement] = field(default_factory=list)
+    """The same for builds."""
+    commits: list[RecordedCommit] = field(default_factory=list)
 
 
 class Planner:
@@ -94,6 +112,8 @@ class Planner:
         self._node = node
         self._solved: dict[Any, Solution | str] = {}
         self._asked_for_links: set[str] = set()
+        self._required_from_git: set[str] = set()
+        """The names that any metadata which was read requires from a git repository."""
 
     def plan(self, task: InstallTask) -> Plan:
         """Return the files for a project, with those of builds if source archives are stored."""
@@ -111,6 +131,8 @@ class Planner:
         # Downloads are never built, although their names look like those of source archives.
         built, locked = set(map(self._archive_at, needs.downloads)), set(plan.files)
         plan.files |= built
+        # The command that has added a source archive has also fetched what its build needs.
+        built |= self._add_additions(task, plan)
         indexes = self._indexes(needs, solved=True)
         # The names that the tool will look up on its indexes.
         names = set[str]()
@@ -122,7 +144,10 @@ class Planner:
                 # A package with a source is looked for there alone.
                 names |= {pin.name for pin in pins if not (pin.written or pin.url)}
                 # The last request is that of the project; those before it are for builds.
-                if needs.universal is not None and needs.requests[-1:] == [alternatives]:
+                is_last = needs.requests[-1:] == [alternatives]
+                found = plan.repositories if is_last else plan.build_repositories
+                found += _git_requirements(pins, task.target)
+                if needs.universal is not None and is_last:
                     # One reason is enough to make the answer "unknown".
                     plan.doubts += islice(_differs_elsewhere(alternatives[0], pins, needs), 1)
             sources = {file for file in plan.files - built if file.kind == "sdist"}
@@ -136,6 +161,31 @@ class Planner:
                 self._build(file, task, plan, is_locked=file in locked)
                 for file in by_filename(sources)
             ]
+
+    def _add_additions(self, task: InstallTask, plan: Plan) -> set[CandidateFile]:
+        """Add the files that a command has fetched, and return them."""
+        added = task.needs.added
+        # Only an index can send a file again.
+        lost = self._stored.missing(file for file in added if not file.index)
+        plan.problems += (
+            f"{file.filename} is no longer stored; run `dpip prefetch --forget`, and then"
+            " `dpip prefetch -- COMMAND` again"
+            for file in lost
+        )
+        files = set(added).difference(lost).union(*(self._wheels_like(x, task) for x in added))
+        plan.files |= files
+        return files
+
+    def _wheels_like(self, file: CandidateFile, task: InstallTask) -> set[CandidateFile]:
+        """Return the wheels that the machines of a task choose in the place of an added one."""
+        release = release_of(file.filename)
+        is_for_platform = file.kind == "wheel" and not file.filename.endswith("-any.whl")
+        if not (release and file.index and is_for_platform):
+            return set()
+        package = LockedPackage(release[0], str(release[1]))
+        page = self._page(package, self._indexes(task.needs, file.index), task)
+        chosen = _chosen_files(package, page, task) if isinstance(page, ProjectPage) else ()
+        return {x for x in chosen if x.kind == "wheel" and x.filename != file.filename}
 
     def _add_locked(
         self, package: LockedPackage, page: ProjectPage | str, task: InstallTask, plan: Plan
@@ -341,6 +391,7 @@ class Planner:
             plan.problems.append(error.message)
             build_needs = BuildNeeds(())
         plan.doubts += filter(None, [build_needs.doubt])
+        plan.build_repositories += build_needs.repositories
         return (task.needs.build_request(build_needs.requires, task.target),)
 
     def _add_solution(
@@ -431,7 +482,12 @@ class Planner:
         urls = () if indexes.has_only_links else indexes.urls
         while True:
             resolver = node.resolver(urls, named, indexes.link_pages, indexes.rule)
-            result = resolver.solve(replace(request, sources=sources), with_hints=False)
+            try:
+                result = resolver.solve(replace(request, sources=sources), with_hints=False)
+            finally:
+                archives = (resolver.facts.direct(each.requirement.url) for each in given)
+                read = (x.dependencies for x in archives if isinstance(x, DirectReference))
+                self._note_git_requirements([*resolver.facts.records(), *read])
             # A supplemental index is often PyPI. Like the tool, dpip tells it only those names for
             # which the other indexes cannot meet a requirement.
             unmet = set(_unmet_names(request, resolver)) if indexes.rule.supplemental else set()
@@ -439,13 +495,35 @@ class Planner:
                 return result
             indexes = indexes.searching_all(unmet)
 
+    def _note_git_requirements(self, records: Iterable[Dependencies]) -> None:
+        wanted = (each for record in records for each in record.requires)
+        self._required_from_git.update(x.name for x in wanted if x.url.startswith("git+"))
+
     def _solve(self, request: ResolveRequest, indexes: IndexOrder) -> Solution | str:
+        """Return the solution without what its packages require from git, or why there is none."""
+        # The resolver rejects a release with such a requirement, or would clone the repository.
+        # Each solution may reach metadata that has more of them.
+        left_out: set[str] = set()
+        solved = self._solve_as_given(request, indexes)
+        while self._required_from_git - left_out:
+            left_out = set(self._required_from_git)
+            solved = self._solve_as_given(request_without(request, left_out), indexes)
+        if not left_out:
+            return solved
+        # A name may have been from a release that was not chosen, or from another project.
+        pins = () if isinstance(solved, str) else solved.pins
+        needed = {each.name for each in _git_requirements(pins, request.target)}
+        return self._solve_as_given(request_without(request, needed), indexes)
+
+    def _solve_as_given(self, request: ResolveRequest, indexes: IndexOrder) -> Solution | str:
         """Return the solution, or why there is none. Results are cached."""
         key = repr(request), indexes
         if key not in self._solved:
             try:
                 if self._node is None:
-                    result = solve_stored(request, OfferedPackages(self._stored, indexes))
+                    result = solve_stored(
+                        request, OfferedPackages(self._stored, indexes, self._note_git_requirements)
+                    )
                 else:
                     result = self._solve_through(self._node, request, indexes)
                 solved = result if isinstance(result, Solution) else _conclusion(result)
@@ -462,6 +540,14 @@ def _package_of(pin: Pin, task: InstallTask) -> PlannedPackage:
     if task.all_versions:
         files |= platforms.wheels_for_all_versions(pin.files, platforms.with_version(task.target))
     return PlannedPackage(pin.name, pin.version, frozenset(files))
+
+
+def _git_requirements(pins: Iterable[Pin], target: Target) -> Iterator[Requirement]:
+    """Yield what pins require from git repositories in an environment."""
+    for pin in pins:
+        for wanted in (each for each in pin.record.requires if each.url.startswith("git+")):
+            if any(target.matches(wanted.marker, extra) for extra in ("", *pin.extras)):
+                yield replace(wanted, marker="")
 
 
 def _conclusion(result: Impossible) -> str:

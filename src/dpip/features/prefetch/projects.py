@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 from packaging.specifiers import SpecifierSet
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.git_sources import GitSource, sources_in
 from dpip.base.http.pip_config import extra_index_urls
 from dpip.base.http.urls import index_root, split_credentials, without_credentials
 from dpip.client.command.project_indexes import (
@@ -29,6 +30,7 @@ from dpip.client.command.project_indexes import (
     user_indexes,
     uv_indexes,
 )
+from dpip.features.prefetch import conda
 from dpip.features.prefetch.build_needs import BUILD_FILES, build_needs
 from dpip.features.prefetch.pdm_cutoff import apply_pdm_cutoff
 from dpip.features.prefetch.project_pythons import ENVIRONMENT, Pythons, minor
@@ -41,6 +43,7 @@ from dpip.features.prefetch.tool_indexes import (
     of_poetry,
     uv_strategy,
 )
+from dpip.features.prefetch.unread import is_never_read
 from dpip.resolver import ResolveRequest, UserRequirement
 from dpip.resolver.formats.requirements_txt import Inputs
 from dpip.resolver.inputs import (
@@ -74,7 +77,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence, Set
 
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.search.facts import Requirement
+    from dpip.resolver.search.facts import CandidateFile, Requirement
 
 MAX_FOLDERS = 200_000
 MAX_DIGESTED = 50
@@ -97,13 +100,17 @@ class LocalProject:
     """The folder in which it was looked for. Outside a repository, includes must stay in there."""
     requirement: str = ""
     """The value of `--with`. It is read like a requirements file with this one line."""
+    is_additions: bool = False
+    """Whether `path` is a folder, which stands for its additions (`additions.py`)."""
 
     @property
     def folder(self) -> Path:
         """The folder of the file."""
-        return self.path.parent
+        return self.path if self.is_additions else self.path.parent
 
     def __str__(self) -> str:
+        if self.is_additions:
+            return "additions" if self.path == Path() else f"additions in {self.path}"
         return f"{self.path} {self.requirement}" if self.requirement else str(self.path)
 
 
@@ -129,6 +136,12 @@ class Needs:
     """The packages that come from an archive on this machine, and so are not fetched."""
     repositories: list[Requirement] = field(default_factory=list)
     """Requirements on git repositories, which belong to the last of the `requests`."""
+    added: list[CandidateFile] = field(default_factory=list)
+    """Files that a command has fetched. It has fetched their dependencies too."""
+    build_repositories: list[Requirement] = field(default_factory=list)
+    """The same for the builds of local projects."""
+    shown_repositories: list[GitSource] = field(default_factory=list, repr=False)
+    """The git dependencies that a command finds in the files that it names."""
     excluded: frozenset[str] = frozenset()
     """The names of packages that the user has left out."""
     folders: set[Path] = field(default_factory=set)
@@ -241,31 +254,25 @@ def read(
     Pythons of the projects; their tasks come last. Raises UsageError.
     """
     projects = {(each.folder.resolve(), each.path.name): each for each in find(places)}.values()
-    target_of = lru_cache(maxsize=None)(_target)
     tasks: list[InstallTask] = []
     machine, own = Pythons(os.environ), minor(current_target().python)
     for project in (*projects, *map(_of_requirement, dict.fromkeys(requirements))):
         tool = tool_of(project.path)
         of_projects = {x.python: x.target.python for x in tasks} if project.requirement else {}
-        for python in pythons or of_projects.values() or machine.candidates(project.path, tool):
+        # conda brings the Python that its file names.
+        of_conda = conda.pythons_of(project.path)
+        usual = of_projects.values() or of_conda
+        for python in pythons or usual or machine.candidates(project.path, tool):
             # This interpreter knows its tags best.
             named = None if not pythons and minor(python) == own else python
             for platform in platforms or (None,):
-                target = target_of(named, platform)
-                if needs := needs_of(project, target):
+                if needs := needs_of(project, _target(named, platform)):
                     _add_tool_settings(project, needs)
-                    if not pythons:
+                    if not (pythons or of_conda):
                         needs.doubts += _python_doubts(project, tool, python, machine)
-                    names_version = platform is None or bool(_WITH_VERSION.search(platform))
-                    task = InstallTask(
-                        project,
-                        target,
-                        needs,
-                        is_this_platform=platform is None,
-                        all_versions=all_versions or not names_version,
-                        names_version=names_version,
+                    tasks.append(
+                        new_task(project, needs, named, platform, all_versions=all_versions)
                     )
-                    tasks.append(task)
     # Variables know an index by its name only. Any project below could claim it for its own host.
     chosen = places[0] if len(places) == 1 else Path()
     credentials = credentials_in_variables(chosen.resolve(), os.environ)
@@ -273,6 +280,26 @@ def read(
         task.needs.credentials.update(credentials)
     covered = {folder for task in tasks for folder in task.needs.folders}
     return [task for task in tasks if not _is_covered(task.project, covered)]
+
+
+def new_task(
+    project: LocalProject,
+    needs: Needs,
+    python: str | None,
+    platform: str | None,
+    *,
+    all_versions: bool,
+) -> InstallTask:
+    """Return a task. None stands for this Python, or for this machine; see `read` for the rest."""
+    names_version = platform is None or bool(_WITH_VERSION.search(platform))
+    return InstallTask(
+        project,
+        _target(python, platform),
+        needs,
+        is_this_platform=platform is None,
+        all_versions=all_versions or not names_version,
+        names_version=names_version,
+    )
 
 
 def task_for(requirement: str, like: InstallTask) -> InstallTask:
@@ -377,6 +404,7 @@ def _is_covered(project: LocalProject, covered: Set[Path]) -> bool:
     return is_project(project.path) and project.folder.resolve() in covered
 
 
+@lru_cache(maxsize=64)
 def _target(python: str | None, platform: str | None) -> Target:
     if platform is None or platform in ALIASES or "-" in platform:
         return environment.target(python, platform)
@@ -392,7 +420,8 @@ def find(places: Iterable[Path]) -> Iterator[LocalProject]:
     for place in places:
         if place.is_file():
             is_here = place.resolve().is_relative_to(Path.cwd())
-            yield LocalProject(place, Path() if is_here else None)
+            if not is_never_read(place):
+                yield LocalProject(place, Path() if is_here else None)
             continue
         if not place.is_dir():
             hint = f"to add a package, write --with {place}" if is_valid_name(str(place)) else ""
@@ -426,7 +455,8 @@ def _named(folder: Path, files: Sequence[str]) -> list[str]:
     is_in_package = unlocked == ["setup.py"] and "__init__.py" in files
     if is_in_package and not re.search("setuptools|distutils", text_of(folder / "setup.py")):
         unlocked = []
-    return [*(locks or unlocked), *texts]
+    of_conda = [name for name in files if conda.has_pip_section(folder / name)]
+    return [*(locks or unlocked), *texts, *of_conda]
 
 
 def needs_of(project: LocalProject, target: Target) -> Needs:
@@ -434,9 +464,7 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
     needs, path = Needs(), project.path
     files = ProjectFiles()
     try:
-        files = ProjectFiles(inside=repository_of(project.folder, project.place or project.folder))
-        if project.requirement:
-            files = ProjectFiles(read_other=partial(_only_line, project))
+        files = _files_of(project)
         _read(path, files, target, needs)
     except DpipError as error:
         needs.problems.append(error.message)
@@ -445,6 +473,12 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
     except (OSError, ValueError, RuntimeError) as error:
         # Such as a path that is too long, has a null byte, or is a loop of links.
         needs.problems.append(f"{path} is invalid: {error}")
+    # A command reads the files that a requirements file includes, but not the projects in it.
+    for each, text in files.texts.items():
+        if each.suffix in {".txt", ".in"} or (
+            each.resolve() == path.resolve() and each.suffix == ".toml"
+        ):
+            needs.shown_repositories += sources_in(text)
     # A setup.py may read its requirements from any of these.
     for folder in (project.folder, *needs.built):
         for pattern in ("*.toml", PIPENV.project_file, "*requirements*.*", "requirements/*.*"):
@@ -454,6 +488,15 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
     needs.digest = _digest(sorted(set(files.texts.values())))
     needs.doubts = list(dict.fromkeys(needs.doubts))
     return needs
+
+
+def _files_of(project: LocalProject) -> ProjectFiles:
+    if project.requirement:
+        return ProjectFiles(read_other=partial(_only_line, project))
+    inside = repository_of(project.folder, project.place or project.folder)
+    if conda.is_environment_file(project.path):
+        return conda.EnvironmentFiles(project.path, inside=inside)
+    return ProjectFiles(inside=inside)
 
 
 def _only_line(project: LocalProject, location: str) -> bytes:
@@ -595,6 +638,7 @@ def _add_build(folder: Path, files: ProjectFiles, target: Target, needs: Needs) 
         needs.problems.append(error.message)
         return
     needs.requests.append((needs.build_request(build.requires, target),))
+    needs.build_repositories += build.repositories
     needs.doubts += filter(None, [build.doubt])
 
 

@@ -17,8 +17,9 @@ import msgspec
 
 from dpip.features.prefetch.planner import Plan, Planner
 from dpip.features.prefetch.platforms import system_of
-from dpip.features.prefetch.repositories import Repositories
+from dpip.features.prefetch.repositories import plan_with_repositories
 from dpip.features.prefetch.stored_packages import offline_packages
+from dpip.features.prefetch.stored_repositories import StoredRepositories
 from dpip.features.prefetch.trial_install import Trial
 from dpip.home import Home
 from dpip.store.archives.content_store import opened
@@ -77,10 +78,10 @@ def check(
     trials = [_trial(task, results.get(_key(task))) for task in tasks]
     with (
         offline_packages(tasks, settings, snapshots) as stored,
-        Repositories(settings, snapshots=snapshots) as repositories,
+        StoredRepositories(settings, snapshots=snapshots) as repositories,
     ):
         planner = Planner(stored)
-        plans = [repositories.plan(planner, task) for task in tasks]
+        plans = [plan_with_repositories(planner, repositories, task) for task in tasks]
         return [_answer(*each, stored) for each in zip(plans, trials, strict=True)]
 
 

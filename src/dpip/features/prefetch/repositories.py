@@ -1,14 +1,16 @@
-"""Plans and fetches git dependencies, so that `planner.py` sees only indexes and archives.
+"""Plans git dependencies, so that `planner.py` sees only indexes and archives.
 
-A pinned commit is stored as one archive (`client/git/archives.py`). Its project is then read like a
-local one, without running its code. What its build requires is added to the task, and so are its
-dependencies unless a lock file lists them already.
+`stored_repositories.py` gets the commit of each one. Its project is then read like a local one,
+without running its code. What its build requires is added to the task, and so are its dependencies
+unless a lock file lists them already.
+
+Some git dependencies show only while planning, in the metadata of a package or among the
+requirements of a build. The plan is then made again with them.
 """
 
 from __future__ import annotations
 
-import tempfile
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -18,14 +20,12 @@ from msgspec import structs
 
 from dpip.base.errors import DpipError
 from dpip.base.git import RepositoryUnusable
-from dpip.base.git_sources import PUBLIC_FORGES, GitSource, sources_in
-from dpip.base.http.public_hosts import PublicHosts
+from dpip.base.git_sources import GitSource, sources_in
 from dpip.base.http.urls import index_root
 from dpip.client.command.command_files import read_text
-from dpip.client.git.archives import add_archive, check_out, create_repository, make_archive
-from dpip.client.git.from_node import MAX_ARCHIVES, NodeRepositories
 from dpip.features.prefetch.build_needs import BUILD_FILES, build_needs
 from dpip.features.prefetch.excluded import request_without
+from dpip.features.prefetch.planner import RecordedCommit
 from dpip.resolver import UserRequirement
 from dpip.resolver.inputs import (
     PROJECT_FILE,
@@ -35,135 +35,50 @@ from dpip.resolver.inputs import (
     sources_of_project,
 )
 from dpip.resolver.project_files import ProjectFiles
-from dpip.resolver.search.facts import CandidateFile
 from dpip.resolver.without_builds import not_fetched
-from dpip.store.archives.content_store import opened
-from dpip.store.archives.repositories import archives_of_commit
-from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
-    from dpip.client.node_link import NodeLink
+    from collections.abc import Iterable, Sequence
+
     from dpip.features.prefetch.planner import Plan, Planner
     from dpip.features.prefetch.projects import InstallTask
-    from dpip.features.prefetch.stored_packages import SnapshotFiles
-    from dpip.resolver.search.facts import Requirement
-    from dpip.settings import Settings
+    from dpip.features.prefetch.stored_repositories import StoredRepositories
+    from dpip.resolver import ResolveRequest
+    from dpip.resolver.search.facts import CandidateFile, Requirement
 
 MAX_REQUIRED = 200
 """Git requirements of one project, with those that its repositories have in turn."""
 
 
-class Repositories(ExitStack):
-    """Temporary checkouts of stored commits.
-
-    With a `link` to the node, it fetches missing ones. Without one, it looks where the node would:
-    among the archives of the home, and then among the files of its `snapshots`.
-    """
-
-    def __init__(
-        self,
-        settings: Settings,
-        link: NodeLink | None = None,
-        snapshots: SnapshotFiles | None = None,
-    ) -> None:
-        super().__init__()
-        self._settings = settings
-        self._snapshots = snapshots
-        self._node = NodeRepositories(settings.home, link) if link else None
-        self._checkouts: dict[str, tuple[CandidateFile, Path] | str] = {}
-
-    def plan(self, planner: Planner, task: InstallTask) -> Plan:
-        """Return the plan for a task, with the archives of its git dependencies."""
-        reader = _GitNeeds(self, task)
-        plan = planner.plan(reader.read())
-        plan.files |= reader.archives
-        return plan
-
-    def checkout(self, source: GitSource) -> tuple[CandidateFile, Path]:
-        """Return the archive of a commit, and a folder with its files. Raises DpipError."""
-        if not source.location:
-            raise RepositoryUnusable("dpip fetches only plain https, http, ssh and git URLs")
-        if not source.commit:
-            raise RepositoryUnusable(
-                "it is not pinned to a commit by the full id of 40 digits; write that id after the"
-                " URL, as in URL@COMMIT, or lock the project"
-            )
-        if source.project not in self._checkouts:
-            try:
-                node = self._node
-                file, repository = self._fetched(source, node) if node else self._stored(source)
-                tree = self._new_folder() / "tree"
-                check_out(repository, source.commit, tree)
-                self._checkouts[source.project] = file, tree
-            except DpipError as error:
-                self._checkouts[source.project] = error.message
-        if isinstance(result := self._checkouts[source.project], str):
-            raise RepositoryUnusable(result)
-        return result
-
-    def _stored(self, source: GitSource) -> tuple[CandidateFile, Path]:
-        """Return the first valid archive of a commit in the home, and a repository made from it."""
-        listed = self._snapshots.files_of(source.project) if self._snapshots else ()
-        with Databases(self._settings.home) as databases:
-            catalog = databases.catalog
-            files = archives_of_commit(catalog, source.project)
-            files += [
-                (x.filename, x.sha256) for x in listed if x.sha256 and catalog.archive(x.sha256)
-            ]
-        problem: DpipError = RepositoryUnusable(f"its commit {source.commit} is not stored")
-        for filename, sha256 in list(dict.fromkeys(files))[:MAX_ARCHIVES]:
-            try:
-                return _candidate(filename, sha256), self._unpacked(sha256, source.commit)
-            except DpipError as error:
-                problem = error
-        raise problem
-
-    def _fetched(self, source: GitSource, node: NodeRepositories) -> tuple[CandidateFile, Path]:
-        """Return the same from the node, which is given the commit if it lacks it."""
-        with node.temporary_folder() as folder:
-            archive = folder / "archive.zip"
-            try:
-                stored = node.find_valid(source)
-            except RepositoryUnusable:
-                if self._settings.offline:
-                    raise
-                hosts = PublicHosts((*PUBLIC_FORGES, *self._settings.public_hosts))
-                is_public = make_archive(
-                    source,
-                    archive,
-                    may_be_public=hosts.lists(source.url),
-                    max_bytes=self._settings.max_file_size,
-                )
-                stored = node.store(source, archive, is_public=is_public)
-            else:
-                # It may be only on the team's server, even if it has been unpacked before.
-                with archive.open("wb") as file:
-                    node.download(stored, file)
-        return _candidate(stored.filename, stored.sha256), node.unpacked([stored])
-
-    def _new_folder(self) -> Path:
-        temporary = tempfile.TemporaryDirectory(prefix="dpip-git-", ignore_cleanup_errors=True)
-        return Path(self.enter_context(temporary)).resolve()
-
-    def _unpacked(self, sha256: str, commit: str) -> Path:
-        create_repository(repository := self._new_folder() / "repository.git")
-        with (
-            opened(self._settings.home) as archives,
-            (archives.files.find(sha256) or archives.open(sha256)).open() as archive,
-        ):
-            add_archive(repository, archive, commit)
-        return repository
+def plan_with_repositories(
+    planner: Planner, repositories: StoredRepositories, task: InstallTask
+) -> Plan:
+    """Return the plan for a task, with the files of its git dependencies."""
+    of_packages, of_builds = (
+        _unique(task.needs.repositories),
+        _unique(task.needs.build_repositories),
+    )
+    while True:
+        reader = _GitNeeds(repositories, task)
+        plan = planner.plan(reader.read(of_packages, of_builds))
+        before = len(of_packages) + len(of_builds)
+        of_packages = _unique([*of_packages, *plan.repositories])
+        of_builds = _unique([*of_builds, *plan.build_repositories, *reader.build_repositories])
+        # `_GitNeeds` has reported it if there are too many.
+        if len(of_packages) + len(of_builds) == before or before > 2 * MAX_REQUIRED:
+            plan.files |= reader.files
+            plan.commits += reader.commits
+            return plan
 
 
-def _candidate(filename: str, sha256: str) -> CandidateFile:
-    """Return a stored archive as a file of a plan. It is found by its hash, not by this URL."""
-    return CandidateFile(filename, f"http://node.invalid/{filename}", "sdist", sha256)
+def _unique(requirements: Iterable[Requirement]) -> list[Requirement]:
+    return list(dict.fromkeys(requirements))
 
 
 class _GitNeeds:
-    """Replaces the git dependencies of one task by what they need, and collects `archives`."""
+    """Replaces the git dependencies of one task by what they need, and collects their `files`."""
 
-    def __init__(self, repositories: Repositories, task: InstallTask) -> None:
+    def __init__(self, repositories: StoredRepositories, task: InstallTask) -> None:
         self._repositories = repositories
         self._task = task
         self._needs = replace(
@@ -173,17 +88,31 @@ class _GitNeeds:
             problems=list(task.needs.problems),
             doubts=list(task.needs.doubts),
         )
-        self.archives: set[CandidateFile] = set()
+        self._shown = {source.project for source in task.needs.shown_repositories}
+        """The dependencies that a command finds by itself (`client/git/named.py`)."""
+        self.files: set[CandidateFile] = set()
+        self.commits: list[RecordedCommit] = []
+        self.build_repositories: list[Requirement] = []
+        """The git requirements of the builds of these repositories."""
 
-    def read(self) -> InstallTask:
+    def read(
+        self, of_packages: Sequence[Requirement], of_builds: Sequence[Requirement]
+    ) -> InstallTask:
         """Return the task without git dependencies. Errors become its problems."""
+        needs = self._needs
         for package in self._task.needs.locked:
             if locked := package.repository:
                 source = self._with_credentials(GitSource(locked.url, locked.commit))
+                self._shown.add(source.project)
                 self._add_project(package.name, source, locked.subdirectory)
-        if self._needs.repositories:
-            self._add_requirements()
-        return replace(self._task, needs=self._needs)
+        if of_builds:
+            alone = needs.build_request((), self._task.target)
+            wanted = (each for each in of_builds if self._task.target.matches(each.marker))
+            needs.requests.insert(0, self._with_dependencies(wanted, [alone]))
+        if of_packages:
+            # Those of the project are solved together with its other requirements.
+            needs.requests.append(self._with_dependencies(of_packages, needs.requests.pop()))
+        return replace(self._task, needs=needs)
 
     def _with_credentials(self, source: GitSource) -> GitSource:
         """Return a locked source with the credentials that uv leaves in pyproject.toml."""
@@ -193,27 +122,37 @@ class _GitNeeds:
         return source
 
     def _add_project(self, name: str, source: GitSource, subdirectory: str) -> ProjectFolder | None:
-        """Add the archive of a package, and the requirements of its build; None after an error."""
+        """Add the files of a package, and the requirements of its build; None after an error."""
         needs = self._needs
         try:
-            archive, tree = self._repositories.checkout(source)
-            project = _project_in(tree, subdirectory)
+            revision = self._repositories.revision(source)
+            project = _project_in(self._repositories.tree(revision), subdirectory)
             paths = filter(Path.exists, (project.folder / each for each in BUILD_FILES))
-            build = build_needs({path.name: project.files.text(path) for path in paths}, name)
+            texts = {path.name: project.files.text(path) for path in paths}
+            build = build_needs(texts, name)
+            if source.project not in self._shown:
+                self.files.add(self._repositories.indirect_record(source))
         except (DpipError, OSError) as error:
             reason = error.message if isinstance(error, DpipError) else error
             needs.problems.append(f"{name}: the git repository {source.plain_url}: {reason}")
             return None
-        self.archives.add(archive)
+        self.files.update(revision.files)
+        if not source.commit:
+            self.commits.append(RecordedCommit(source, revision.commit, revision.is_earlier))
+        # A command searches these files of each repository that it gets.
+        self._shown.update(each.project for each in sources_in(texts.get(PROJECT_FILE, "")))
+        self.build_repositories += build.repositories
         # The last request has to remain that of the project.
         needs.requests.insert(0, (needs.build_request(build.requires, self._task.target),))
         needs.doubts += filter(None, [build.doubt])
         return project
 
-    def _add_requirements(self) -> None:
-        """Follow the git requirements of a project without a lock file."""
+    def _with_dependencies(
+        self, requirements: Iterable[Requirement], alternatives: Sequence[ResolveRequest]
+    ) -> tuple[ResolveRequest, ...]:
+        """Follow git requirements; return requests with their dependencies in their place."""
         needs = self._needs
-        waiting = list(dict.fromkeys(needs.repositories))
+        waiting = _unique(requirements)
         not_from_index = set(needs.excluded)
         added: list[UserRequirement] = []
         for count, wanted in enumerate(waiting):  # grows meanwhile
@@ -233,13 +172,12 @@ class _GitNeeds:
                     needs.problems.append(f"{name}: {not_fetched(required.url)}")
                 else:
                     added.append(given)
-        alternatives = needs.requests.pop()
         if any(each.hashes for each in alternatives[0].requirements):
             added = []  # A file with hashes has to list all dependencies itself.
         extended = (
             structs.replace(x, requirements=(*x.requirements, *added)) for x in alternatives
         )
-        needs.requests.append(tuple(request_without(x, not_from_index - {""}) for x in extended))
+        return tuple(request_without(x, not_from_index - {""}) for x in extended)
 
     def _follow(self, wanted: Requirement) -> tuple[str, list[UserRequirement]]:
         """Add the project of a requirement; return its name if known, and its dependencies."""

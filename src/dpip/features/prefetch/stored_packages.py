@@ -544,6 +544,8 @@ class OfferedPackages:
 
     stored: StoredPackages
     order: IndexOrder
+    on_reading: Callable[[Iterable[Dependencies]], None] = lambda _: None
+    """Gets the metadata that the solver reads."""
 
     def asked_for(self, name: str) -> dict[str, StoredIndex]:
         """Return the indexes that a tool asks for a project, with the places of their answers."""
@@ -585,13 +587,17 @@ class OfferedPackages:
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
-        return self.stored.for_file(file).dependencies(file)
+        read = self.stored.for_file(file).dependencies(file)
+        self.on_reading([] if isinstance(read, UnavailableFact) else [read])
+        return read
 
     def direct(self, url: str) -> DirectReference | UnavailableFact:
         """Return the package at a URL, if it is an archive and stored."""
         if not index_root(url):
             return UnavailableFact("offline", not_fetched(url))
-        return self.stored.urls.direct(url)
+        read = self.stored.urls.direct(url)
+        self.on_reading([] if isinstance(read, UnavailableFact) else [read.dependencies])
+        return read
 
 
 @contextmanager

@@ -27,6 +27,7 @@ from dpip.base.system.places import PYTHON
 from dpip.base.system.programs import find_program
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_environment import environment_through_node
+from dpip.features.prefetch.conda import is_environment_file
 from dpip.features.prefetch.project_pythons import ENVIRONMENT
 from dpip.features.prefetch.project_tools import install_commands, working_directory
 from dpip.resolver.inputs import ProjectFolder
@@ -62,6 +63,8 @@ def try_install(task: InstallTask, python: Path | None, additions: ToolAdditions
     """Install a project with and without the network. This runs its code, in a copy."""
     if python is None:
         return Trial(failure=f"Python {task.python} is not installed")
+    if is_environment_file(task.project.path):
+        return Trial(failure="--build does not run conda; use `dpip prefetch -- COMMAND`")
     failure = ""
     try:
         for command in install_commands(task.project.path, task.needs.extras):

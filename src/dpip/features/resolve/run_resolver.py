@@ -116,7 +116,7 @@ def open_resolver(
 
 
 def _stored_repository(given: CommandInputs, source: GitSource) -> Path | None:
-    """Return the node's copy of a pinned commit, if it has to replace the host."""
+    """Return the node's copy of a repository, if it has to replace the host."""
     if given.node is None:
         return None
     from dpip.client.git.redirects import Redirects  # noqa: PLC0415 - rarely needed
@@ -129,6 +129,8 @@ def _stored_repository(given: CommandInputs, source: GitSource) -> Path | None:
     repository = redirects.repository_for(source)
     for error in report.repository_errors:
         given.options.warn(f"cannot use a stored copy of {error}")
+    for line in report.about_recorded_refs():
+        given.options.warn(line.removeprefix("note: "))
     return repository
 
 

@@ -69,6 +69,7 @@ from dpip.simple.names import normalize
 from dpip.simple.routing import TEAM, uploads_of
 from dpip.simple.upload import FileExists
 from dpip.store.archives.content_store import NotInStore, opened, with_file_errors
+from dpip.store.archives.repositories import note_arrival
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -261,6 +262,8 @@ def _import(config: Settings, path: Path, args: argparse.Namespace) -> VerifiedI
                 sha256=file.sha256,
             )
         store_index(archives, databases.catalog, index, storing.show)
+        for each in (*index.public, *index.private):
+            note_arrival(databases.catalog, each.file.project, each.file.sha256)
     files = [each.file for each in (*index.public, *index.private)]
     if not args.quiet:
         sys.stderr.write(f"Imported {summary_of(files)}\n")

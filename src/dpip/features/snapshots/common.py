@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.git_sources import is_repository_archive
+from dpip.base.git_sources import is_repository_archive, repository_name
 from dpip.base.units import counted, format_size
 from dpip.cli.text import printable
 from dpip.features.prefetch import platforms
@@ -110,7 +110,7 @@ def mention_pythons(files: Iterable[SnapshotFile]) -> None:
 def mention_repositories(files: Iterable[SnapshotFile]) -> None:
     """Say who can install the git dependencies in a snapshot, before it is carried anywhere."""
     stored = {x.project for x in files if is_repository_archive(x.project, x.filename)}
-    if names := sorted({each.removeprefix("git-").rpartition("-")[0] for each in stored}):
+    if names := sorted({repository_name(each) for each in stored}):
         sys.stderr.write(
             "note: git dependencies install only with `dpip install` or `dpip run`, and git 2.31"
             f" or later; a client without dpip cannot get them: {', '.join(shortened(names))}\n"

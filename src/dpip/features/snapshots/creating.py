@@ -18,7 +18,7 @@ from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
-from dpip.features.prefetch import platforms, projects
+from dpip.features.prefetch import additions, platforms, projects, unread
 from dpip.features.prefetch.excluded import task_without
 from dpip.features.prefetch.fetch import prefetch
 from dpip.features.prefetch.project_pythons import in_version_file
@@ -58,8 +58,10 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterable, Sequence
 
+    from dpip.features.prefetch.additions import FolderAdditions
     from dpip.features.prefetch.fetch import PrefetchResult
     from dpip.features.prefetch.projects import InstallTask
+    from dpip.features.prefetch.unread import UnreadFile
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
     from dpip.store.catalog.file_records import FileRecord
@@ -89,6 +91,15 @@ class _Contents:
     made_for: list[str]
     uv_version: str
     """That of the uv which has chosen the archives of Python; empty if there are none."""
+    not_read: Sequence[UnreadFile] = ()
+
+    def details(self) -> dict[str, object]:
+        """Return the parts of the JSON that say what was added, left unread or taken from git."""
+        return {
+            "additions": sorted({x.filename for task in self.tasks for x in task.needs.added}),
+            "unread": [file.as_json() for file in self.not_read],
+            "git_refs": self.fetched.git_refs(),
+        }
 
 
 def create_snapshot(config: Settings, args: argparse.Namespace) -> None:
@@ -168,6 +179,7 @@ def _create_car(config: Settings, args: argparse.Namespace) -> None:
         "written": written,
         "made_for": contents.made_for,
         "covers": covers,
+        **contents.details(),
     }
     following.serve(config, args.serve, f"dpip snapshot use {snapshot.root}")
     if args.output is None:
@@ -216,6 +228,7 @@ def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> None:
             for each in house.requirements
         ],
         "python_command": house.python_command(folder) if house.pythons else None,
+        **contents.details(),
     }
     print_result(answer, *map(printable, house.instructions(folder)), as_json=args.json)
 
@@ -224,6 +237,11 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
     """Store all files that the arguments ask for. Raises IncompleteSnapshot."""
     read = partial(projects.read, pythons=args.python, platforms=args.platform, all_versions=True)
     tasks = read(args.places, requirements=args.requirements)
+    added = additions.find(config.home, args.places)
+    tasks += additions.tasks_of(added, tasks, args.python, args.platform, all_versions=True)
+    not_read = additions.still_unread(args.places, tasks, added)
+    unread.warn_of(not_read)
+    _mention_additions(added, args)
     if not (tasks or args.with_python):
         raise UsageError(
             f"no requirements found in {', '.join(str(each.absolute()) for each in args.places)}",
@@ -251,7 +269,18 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
         seeds={x.project for x in seeds} - {project_of(x.project) for x in fetched.needed},
         made_for=sorted({f"Python {python} on {system}" for python, system in systems}),
         uv_version=uv_version,
+        not_read=not_read,
     )
+
+
+def _mention_additions(added: Sequence[FolderAdditions], args: argparse.Namespace) -> None:
+    """Name what no file of the project shows, even with --quiet: somebody has to approve it."""
+    for each in added:
+        sys.stderr.write(f"note: it has the {additions.describe(each, args.exclude)}\n")
+    if added:
+        sys.stderr.write(
+            "hint: --exclude NAME leaves one out; `dpip prefetch --forget` drops all\n"
+        )
 
 
 def _without_doubt_of_python(task: InstallTask) -> InstallTask:

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from dpip.base.errors import DpipError
-from dpip.base.git_sources import is_repository_archive
+from dpip.base.git_sources import is_repository_archive, repository_name
 from dpip.features.prefetch import platforms
 from dpip.simple.filenames import is_safe_filename, parse_version, release_of
 from dpip.simple.model import SDIST_SUFFIXES
@@ -109,6 +109,7 @@ class Wheelhouse:
     requirements: list[RequirementsFile] = field(default_factory=list)
     pythons: list[str] = field(default_factory=list)
     """The versions of Python that it has."""
+    has_additions: bool = False
 
     def python_command(self, folder: PurePath) -> str:
         """Return the line with which uv installs its Pythons. uv needs an absolute URL."""
@@ -122,6 +123,13 @@ class Wheelhouse:
             yield from ("# Python itself", self.python_command(folder))
         for each in self.requirements:
             yield from (f"# {each.title}", each.pip_command(folder))
+        if self.has_additions:
+            # tox passes these variables on. uv has none that turns the index off.
+            place = shlex.quote(folder.as_posix())
+            place = place if folder.is_absolute() else f'"$PWD"/{place}'
+            yield "# For tox, and other commands that install by themselves:"
+            yield f"# export PIP_NO_INDEX=1 PIP_FIND_LINKS={place}"
+            yield f"# export UV_OFFLINE=1 UV_FIND_LINKS={place}"
         if self.requirements:
             yield "# The line for uv is at the top of each requirements file."
 
@@ -161,10 +169,12 @@ def lay_out(
                 if name := _new_name(package, file):
                     renamed[record_of[file].sha256] = name
     house.archives = _by_path((renamed.get(x.sha256, x.filename), x.sha256 or "") for x in records)
+    # Additions get no requirements file: they may be of several environments, which differ.
+    house.has_additions = any(task.project.is_additions for task, _ in planned)
     installs = [
         (task, alternative, packages)
         for task, plan in planned
-        if not task.needs.downloads
+        if not (task.needs.downloads or task.project.is_additions)
         for alternative, packages in _by_alternative(plan).items()
     ]
     releases = filter(None, map(release_of, house.archives))
@@ -189,7 +199,7 @@ def _by_alternative(plan: Plan) -> dict[str, list[PlannedPackage]]:
 def _refuse_repositories(records: Iterable[FileRecord]) -> None:
     """Raise NotForWheelhouse if there are git repositories among some files."""
     stored = {x.project for x in records if is_repository_archive(x.project, x.filename)}
-    if names := sorted({each.removeprefix("git-").rpartition("-")[0] for each in stored}):
+    if names := sorted({repository_name(each) for each in stored}):
         raise NotForWheelhouse(
             f"a wheelhouse cannot hold git dependencies: {', '.join(names)}",
             hint="leave each out with --exclude NAME, and bring its wheel from `pip wheel --no-deps"

@@ -29,12 +29,14 @@ def describe_missing(
     has_snapshots: bool,
     requirements: Sequence[str] = (),
     pythons: Collection[str] = (),
+    program: str = "",
 ) -> str:
     """Return one line about missing `files`, or else about `projects` without a usable file.
 
     `own_tag` is the best platform tag of this machine, such as "manylinux_2_36_x86_64".
     `requirements` are those that no file of a project has, so that the advice has to name them.
     `pythons` are the versions for which the command has installed, such as "3.12".
+    `program` is its command line, if only a run of it can tell what it needs.
     """
     if python := next(filter(None, map(PythonArchive.parse, files)), None):
         return _about_python(python, has_snapshots=has_snapshots)
@@ -45,6 +47,8 @@ def describe_missing(
     else:
         return ""
     added = [f"--with {shlex.quote(each)}" for each in requirements]
+    if program and not has_snapshots:
+        return f"{what}; run `dpip prefetch -- {program}` in this project while you are connected"
     if not has_snapshots:
         # The Python of a tool need not be that of the project in this folder.
         options = [*added, *(f"--python {each}" for each in sorted(pythons) if added)]
@@ -52,7 +56,8 @@ def describe_missing(
         return f"{what}; run `{command}` in this project while you are connected"
     options = [*added, *_options_for(files, own_tag, pythons)]
     command = " ".join(["dpip snapshot create", *options, "-o FILE"])
-    return f"{what}; run `{command}` in this project on a connected machine"
+    first = f"`dpip prefetch -- {program}` and then " if program else ""
+    return f"{what}; run {first}`{command}` in this project on a connected machine"
 
 
 def _about_python(python: PythonArchive, *, has_snapshots: bool) -> str:

@@ -215,13 +215,11 @@ class Refusals:
         requests = self._requests(since, client)
         return {"refusal": await self._reason(requests), "requests": len(requests)}
 
-    async def missing(
-        self, since: str, client: str, named: str = "", reads_files: str = "1"
-    ) -> str:
+    async def missing(self, since: str, client: str, named: str = "", program: str = "") -> str:
         """Return what a client has lacked since a time because the node has no network, or "".
 
-        `named` has a line for each requirement on its command line. `reads_files` is empty if its
-        other requirements may be in no file that `dpip prefetch` reads.
+        `named` has a line for each requirement on its command line. `program` is as in
+        `describe_missing`.
         """
         upstream = self._index.upstream
         if not (upstream.is_offline or upstream.health.is_doubted or upstream.health.is_down):
@@ -246,7 +244,8 @@ class Refusals:
             projects,
             own_tag,
             has_snapshots=self._index.has_snapshots(),
-            requirements=named.splitlines() or ([] if reads_files or files else projects),
+            requirements=[] if program else named.splitlines(),
+            program=program,
             pythons={x.python for x in requests if (x.page_of or x.file_of) in lacking} - {""},
         )
 

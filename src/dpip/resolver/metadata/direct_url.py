@@ -181,8 +181,8 @@ class DirectUrlReader:
             repository = stored.as_uri()
         elif self._config.offline:
             raise NotOffline(
-                f"{without_credentials(url)}: with --offline, a repository must be pinned to a"
-                " commit, and be stored by `dpip prefetch` or a snapshot"
+                f"{without_credentials(url)}: with --offline, a repository must be stored by"
+                " `dpip prefetch` or a snapshot"
             )
         try:
             commit = check_out(repository, revision, directory)

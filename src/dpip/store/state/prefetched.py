@@ -2,20 +2,27 @@
 
 Each install has a row in `state.db`, with the path of its project and the names of its files. The
 next prefetch replaces it, and it no longer counts once that path is gone.
+
+What `dpip prefetch -- COMMAND` has added to a project has a row for each file or repository, with
+the path of the project's folder. Its key describes it (`features/prefetch/additions.py`). These
+rows stay until the user drops them.
 """
 
 from __future__ import annotations
 
 import json
 import os
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
-    from pathlib import Path
 
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.state.state import State
+
+ADDITION = "addition "
+"""The beginning of the keys of additions."""
 
 
 def keep_prefetched(
@@ -44,6 +51,40 @@ def prefetched_names(state: State, *, with_missing: bool = False) -> set[str]:
         if with_missing or os.path.lexists(json.loads(path))
         for name in json.loads(filenames)
     }
+
+
+def read_additions(state: State) -> list[tuple[str, Path]]:
+    """Return the key and the folder of each addition."""
+    query = "SELECT install, path FROM prefetches WHERE install LIKE ? ORDER BY install"
+    return [(key, Path(json.loads(path))) for key, path in state.read(query, f"{ADDITION}%")]
+
+
+def drop_additions(state: State, keys: Iterable[str]) -> None:
+    """Delete additions. Their files stay in the store, but are no longer spared."""
+    with state.local_transaction() as connection:
+        connection.executemany("DELETE FROM prefetches WHERE install=?", zip(keys))
+
+
+def has_additions(state: State, folder: Path) -> bool:
+    """Return whether a folder, which has no links in its path, or one above it has additions."""
+    paths = json.dumps([json.dumps(str(each)) for each in (folder, *folder.parents)])
+    query = (
+        "SELECT 1 FROM prefetches WHERE install LIKE ? AND path IN (SELECT value FROM json_each(?))"
+    )
+    return bool(state.read(f"{query} LIMIT 1", f"{ADDITION}%", paths))
+
+
+def names_for_folder(state: State, folder: Path, containing: str) -> set[str]:
+    """Return those prefetched files that a command in a folder may need whose name has a text."""
+    names: set[str] = set()
+    query = "SELECT install, path, filenames FROM prefetches WHERE instr(filenames, ?)"
+    for key, path, filenames in state.read(query, containing):
+        place = Path(json.loads(path))
+        project = place if key.startswith(ADDITION) else place.parent
+        # The second is for a file such as requirements/tests.txt.
+        if folder.is_relative_to(project) or project.parent == folder:
+            names.update(name for name in json.loads(filenames) if containing in name)
+    return names
 
 
 def stored_hashes(catalog: Catalog, names: Iterable[str]) -> set[str]:

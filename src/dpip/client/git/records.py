@@ -1,0 +1,83 @@
+"""The two kinds of small files that are stored beside the archive of a commit.
+
+    git_lamp_…_ref-….zip         the commit that a branch, a tag or the URL alone has named
+    git_lamp_…_indirect-….zip    a git dependency that a command's own files do not show
+
+A command finds the first by the URL and the revision in its requirements. The second is for the
+dependencies that it cannot find, such as those in a tox.ini or in the metadata of a wheel: the node
+lists these files, and each says what to look for.
+
+Both are zip files, so that stores and snapshots take them like any archive, with one member in
+JSON. They have no time in them, so the same commit gives the same snapshot. They may be a
+stranger's. All functions raise RepositoryUnusable, and OSError for the local disk.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import zipfile
+from typing import IO, TYPE_CHECKING, NamedTuple
+
+from dpip.base.git import RepositoryUnusable
+from dpip.base.git_sources import OBJECT_ID, GitSource
+from dpip.client.git.archives import new_member
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+MAX_RECORD = 2**14
+"""Bytes."""
+_MEMBER = "repository/record.json"
+
+
+class RecordedRef(NamedTuple):
+    """What a revision has named. `name` is one of `GitSource.ref_names`, or "" for a short id."""
+
+    name: str
+    commit: str
+
+
+def write_ref(path: Path, source: GitSource, ref: RecordedRef) -> None:
+    """Write the record of a revision that is no full commit id."""
+    _write(path, repository=source.location, revision=source.ref, ref=ref.name, commit=ref.commit)
+
+
+def read_ref(file: IO[bytes], source: GitSource) -> RecordedRef:
+    """Read the record of a revision. It cannot speak for any other branch or tag."""
+    ref = RecordedRef(*_read(file, "ref", "commit"))
+    is_short_id = source.is_short_id and not ref.name and ref.commit.startswith(source.ref.lower())
+    if not (re.fullmatch(OBJECT_ID, ref.commit) and (ref.name in source.ref_names or is_short_id)):
+        raise RepositoryUnusable("its record is for another branch or tag")
+    return ref
+
+
+def write_indirect(path: Path, source: GitSource) -> None:
+    """Write the record of an indirect dependency, without credentials."""
+    _write(path, url=source.plain_url, revision=source.revision)
+
+
+def read_indirect(file: IO[bytes], project: str) -> GitSource:
+    """Read the record of an indirect dependency, which is listed under `project`."""
+    source = GitSource(*_read(file, "url", "revision"))
+    # A "$" would get the value of one of the user's variables into a URL.
+    if not source.location or "$" in source.url or source.indirect_project != project:
+        raise RepositoryUnusable("its record is for another repository")
+    return source
+
+
+def _write(path: Path, **fields: str) -> None:
+    with zipfile.ZipFile(path, "w") as file:
+        file.writestr(new_member(_MEMBER), json.dumps(fields, indent=2) + "\n")
+
+
+def _read(file: IO[bytes], *keys: str) -> list[str]:
+    try:
+        with zipfile.ZipFile(file) as archive:
+            if archive.getinfo(_MEMBER).compress_type != zipfile.ZIP_STORED:
+                raise RepositoryUnusable("its record is invalid: it is compressed")
+            with archive.open(_MEMBER) as member:
+                fields = json.loads(member.read(MAX_RECORD))
+        return [str(fields[key]) for key in keys]
+    except (zipfile.BadZipFile, LookupError, EOFError, RuntimeError, ValueError, TypeError):
+        raise RepositoryUnusable("its record is invalid") from None
