@@ -23,12 +23,15 @@ import-contracts.toml keeps all others private.
 
     files                           TOML files that may be missing or invalid
     pip, uv, poetry, pdm, pipenv    for code that exists for one tool, such as a reader of its files
+    pip_cache                       the downloads in pip's cache
     uv_settings                     the configuration that uv uses
+    uv_pythons                      the names of the archives from which uv installs Python
 
 Each command imports all of this before it starts its tool. So nothing here does any work when it is
 imported, or needs a module that commands do without, such as `dataclasses`.
 """
 
+from dpip.tools.command_packages import named_packages
 from dpip.tools.lookup import (
     TOOLS,
     command_line,
@@ -42,6 +45,7 @@ from dpip.tools.lookup import (
     user_agent,
 )
 from dpip.tools.model import CommandLine, IndexChoice, NamedIndex, Tool, UserAgent, option_values
+from dpip.tools.programs import environment_managers_in
 
 __all__ = [
     "TOOLS",
@@ -51,9 +55,11 @@ __all__ = [
     "Tool",
     "UserAgent",
     "command_line",
+    "environment_managers_in",
     "format_of",
     "is_lock",
     "lock_files_of",
+    "named_packages",
     "option_values",
     "package_tool",
     "tool_of_file",

@@ -14,15 +14,18 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.units import counted, format_size
-from dpip.cli.arguments import add_json, add_targets
+from dpip.cli.arguments import add_json, add_targets, add_with
 from dpip.cli.output import print_result
 from dpip.cli.text import printable
 from dpip.client import control
+from dpip.client.environments.target_environment import users_path
 from dpip.client.servers import note_only_here
-from dpip.features.prefetch import projects, readiness
+from dpip.features.prefetch import additions, projects, readiness, unread
 from dpip.features.prefetch.fetch import PrefetchResult, prefetch
 from dpip.features.prefetch.project_pythons import Pythons
 from dpip.features.prefetch.readiness import OfflineAnswer, OfflineStatus
+from dpip.features.prefetch.recording import record
+from dpip.features.prefetch.seeds import fetch_seeds
 from dpip.features.prefetch.stored_packages import team_snapshots
 from dpip.features.prefetch.trial_install import Trial, try_install
 from dpip.home import Home
@@ -32,6 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from dpip.client.run.tool_additions import ToolAdditions
+    from dpip.features.prefetch.additions import FolderAdditions
     from dpip.features.prefetch.projects import InstallTask
     from dpip.settings import Settings
 
@@ -54,6 +58,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="Folders with projects, or lock and requirements files (default: this folder)",
     )
     add_targets(add)
+    add_with(add)
     mode = parser.add_mutually_exclusive_group().add_argument
     mode("--check", action="store_true", help="Only say what is missing")
     mode(
@@ -61,6 +66,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="Also install a copy of each project with its own tool, then again offline;"
         " this runs the project's code",
+    )
+    mode(
+        "--forget",
+        action="store_true",
+        help="Drop what `dpip prefetch -- COMMAND` has added to these projects",
+    )
+    parser.set_defaults(users_command=())
+    parser.epilog = (
+        "`dpip prefetch -- COMMAND` runs a command, such as tox, with empty caches. What it fetches"
+        " is added to the project in this folder, and to its snapshots."
     )
     add("-q", "--quiet", action="store_true", help="Hide progress")
     add_json(parser)
@@ -71,36 +86,47 @@ def run(args: argparse.Namespace) -> int:
     if args.build and args.platform:
         raise UsageError("--build installs on this machine, so it takes no --platform")
     loaded = settings.load()
+    if "--" in args.argv:
+        return _record(args, loaded)
+    added = additions.find(loaded.home, args.places)
+    if args.forget:
+        return _forget(added, loaded, as_json=args.json)
     # With a tag, --check answers for that very system.
     all_versions = bool(args.platform) and not args.check
-    tasks = projects.read(args.places, args.python, args.platform, all_versions=all_versions)
+    tasks = projects.read(
+        args.places,
+        args.python,
+        args.platform,
+        all_versions=all_versions,
+        requirements=args.requirements,
+    )
+    of_projects = [task for task in tasks if not task.project.requirement]
+    tasks += additions.tasks_of(added, tasks, args.python, args.platform, all_versions=all_versions)
+    not_read = additions.still_unread(args.places, tasks, added)
     if not tasks:
+        unread.warn_of(not_read)
         raise UsageError(
             "no lock file, requirements file or pyproject.toml found",
             hint="name the folders with your projects",
         )
-    if (home := Home(loaded.home)).is_secondary and not args.check:
-        sys.stderr.write(
-            f"warning: {home.primary()} is the primary, so what is fetched here is temporary, and"
-            " for this machine only; for all machines, run this there\n"
-        )
     if not args.check:
-        note_only_here(loaded.home, "the protection of prefetched files, unlike a pin,")
+        _warn_if_only_here(loaded)
     fetched = PrefetchResult() if args.check else _fetch(tasks, loaded, args)
-    trials = _build(tasks, loaded, args.command_table, quiet=args.quiet) if args.build else []
+    trials = _build(of_projects, loaded, args.command_table, quiet=args.quiet) if args.build else []
     with args.command_table.open_snapshots(loaded) as snapshots:
         answers = _with_reasons(readiness.check(tasks, loaded, snapshots), fetched, trials)
     team_notes: list[str] = []
     if args.check and any(answer.missing for answer in answers) and team_snapshots(loaded):
         answers, team_notes = _with_team(tasks, answers, loaded, args)
-    by_file: dict[Path, Answers] = {}
+    by_file: dict[str, Answers] = {}
     by_folder: dict[Path, Answers] = {}
     for task, answer in zip(tasks, answers, strict=True):
-        by_file.setdefault(task.project.path, []).append((task, answer))
+        by_file.setdefault(str(task.project), []).append((task, answer))
         by_folder.setdefault(task.project.folder, []).append((task, answer))
     size = sum(file.size or 0 for file in fetched.files)
     listed = [_as_json(folder, each) for folder, each in by_folder.items()]
     result = {"files": [file.filename for file in fetched.files], "bytes": size, "projects": listed}
+    result |= {"unread": [file.as_json() for file in not_read], "git_refs": fetched.git_refs()}
     lines = [
         printable(f"{path}: {line}") for path, each in by_file.items() for line in _lines(each)
     ]
@@ -110,12 +136,51 @@ def run(args: argparse.Namespace) -> int:
         lines.append("Nothing to download")
     statuses = [each["status"] for each in listed]
     lines.append(f"{statuses.count(OfflineStatus.READY)} of {len(listed)} projects install offline")
+    if not_read:
+        lines[-1] += f", apart from what {counted(len(not_read), 'unread file')} may need"
     if (unknown := statuses.count(OfflineStatus.UNKNOWN)) and not args.build:
         lines.append(
             f"{unknown} unknown: `dpip prefetch --build` finds out, and runs the project's code"
         )
+    unread.warn_of(not_read)
     print_result(result, *lines, *team_notes, as_json=args.json, is_prose=True)
     return int(statuses.count(OfflineStatus.READY) < len(listed))
+
+
+def _record(args: argparse.Namespace, loaded: Settings) -> int:
+    """Run the command after `--`."""
+    if not args.users_command or args.users_command[0].startswith("-"):
+        raise UsageError("no command given", hint="use it as in `dpip prefetch -- tox`")
+    options = (args.check, args.build, args.forget, args.python, args.platform, args.requirements)
+    if any(options) or args.places != [Path()]:
+        raise UsageError(
+            "a command runs in this folder and on this machine, so only --json and --quiet apply",
+            hint="run `dpip prefetch` with the other arguments afterwards",
+        )
+    _warn_if_only_here(loaded)
+    os.environ["PATH"] = users_path(os.environ.get("PATH", os.defpath))
+    return record(
+        args.users_command, loaded, args.command_table, quiet=args.quiet, as_json=args.json
+    )
+
+
+def _forget(added: list[FolderAdditions], loaded: Settings, *, as_json: bool) -> int:
+    additions.forget(loaded.home, added)
+    lines = [f"Dropped the {additions.describe(each)}" for each in added]
+    names = sorted({file.filename for each in added for file in each.files})
+    print_result(
+        {"files": names}, *lines or ["There are no additions"], as_json=as_json, is_prose=True
+    )
+    return 0
+
+
+def _warn_if_only_here(loaded: Settings) -> None:
+    if (home := Home(loaded.home)).is_secondary:
+        sys.stderr.write(
+            f"warning: {home.primary()} is the primary, so what is fetched here is temporary, and"
+            " for this machine only; for all machines, run this there\n"
+        )
+    note_only_here(loaded.home, "the protection of prefetched files, unlike a pin,")
 
 
 def _with_team(
@@ -167,7 +232,7 @@ def _as_json(folder: Path, answers: Answers) -> dict[str, Any]:
     failing = {task.python for task, answer in answers if answer.status is not OfflineStatus.READY}
     return {
         "folder": str(folder),
-        "files": list(dict.fromkeys(task.project.path.name for task, _ in answers)),
+        "files": list(dict.fromkeys(_file_name(task) for task, _ in answers)),
         "status": readiness.worst(each),
         "pythons": [python for python in pythons if python not in failing],
         "missing": list(dict.fromkeys(line for answer in each for line in answer.missing)),
@@ -175,6 +240,12 @@ def _as_json(folder: Path, answers: Answers) -> dict[str, Any]:
         "on_team_node": sorted({name for answer in each for name in answer.on_team_node}),
         "proved_by": list(dict.fromkeys(answer.proved_by for answer in each if answer.proved_by)),
     }
+
+
+def _file_name(task: InstallTask) -> str:
+    if task.project.is_additions:
+        return "additions"
+    return str(task.project) if task.project.requirement else task.project.path.name
 
 
 def _lines(answers: Answers) -> Iterator[str]:
@@ -195,7 +266,7 @@ def _lines(answers: Answers) -> Iterator[str]:
 
 
 def _build(
-    tasks: list[InstallTask], loaded: Settings, additions: ToolAdditions, *, quiet: bool
+    tasks: list[InstallTask], loaded: Settings, features: ToolAdditions, *, quiet: bool
 ) -> list[Trial]:
     """Try to install each project, for --build."""
     # The tools run in other folders.
@@ -205,7 +276,7 @@ def _build(
         if not quiet:
             doing = f"installing a copy of {task.project} with Python {task.python}"
             sys.stderr.write(f"dpip: {printable(doing)}\n")
-        trials.append(try_install(task, machine.program(task.python), additions))
+        trials.append(try_install(task, machine.program(task.python), features))
         readiness.remember(task, trials[-1], loaded.home)
     return trials
 
@@ -226,4 +297,5 @@ def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace)
     keep = partial(readiness.keep, loaded.home, tasks, is_final=False)
     fetched = prefetch(tasks, loaded, quiet=args.quiet, keep=keep)
     keep(fetched.plans, is_final=True)
+    fetched.files += fetch_seeds(tasks, loaded, quiet=args.quiet, keep=True).downloaded
     return fetched

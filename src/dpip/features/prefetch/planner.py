@@ -22,7 +22,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import filterfalse, islice
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
@@ -31,6 +31,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.build_needs import BuildNeeds
+from dpip.features.prefetch.excluded import request_without
 from dpip.features.prefetch.node_client import FIRST_INDEX, in_one_line
 from dpip.features.prefetch.stored_packages import (
     OWN,
@@ -44,24 +45,45 @@ from dpip.resolver.inputs import FormatControl
 from dpip.resolver.markers.environment import matches_anywhere
 from dpip.resolver.search.facts import (
     CandidateFile,
+    DirectReference,
     ProjectPage,
     UnavailableFact,
 )
 from dpip.resolver.stored import archive_at, has_match, linked_project, locked_files, solve_stored
 from dpip.resolver.without_builds import LockedPackage, not_fetched
+from dpip.simple.filenames import release_of
 from dpip.simple.model import File
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
+    from dpip.base.git_sources import GitSource
     from dpip.features.prefetch.node_client import PrefetchClient
     from dpip.features.prefetch.projects import InstallTask, Needs
     from dpip.resolver import Impossible, Pin, Resolver
     from dpip.resolver.markers.environment import Target
+    from dpip.resolver.search.facts import Dependencies, Requirement
 
 MAX_LINES = 1000
 """Number of requirements that are solved one by one if they have no solution together."""
+
+
+class PlannedPackage(NamedTuple):
+    """A release that gets installed, and the files of it that the machines of a task choose."""
+
+    name: str
+    version: str
+    """Empty if a lock file has only the URL of an archive."""
+    files: frozenset[CandidateFile]
+
+
+class RecordedCommit(NamedTuple):
+    """The commit of a branch or a tag. `is_earlier`: it is from a record, and not from the host."""
+
+    source: GitSource
+    commit: str
+    is_earlier: bool
 
 
 @dataclass(slots=True)
@@ -71,6 +93,15 @@ class Plan:
     files: set[CandidateFile] = field(default_factory=set)
     problems: list[str] = field(default_factory=list)
     doubts: list[str] = field(default_factory=list)
+    packages: list[PlannedPackage] = field(default_factory=list)
+    """What ends up in the environment. The other files are for builds, or for newer systems."""
+    alternatives: dict[str, set[tuple[str, str]]] = field(default_factory=dict)
+    """If extras or groups exclude each other: by their names, which `packages` go together."""
+    repositories: list[Requirement] = field(default_factory=list)
+    """The git requirements in the metadata of the project's packages, for `repositories.py`."""
+    build_repositories: list[Requirement] = field(default_factory=list)
+    """The same for builds."""
+    commits: list[RecordedCommit] = field(default_factory=list)
 
 
 class Planner:
@@ -81,18 +112,27 @@ class Planner:
         self._node = node
         self._solved: dict[Any, Solution | str] = {}
         self._asked_for_links: set[str] = set()
+        self._required_from_git: set[str] = set()
+        """The names that any metadata which was read requires from a git repository."""
 
     def plan(self, task: InstallTask) -> Plan:
         """Return the files for a project, with those of builds if source archives are stored."""
         needs, plan = task.needs, Plan(problems=[*task.needs.problems], doubts=[*task.needs.doubts])
         plan.doubts += filter(None, map(self._read_links, needs.link_pages))
         for package in (each for each in needs.locked if each.is_archive):
-            plan.files.add(self._archive_of(package))
+            plan.files.add(file := self._archive_at(package.url, package.hashes))
+            plan.packages.append(PlannedPackage(package.name, package.version, frozenset([file])))
         for package, page in self._pages([x for x in needs.locked if not x.is_archive], task):
             if why := self._add_locked(package, page, task, plan):
                 plan.problems.append(f"{package.name} {package.version}".strip() + f": {why}")
+        for name, packages in needs.locked_alternatives.items():
+            plan.alternatives[name] = {(each.name, each.version) for each in packages}
         waiting = list(needs.requests)
-        built, locked = set[CandidateFile](), set(plan.files)
+        # Downloads are never built, although their names look like those of source archives.
+        built, locked = set(map(self._archive_at, needs.downloads)), set(plan.files)
+        plan.files |= built
+        # The command that has added a source archive has also fetched what its build needs.
+        built |= self._add_additions(task, plan)
         indexes = self._indexes(needs, solved=True)
         # The names that the tool will look up on its indexes.
         names = set[str]()
@@ -104,7 +144,10 @@ class Planner:
                 # A package with a source is looked for there alone.
                 names |= {pin.name for pin in pins if not (pin.written or pin.url)}
                 # The last request is that of the project; those before it are for builds.
-                if needs.universal is not None and needs.requests[-1:] == [alternatives]:
+                is_last = needs.requests[-1:] == [alternatives]
+                found = plan.repositories if is_last else plan.build_repositories
+                found += _git_requirements(pins, task.target)
+                if needs.universal is not None and is_last:
                     # One reason is enough to make the answer "unknown".
                     plan.doubts += islice(_differs_elsewhere(alternatives[0], pins, needs), 1)
             sources = {file for file in plan.files - built if file.kind == "sdist"}
@@ -118,6 +161,31 @@ class Planner:
                 self._build(file, task, plan, is_locked=file in locked)
                 for file in by_filename(sources)
             ]
+
+    def _add_additions(self, task: InstallTask, plan: Plan) -> set[CandidateFile]:
+        """Add the files that a command has fetched, and return them."""
+        added = task.needs.added
+        # Only an index can send a file again.
+        lost = self._stored.missing(file for file in added if not file.index)
+        plan.problems += (
+            f"{file.filename} is no longer stored; run `dpip prefetch --forget`, and then"
+            " `dpip prefetch -- COMMAND` again"
+            for file in lost
+        )
+        files = set(added).difference(lost).union(*(self._wheels_like(x, task) for x in added))
+        plan.files |= files
+        return files
+
+    def _wheels_like(self, file: CandidateFile, task: InstallTask) -> set[CandidateFile]:
+        """Return the wheels that the machines of a task choose in the place of an added one."""
+        release = release_of(file.filename)
+        is_for_platform = file.kind == "wheel" and not file.filename.endswith("-any.whl")
+        if not (release and file.index and is_for_platform):
+            return set()
+        package = LockedPackage(release[0], str(release[1]))
+        page = self._page(package, self._indexes(task.needs, file.index), task)
+        chosen = _chosen_files(package, page, task) if isinstance(page, ProjectPage) else ()
+        return {x for x in chosen if x.kind == "wheel" and x.filename != file.filename}
 
     def _add_locked(
         self, package: LockedPackage, page: ProjectPage | str, task: InstallTask, plan: Plan
@@ -156,14 +224,16 @@ class Planner:
             () if isinstance(page, str) else locked_files(package, page, newest, _formats(task))
         )
         by_name = {file.filename: file for file in reversed(listed)}
-        lacking = []
+        offered, lacking = set[CandidateFile](), []
         for file in by_filename(wanted):
             if file.filename in by_name:
-                plan.files.add(by_name[file.filename])
+                offered.add(by_name[file.filename])
             elif self._stored.own.in_snapshots(project_for_hash(file.sha256 or "")):
-                plan.files.add(file)
+                offered.add(file)
             else:
                 lacking.append(file)
+        plan.files |= offered
+        plan.packages.append(PlannedPackage(package.name, package.version, frozenset(offered)))
         return lacking
 
     def _why_no_file(self, package: LockedPackage, target: Target) -> str:
@@ -183,11 +253,11 @@ class Planner:
             return f"--find-links {without_credentials(url)} is not stored"
         return ""
 
-    def _archive_of(self, package: LockedPackage) -> CandidateFile:
-        """Return the file of a package that is locked by its URL."""
-        file = archive_at(package.url)
-        if len(package.hashes) == 1 and not file.sha256:
-            file = replace(file, sha256=package.hashes[0].removeprefix("sha256:"))
+    def _archive_at(self, url: str, hashes: Sequence[str] = ()) -> CandidateFile:
+        """Return the file at a URL, for which a lock file may allow some `hashes`."""
+        file = archive_at(url)
+        if len(hashes) == 1 and not file.sha256:
+            file = replace(file, sha256=hashes[0].removeprefix("sha256:"))
         if self._node is not None:
             self._node.proxy.named_files.add_direct(file.url, file.sha256 or "")
         return file
@@ -321,6 +391,7 @@ class Planner:
             plan.problems.append(error.message)
             build_needs = BuildNeeds(())
         plan.doubts += filter(None, [build_needs.doubt])
+        plan.build_repositories += build_needs.repositories
         return (task.needs.build_request(build_needs.requires, task.target),)
 
     def _add_solution(
@@ -335,7 +406,10 @@ class Planner:
         # Extras such as `cpu` and `gpu` may exclude each other, but each can be installed.
         requests = parts if parts and isinstance(self._solve(whole, indexes), str) else [whole]
         solutions: list[Solution | str] = []
+        is_own = task.needs.is_resolved and alternatives is task.needs.requests[-1]
+        part_names = iter(task.needs.part_names if requests is parts else ())
         for request in requests:
+            part_name = next(part_names, "")
             newer = list(self._on_newer_systems(request, indexes)) if task.all_versions else []
             solutions += newer
             # "linux" does not promise a certain glibc. The coverage says which one is needed.
@@ -345,11 +419,13 @@ class Planner:
                 or isinstance(self._solve(request, indexes), Solution)
             ):
                 solutions += self._solutions(request, indexes)
+            # The last one is for the oldest system, and so it installs on all of them.
+            if is_own and not isinstance(last := solutions[-1], str):
+                plan.packages += (_package_of(pin, task) for pin in last.pins)
+                if part_name:
+                    plan.alternatives[part_name] = {(pin.name, pin.version) for pin in last.pins}
         pins = [pin for each in solutions if not isinstance(each, str) for pin in each.pins]
-        plan.files |= {pin.file for pin in pins}
-        if task.all_versions:
-            newest = platforms.with_version(task.target)
-            plan.files.update(*(platforms.wheels_for_all_versions(x.files, newest) for x in pins))
+        plan.files.update(*(_package_of(pin, task).files for pin in pins))
         reasons = (each for each in solutions if isinstance(each, str))
         plan.problems[:] = dict.fromkeys([*plan.problems, *reasons])
         return pins
@@ -406,7 +482,12 @@ class Planner:
         urls = () if indexes.has_only_links else indexes.urls
         while True:
             resolver = node.resolver(urls, named, indexes.link_pages, indexes.rule)
-            result = resolver.solve(replace(request, sources=sources), with_hints=False)
+            try:
+                result = resolver.solve(replace(request, sources=sources), with_hints=False)
+            finally:
+                archives = (resolver.facts.direct(each.requirement.url) for each in given)
+                read = (x.dependencies for x in archives if isinstance(x, DirectReference))
+                self._note_git_requirements([*resolver.facts.records(), *read])
             # A supplemental index is often PyPI. Like the tool, dpip tells it only those names for
             # which the other indexes cannot meet a requirement.
             unmet = set(_unmet_names(request, resolver)) if indexes.rule.supplemental else set()
@@ -414,13 +495,35 @@ class Planner:
                 return result
             indexes = indexes.searching_all(unmet)
 
+    def _note_git_requirements(self, records: Iterable[Dependencies]) -> None:
+        wanted = (each for record in records for each in record.requires)
+        self._required_from_git.update(x.name for x in wanted if x.url.startswith("git+"))
+
     def _solve(self, request: ResolveRequest, indexes: IndexOrder) -> Solution | str:
+        """Return the solution without what its packages require from git, or why there is none."""
+        # The resolver rejects a release with such a requirement, or would clone the repository.
+        # Each solution may reach metadata that has more of them.
+        left_out: set[str] = set()
+        solved = self._solve_as_given(request, indexes)
+        while self._required_from_git - left_out:
+            left_out = set(self._required_from_git)
+            solved = self._solve_as_given(request_without(request, left_out), indexes)
+        if not left_out:
+            return solved
+        # A name may have been from a release that was not chosen, or from another project.
+        pins = () if isinstance(solved, str) else solved.pins
+        needed = {each.name for each in _git_requirements(pins, request.target)}
+        return self._solve_as_given(request_without(request, needed), indexes)
+
+    def _solve_as_given(self, request: ResolveRequest, indexes: IndexOrder) -> Solution | str:
         """Return the solution, or why there is none. Results are cached."""
         key = repr(request), indexes
         if key not in self._solved:
             try:
                 if self._node is None:
-                    result = solve_stored(request, OfferedPackages(self._stored, indexes))
+                    result = solve_stored(
+                        request, OfferedPackages(self._stored, indexes, self._note_git_requirements)
+                    )
                 else:
                     result = self._solve_through(self._node, request, indexes)
                 solved = result if isinstance(result, Solution) else _conclusion(result)
@@ -430,6 +533,21 @@ class Planner:
                 solved = f"{solved.removesuffix('.')}; {why}"
             self._solved[key] = solved
         return self._solved[key]
+
+
+def _package_of(pin: Pin, task: InstallTask) -> PlannedPackage:
+    files = {pin.file}
+    if task.all_versions:
+        files |= platforms.wheels_for_all_versions(pin.files, platforms.with_version(task.target))
+    return PlannedPackage(pin.name, pin.version, frozenset(files))
+
+
+def _git_requirements(pins: Iterable[Pin], target: Target) -> Iterator[Requirement]:
+    """Yield what pins require from git repositories in an environment."""
+    for pin in pins:
+        for wanted in (each for each in pin.record.requires if each.url.startswith("git+")):
+            if any(target.matches(wanted.marker, extra) for extra in ("", *pin.extras)):
+                yield replace(wanted, marker="")
 
 
 def _conclusion(result: Impossible) -> str:

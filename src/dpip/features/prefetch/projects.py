@@ -10,8 +10,8 @@ import hashlib
 import os
 import re
 from contextlib import suppress
-from dataclasses import dataclass, field
-from functools import lru_cache
+from dataclasses import dataclass, field, replace
+from functools import lru_cache, partial
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 from packaging.specifiers import SpecifierSet
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.git_sources import GitSource, sources_in
 from dpip.base.http.pip_config import extra_index_urls
 from dpip.base.http.urls import index_root, split_credentials, without_credentials
 from dpip.client.command.project_indexes import (
@@ -29,6 +30,7 @@ from dpip.client.command.project_indexes import (
     user_indexes,
     uv_indexes,
 )
+from dpip.features.prefetch import conda
 from dpip.features.prefetch.build_needs import BUILD_FILES, build_needs
 from dpip.features.prefetch.pdm_cutoff import apply_pdm_cutoff
 from dpip.features.prefetch.project_pythons import ENVIRONMENT, Pythons, minor
@@ -41,6 +43,7 @@ from dpip.features.prefetch.tool_indexes import (
     of_poetry,
     uv_strategy,
 )
+from dpip.features.prefetch.unread import is_never_read
 from dpip.resolver import ResolveRequest, UserRequirement
 from dpip.resolver.formats.requirements_txt import Inputs
 from dpip.resolver.inputs import (
@@ -62,6 +65,7 @@ from dpip.resolver.markers import environment
 from dpip.resolver.markers.environment import ALIASES, current_target
 from dpip.resolver.project_files import ProjectFiles, declared_indexes, repository_of
 from dpip.resolver.without_builds import LockedPackage, read_everything, read_lock
+from dpip.simple.model import is_valid_name
 from dpip.tools import IndexChoice, Tool, is_lock
 from dpip.tools.files import read_toml, text_of
 from dpip.tools.pdm import pdm_sources
@@ -73,13 +77,18 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence, Set
 
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.search.facts import Requirement
+    from dpip.resolver.search.facts import CandidateFile, Requirement
 
 MAX_FOLDERS = 200_000
 MAX_DIGESTED = 50
 """Number of files of one kind that count for `Needs.digest` without being named anywhere."""
 _WITH_VERSION = re.compile("manylinux|musllinux|macosx")
 IGNORED = frozenset({"node_modules", "site-packages", "__pycache__"})
+PYTHON_MISSING = "Python {} is not installed"
+WHEELHOUSE_LIST = "dpip-wheelhouse.sha256"
+"""The file that marks a wheelhouse, whose requirements files are not those of a project."""
+_WITH = Path("--with")
+"""In place of a file, for a requirement on the command line."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,14 +98,20 @@ class LocalProject:
     path: Path
     place: Path | None = None
     """The folder in which it was looked for. Outside a repository, includes must stay in there."""
+    requirement: str = ""
+    """The value of `--with`. It is read like a requirements file with this one line."""
+    is_additions: bool = False
+    """Whether `path` is a folder, which stands for its additions (`additions.py`)."""
 
     @property
     def folder(self) -> Path:
         """The folder of the file."""
-        return self.path.parent
+        return self.path if self.is_additions else self.path.parent
 
     def __str__(self) -> str:
-        return str(self.path)
+        if self.is_additions:
+            return "additions" if self.path == Path() else f"additions in {self.path}"
+        return f"{self.path} {self.requirement}" if self.requirement else str(self.path)
 
 
 @dataclass(slots=True)
@@ -109,8 +124,24 @@ class Needs:
     requests: list[tuple[ResolveRequest, ...]] = field(default_factory=list)
     """Each has everything in its first element. The others have one part each, such as an extra,
     because parts may exclude each other."""
+    is_resolved: bool = False
+    """Whether the last of the `requests` is the project's own. All others are for builds."""
+    part_names: list[str] = field(default_factory=list)
+    """The extras and groups of the parts of that request, in their order."""
+    locked_alternatives: dict[str, tuple[LockedPackage, ...]] = field(default_factory=dict)
+    """By extra or group, if some exclude each other: what can be installed together with it."""
+    downloads: list[str] = field(default_factory=list)
+    """The URLs of files that are no packages, such as the archive of a Python."""
+    local_names: list[str] = field(default_factory=list)
+    """The packages that come from an archive on this machine, and so are not fetched."""
     repositories: list[Requirement] = field(default_factory=list)
     """Requirements on git repositories, which belong to the last of the `requests`."""
+    added: list[CandidateFile] = field(default_factory=list)
+    """Files that a command has fetched. It has fetched their dependencies too."""
+    build_repositories: list[Requirement] = field(default_factory=list)
+    """The same for the builds of local projects."""
+    shown_repositories: list[GitSource] = field(default_factory=list, repr=False)
+    """The git dependencies that a command finds in the files that it names."""
     excluded: frozenset[str] = frozenset()
     """The names of packages that the user has left out."""
     folders: set[Path] = field(default_factory=set)
@@ -142,8 +173,6 @@ class Needs:
     """Those of the `indexes` that the project's own files name as extra indexes."""
     link_pages: list[str] = field(default_factory=list)
     """The URLs in --find-links."""
-    has_linked_files: bool = False
-    """Whether a requirement is met from a folder of --find-links, so nothing is fetched for it."""
     has_only_links: bool = False
     """Whether the tool asks no index besides those pages."""
     credentials: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
@@ -186,7 +215,7 @@ class Needs:
         self.indexes = tuple(dict.fromkeys((*self.indexes, *roots)))[:MAX_INDEXES]
 
     def __bool__(self) -> bool:
-        has_packages = self.locked or self.requests or self.has_linked_files
+        has_packages = self.locked or self.requests or self.local_names
         return bool(has_packages or self.problems or self.doubts)
 
 
@@ -215,38 +244,35 @@ def read(
     platforms: Sequence[str] = (),
     *,
     all_versions: bool = False,
+    requirements: Sequence[str] = (),
 ) -> list[InstallTask]:
     """Read all projects below folders, for each Python version and platform.
 
     The default is each Python that a project may use, on this machine. A name such as "linux"
     stands for every version of that system. With `all_versions`, so do this machine and a tag
-    such as "manylinux_2_28_x86_64". Raises UsageError.
+    such as "manylinux_2_28_x86_64". Each of the `requirements` is resolved by itself, for the
+    Pythons of the projects; their tasks come last. Raises UsageError.
     """
     projects = {(each.folder.resolve(), each.path.name): each for each in find(places)}.values()
-    target_of = lru_cache(maxsize=None)(_target)
     tasks: list[InstallTask] = []
     machine, own = Pythons(os.environ), minor(current_target().python)
-    for project in projects:
+    for project in (*projects, *map(_of_requirement, dict.fromkeys(requirements))):
         tool = tool_of(project.path)
-        for python in pythons or machine.candidates(project.path, tool):
+        of_projects = {x.python: x.target.python for x in tasks} if project.requirement else {}
+        # conda brings the Python that its file names.
+        of_conda = conda.pythons_of(project.path)
+        usual = of_projects.values() or of_conda
+        for python in pythons or usual or machine.candidates(project.path, tool):
             # This interpreter knows its tags best.
             named = None if not pythons and minor(python) == own else python
             for platform in platforms or (None,):
-                target = target_of(named, platform)
-                if needs := needs_of(project, target):
+                if needs := needs_of(project, _target(named, platform)):
                     _add_tool_settings(project, needs)
-                    if not pythons:
+                    if not (pythons or of_conda):
                         needs.doubts += _python_doubts(project, tool, python, machine)
-                    names_version = platform is None or bool(_WITH_VERSION.search(platform))
-                    task = InstallTask(
-                        project,
-                        target,
-                        needs,
-                        is_this_platform=platform is None,
-                        all_versions=all_versions or not names_version,
-                        names_version=names_version,
+                    tasks.append(
+                        new_task(project, needs, named, platform, all_versions=all_versions)
                     )
-                    tasks.append(task)
     # Variables know an index by its name only. Any project below could claim it for its own host.
     chosen = places[0] if len(places) == 1 else Path()
     credentials = credentials_in_variables(chosen.resolve(), os.environ)
@@ -256,12 +282,49 @@ def read(
     return [task for task in tasks if not _is_covered(task.project, covered)]
 
 
+def new_task(
+    project: LocalProject,
+    needs: Needs,
+    python: str | None,
+    platform: str | None,
+    *,
+    all_versions: bool,
+) -> InstallTask:
+    """Return a task. None stands for this Python, or for this machine; see `read` for the rest."""
+    names_version = platform is None or bool(_WITH_VERSION.search(platform))
+    return InstallTask(
+        project,
+        _target(python, platform),
+        needs,
+        is_this_platform=platform is None,
+        all_versions=all_versions or not names_version,
+        names_version=names_version,
+    )
+
+
+def task_for(requirement: str, like: InstallTask) -> InstallTask:
+    """Return the task of installing one requirement in the environment of another task."""
+    project = _of_requirement(requirement)
+    needs = needs_of(project, like.target)
+    _add_tool_settings(project, needs)
+    return replace(like, project=project, needs=needs)
+
+
+def _of_requirement(requirement: str) -> LocalProject:
+    if not re.fullmatch(r"[^-#\s][^\r\n]*", requirement):
+        raise UsageError(
+            f"--with {requirement!r} is not a requirement",
+            hint="give a package, such as --with 'tox>=4'; name a requirements file without --with",
+        )
+    return LocalProject(_WITH, requirement=requirement)
+
+
 def _python_doubts(project: LocalProject, tool: Tool, python: str, machine: Pythons) -> list[str]:
     if machine.chosen(tool) is None:
         return [f"the variable {tool.name.upper()}_PYTHON is not taken into account"]
     # uv would have to download it.
     is_there = (project.folder / ".venv" / ENVIRONMENT).is_file() or machine.program(python)
-    return [] if is_there else [f"Python {minor(python)} is not installed"]
+    return [] if is_there else [PYTHON_MISSING.format(minor(python))]
 
 
 def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
@@ -341,6 +404,7 @@ def _is_covered(project: LocalProject, covered: Set[Path]) -> bool:
     return is_project(project.path) and project.folder.resolve() in covered
 
 
+@lru_cache(maxsize=64)
 def _target(python: str | None, platform: str | None) -> Target:
     if platform is None or platform in ALIASES or "-" in platform:
         return environment.target(python, platform)
@@ -350,16 +414,18 @@ def _target(python: str | None, platform: str | None) -> Target:
 def find(places: Iterable[Path]) -> Iterator[LocalProject]:
     """Yield the projects below folders, and files that are given by name.
 
-    Hidden folders and virtual environments are skipped. Raises UsageError for a place that does
-    not exist or has too many folders.
+    Hidden folders, virtual environments and wheelhouses are skipped. Raises UsageError for a place
+    that does not exist or has too many folders.
     """
     for place in places:
         if place.is_file():
             is_here = place.resolve().is_relative_to(Path.cwd())
-            yield LocalProject(place, Path() if is_here else None)
+            if not is_never_read(place):
+                yield LocalProject(place, Path() if is_here else None)
             continue
         if not place.is_dir():
-            raise UsageError(f"{place}: no such file or directory")
+            hint = f"to add a package, write --with {place}" if is_valid_name(str(place)) else ""
+            raise UsageError(f"{place}: no such file or directory", hint=hint)
         for count, (name, folders, files) in enumerate(os.walk(place)):
             if count == MAX_FOLDERS:
                 raise UsageError(
@@ -367,7 +433,8 @@ def find(places: Iterable[Path]) -> Iterator[LocalProject]:
                     hint="name the folders with your projects",
                 )
             folder = Path(name)
-            inner = [each for each in folders if (folder / each / ENVIRONMENT).is_file()]
+            marks = (ENVIRONMENT, WHEELHOUSE_LIST)
+            inner = [each for each in folders for x in marks if (folder / each / x).is_file()]
             hidden = {each for each in folders if each.startswith(".")}
             folders[:] = sorted(set(folders) - IGNORED - hidden - set(inner))
             yield from (
@@ -388,7 +455,8 @@ def _named(folder: Path, files: Sequence[str]) -> list[str]:
     is_in_package = unlocked == ["setup.py"] and "__init__.py" in files
     if is_in_package and not re.search("setuptools|distutils", text_of(folder / "setup.py")):
         unlocked = []
-    return [*(locks or unlocked), *texts]
+    of_conda = [name for name in files if conda.has_pip_section(folder / name)]
+    return [*(locks or unlocked), *texts, *of_conda]
 
 
 def needs_of(project: LocalProject, target: Target) -> Needs:
@@ -396,7 +464,7 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
     needs, path = Needs(), project.path
     files = ProjectFiles()
     try:
-        files = ProjectFiles(inside=repository_of(project.folder, project.place or project.folder))
+        files = _files_of(project)
         _read(path, files, target, needs)
     except DpipError as error:
         needs.problems.append(error.message)
@@ -405,6 +473,12 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
     except (OSError, ValueError, RuntimeError) as error:
         # Such as a path that is too long, has a null byte, or is a loop of links.
         needs.problems.append(f"{path} is invalid: {error}")
+    # A command reads the files that a requirements file includes, but not the projects in it.
+    for each, text in files.texts.items():
+        if each.suffix in {".txt", ".in"} or (
+            each.resolve() == path.resolve() and each.suffix == ".toml"
+        ):
+            needs.shown_repositories += sources_in(text)
     # A setup.py may read its requirements from any of these.
     for folder in (project.folder, *needs.built):
         for pattern in ("*.toml", PIPENV.project_file, "*requirements*.*", "requirements/*.*"):
@@ -414,6 +488,22 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
     needs.digest = _digest(sorted(set(files.texts.values())))
     needs.doubts = list(dict.fromkeys(needs.doubts))
     return needs
+
+
+def _files_of(project: LocalProject) -> ProjectFiles:
+    if project.requirement:
+        return ProjectFiles(read_other=partial(_only_line, project))
+    inside = repository_of(project.folder, project.place or project.folder)
+    if conda.is_environment_file(project.path):
+        return conda.EnvironmentFiles(project.path, inside=inside)
+    return ProjectFiles(inside=inside)
+
+
+def _only_line(project: LocalProject, location: str) -> bytes:
+    """Return the value of `--with` as a file. A local project may name other, missing files."""
+    if Path(location).name != project.path.name:
+        raise UsageError(f"cannot read {without_credentials(location)}")
+    return project.requirement.encode()
 
 
 def _read(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
@@ -440,6 +530,8 @@ def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> 
         needs.add_indexes([index.url for index in project_indexes(path.parent)])
     needs.locked += lock.packages
     needs.others += lock.others
+    needs.local_names += lock.local_archives
+    needs.locked_alternatives = lock.alternatives
     _add_settings(needs.tool_settings, needs)
     needs.doubts += (f"the build of {name} may fetch more" for name in lock.source_archives)
     own = ["."] if tool.lock_omits_project else []
@@ -546,6 +638,7 @@ def _add_build(folder: Path, files: ProjectFiles, target: Target, needs: Needs) 
         needs.problems.append(error.message)
         return
     needs.requests.append((needs.build_request(build.requires, target),))
+    needs.build_repositories += build.repositories
     needs.doubts += filter(None, [build.doubt])
 
 
@@ -564,14 +657,15 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
     everything, folders = parts[0]
     needs.tool_settings.index_strategy = everything.index_strategy
     if is_project(path):
-        needs.extras = [*filter(None, dependencies_of(ProjectFolder(path.parent, files))[1])]
+        own = ProjectFolder(path.parent, files)
+        needs.extras = [*filter(None, dependencies_of(own)[1])]
+        needs.part_names = [*needs.extras, *group_names(own.document)]
     if tool_of(path).project_file:
         needs.universal = ",".join(everything.requires_python.values())
     needs.problems += [each for each in everything.problems if each not in everything.dynamic]
     needs.problems += everything.not_on_index
     needs.doubts += everything.dynamic
     _add_settings(everything, needs)
-    needs.has_linked_files = bool(everything.linked)
     if not everything.no_index:
         # The tool may prefer a release on an index, and uv fails if one of them does not answer.
         needs.doubts += (
@@ -588,5 +682,7 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
     needs.add_credentials(sourced)
     needs.source_indexes.update(filter(None, map(index_root, sourced)))
     needs.repositories += everything.repositories
+    needs.local_names += everything.local_wheels
     if everything.requirements or everything.repositories:
+        needs.is_resolved = True
         needs.requests.append(tuple(to_request(inputs, target) for inputs, _ in parts))

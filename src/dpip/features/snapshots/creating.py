@@ -1,0 +1,477 @@
+"""`dpip snapshot create`: fetches what projects need, and writes it as a snapshot."""
+
+from __future__ import annotations
+
+import json
+import sys
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from packaging.version import Version
+
+from dpip.base import output
+from dpip.base.errors import DpipError, OutputNotWritable, UsageError
+from dpip.base.git_sources import is_repository_archive
+from dpip.base.units import format_size
+from dpip.cache.files.restricted_files import PrivateFiles
+from dpip.cache.sharing import UpstreamSharing
+from dpip.cli import team_pins
+from dpip.cli.output import Progress, print_result
+from dpip.cli.text import printable
+from dpip.features.prefetch import additions, platforms, projects, unread
+from dpip.features.prefetch.excluded import task_without
+from dpip.features.prefetch.fetch import prefetch
+from dpip.features.prefetch.project_pythons import in_version_file
+from dpip.features.prefetch.project_tools import tool_of
+from dpip.features.prefetch.seeds import SEEDS, fetch_seeds
+from dpip.features.prefetch.stored_packages import project_for_hash
+from dpip.features.published import kubo
+from dpip.features.published.commands import following
+from dpip.features.snapshots.checks import why_blocked
+from dpip.features.snapshots.common import (
+    PrivateInSnapshot,
+    coverage_of,
+    format_cids,
+    is_file,
+    mention_pythons,
+    mention_repositories,
+    named_snapshot,
+    names_of,
+    print_coverage,
+    shortened,
+    summary_of,
+)
+from dpip.features.snapshots.pythons import find_pythons
+from dpip.features.snapshots.snapshot import PIN, SnapshotFile, blocks_of, make_snapshot, write_car
+from dpip.features.snapshots.wheelhouse import lay_out
+from dpip.features.snapshots.wheelhouse_folder import check_folder, write_wheelhouse
+from dpip.home import prepare
+from dpip.ipfs import CID
+from dpip.ipfs.disk import ArchiveBlockstore, ContentPin
+from dpip.simple.routing import DEFAULT_SOURCE, project_of
+from dpip.store.archives.content_store import opened, with_file_errors
+from dpip.store.catalog.digest_paths import DigestPath
+from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.databases import Databases
+from dpip.store.team_config import is_server_of_team
+
+if TYPE_CHECKING:
+    import argparse
+    from collections.abc import Iterable, Sequence
+
+    from dpip.features.prefetch.additions import FolderAdditions
+    from dpip.features.prefetch.fetch import PrefetchResult
+    from dpip.features.prefetch.projects import InstallTask
+    from dpip.features.prefetch.unread import UnreadFile
+    from dpip.settings import Settings
+    from dpip.simple.routing import Routes
+    from dpip.store.catalog.file_records import FileRecord
+
+
+OLDEST_PYTHON = Version("3.11")
+"""The oldest Python on which dpip runs."""
+
+
+class IncompleteSnapshot(DpipError):
+    """A snapshot was not made, because a package that the project needs is not available."""
+
+    slug = "incomplete-snapshot"
+
+
+@dataclass(slots=True)
+class _Contents:
+    """What goes into a snapshot, in either format."""
+
+    tasks: list[InstallTask]
+    """Those of the projects, of `--with` and of `--with-python`. `fetched` has their plans."""
+    fetched: PrefetchResult
+    records: list[FileRecord]
+    """All files, with the seed packages."""
+    seeds: set[str]
+    """The projects that only the seed packages have brought."""
+    made_for: list[str]
+    uv_version: str
+    """That of the uv which has chosen the archives of Python; empty if there are none."""
+    not_read: Sequence[UnreadFile] = ()
+
+    def details(self) -> dict[str, object]:
+        """Return the parts of the JSON that say what was added, left unread or taken from git."""
+        return {
+            "additions": sorted({x.filename for task in self.tasks for x in task.needs.added}),
+            "unread": [file.as_json() for file in self.not_read],
+            "git_refs": self.fetched.git_refs(),
+        }
+
+
+def create_snapshot(config: Settings, args: argparse.Namespace) -> None:
+    """Run the command."""
+    prepare(config.home)
+    if args.format == "wheelhouse":
+        _create_wheelhouse(config, args)
+    else:
+        _create_car(config, args)
+
+
+def _check_file_options(args: argparse.Namespace) -> None:
+    if args.output is None and (args.since or args.include_private):
+        option = "--since" if args.since else "--include-private"
+        raise UsageError(f"{option} is only for a file", hint="add -o FILE.car")
+    if args.output is not None:
+        if args.output.is_dir():
+            raise OutputNotWritable(
+                f"cannot write {args.output}: it is a directory",
+                hint="name a file; for a folder of packages, add --format wheelhouse",
+            )
+        output.check(args.output)
+
+
+def _create_car(config: Settings, args: argparse.Namespace) -> None:
+    _check_file_options(args)
+    known: set[bytes] = set()
+    if args.since:
+        earlier = CID.parse(named_snapshot(args.since).root)
+        if is_file(args.since) and args.output.exists() and args.output.samefile(args.since):
+            raise UsageError(
+                f"-o would overwrite {args.since}, without which the new file cannot be imported",
+                hint="write to another file, or leave out --since",
+            )
+        with opened(config.home) as archives:
+            known = blocks_of(ArchiveBlockstore(archives), earlier)
+    contents = _gather(config, args)
+    public, private = _needed_files(config, contents, args)
+    if not args.quiet:
+        _mention_other_hosts(contents.tasks, contents.records)
+    mention_repositories([*public, *private])
+    if is_restricted := UpstreamSharing(config).is_restricted():
+        sys.stderr.write(
+            "warning: upstream needs credentials, but a node that imports this snapshot shares it\n"
+            "hint: run `dpip config set share_upstream off` there first\n"
+        )
+    with opened(config.home) as archives:
+        with Progress("hashing", unit="B", quiet=args.quiet) as progress:
+            snapshot = make_snapshot(archives, public, private, progress.show, contents.seeds)
+        written = None
+        if args.output is not None:
+            with (
+                Progress("writing", unit="B", quiet=args.quiet) as progress,
+                with_file_errors(),
+                output.OutputFile(args.output, private=bool(private) or is_restricted) as file,
+            ):
+                written = write_car(snapshot, file, known, progress.show)
+    team_pins.share(config.home, [ContentPin(snapshot.root, PIN)], quiet=args.quiet)
+    kubo.update_daemon(config, f"the snapshot {snapshot.root} is stored on this node")
+    summary = f"Made a snapshot of {summary_of([*public, *private])}"
+    summary += f", {len(private)} private" if private else ""
+    if written is not None:
+        summary += f"; wrote {format_size(written)} to {args.output}"
+    elif not args.serve:
+        where = "the team's servers" if is_server_of_team(config.home) else "this node"
+        summary += f"; it is on {where} only, -o FILE.car writes it to a file"
+    covers = coverage_of([*public, *private])
+    if not args.quiet:
+        sys.stderr.write(f"{summary}\nIt is made for {', '.join(contents.made_for)}\n")
+        print_coverage(covers)
+        mention_pythons([*public, *private])
+        _mention_uv(contents, args)
+    _warn_of_old_pythons(contents.tasks, has_python=args.with_python)
+    answer = {
+        "root": str(snapshot.root),
+        "private_root": snapshot.private_root and str(snapshot.private_root),
+        "files": [file.filename for file in (*public, *private)],
+        "bytes": sum(file.size for file in (*public, *private)),
+        "written": written,
+        "made_for": contents.made_for,
+        "covers": covers,
+        **contents.details(),
+    }
+    following.serve(config, args.serve, f"dpip snapshot use {snapshot.root}")
+    if args.output is None:
+        print_result(answer, str(snapshot.root), as_json=args.json)
+    else:
+        # The file may be standard output.
+        cids = format_cids(snapshot.root, snapshot.private_root)
+        output.report(args.output, json.dumps(answer) if args.json else cids)
+
+
+def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> None:
+    folder = args.output
+    if folder is None:
+        raise UsageError("a wheelhouse is a folder", hint="name it with -o DIR")
+    if args.since or args.serve:
+        option = "--since" if args.since else "--serve"
+        raise UsageError(f"{option} does not work with --format wheelhouse")
+    check_folder(folder)
+    contents = _gather(config, args)
+    planned = list(zip(contents.tasks, contents.fetched.plans, strict=True))
+    house = lay_out(contents.records, planned, contents.fetched.records)
+    public, private = _needed_files(config, contents, args)
+    is_secret = bool(private) or UpstreamSharing(config).is_restricted()
+    with opened(config.home) as archives, Progress("writing", unit="B", quiet=args.quiet) as bar:
+        size = write_wheelhouse(house, folder, archives, bar.show, private=is_secret)
+    covers = coverage_of([*public, *private])
+    if not args.quiet:
+        summary = summary_of([*public, *private]) + (f", {len(private)} private" if private else "")
+        sys.stderr.write(f"Wrote a wheelhouse of {summary} to {folder}\n")
+        print_coverage(covers)
+        _mention_uv(contents, args)
+    sys.stderr.writelines(f"note: {printable(x)}\n" for x in house.about_local_packages(folder))
+    answer = {
+        "folder": str(folder),
+        "files": list(house.archives),
+        "bytes": size,
+        "made_for": contents.made_for,
+        "covers": covers,
+        "requirements": [
+            {
+                "file": each.name,
+                "for": each.title,
+                "pip_command": each.pip_command(folder),
+                "uv_command": each.uv_command(folder),
+            }
+            for each in house.requirements
+        ],
+        "python_command": house.python_command(folder) if house.pythons else None,
+        **contents.details(),
+    }
+    print_result(answer, *map(printable, house.instructions(folder)), as_json=args.json)
+
+
+def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
+    """Store all files that the arguments ask for. Raises IncompleteSnapshot."""
+    read = partial(projects.read, pythons=args.python, platforms=args.platform, all_versions=True)
+    tasks = read(args.places, requirements=args.requirements)
+    added = additions.find(config.home, args.places)
+    tasks += additions.tasks_of(added, tasks, args.python, args.platform, all_versions=True)
+    not_read = additions.still_unread(args.places, tasks, added)
+    unread.warn_of(not_read)
+    _mention_additions(added, args)
+    if not (tasks or args.with_python):
+        raise UsageError(
+            f"no requirements found in {', '.join(str(each.absolute()) for each in args.places)}",
+            hint="name a lock file, a requirements file, or the folder of a project",
+        )
+    # A Python without a project is for the same targets as a package without one.
+    targets = tasks or read((), requirements=SEEDS[:1])
+    if args.exclude:
+        tasks = [task_without(task, args.exclude) for task in tasks]
+        sys.stderr.write(f"warning: left out of the snapshot: {', '.join(args.exclude)}\n")
+    uv_version = ""
+    if args.with_python:
+        pythons = find_pythons(targets, args.python)
+        tasks, uv_version = (
+            [*map(_without_doubt_of_python, tasks), *pythons.tasks],
+            pythons.uv_version,
+        )
+    fetched = _fetch(config, tasks, quiet=args.quiet)
+    seeds = _seeds_to_add(config, fetched.needed, targets, args)
+    systems = ((x.python, platforms.platform_name(platforms.system_of(x.target))) for x in targets)
+    return _Contents(
+        tasks=tasks,
+        fetched=fetched,
+        records=[*fetched.needed, *seeds],
+        seeds={x.project for x in seeds} - {project_of(x.project) for x in fetched.needed},
+        made_for=sorted({f"Python {python} on {system}" for python, system in systems}),
+        uv_version=uv_version,
+        not_read=not_read,
+    )
+
+
+def _mention_additions(added: Sequence[FolderAdditions], args: argparse.Namespace) -> None:
+    """Name what no file of the project shows, even with --quiet: somebody has to approve it."""
+    for each in added:
+        sys.stderr.write(f"note: it has the {additions.describe(each, args.exclude)}\n")
+    if added:
+        sys.stderr.write(
+            "hint: --exclude NAME leaves one out; `dpip prefetch --forget` drops all\n"
+        )
+
+
+def _without_doubt_of_python(task: InstallTask) -> InstallTask:
+    doubt = projects.PYTHON_MISSING.format(task.python)
+    doubts = [each for each in task.needs.doubts if each != doubt]
+    return replace(task, needs=replace(task.needs, doubts=doubts))
+
+
+def _seeds_to_add(
+    config: Settings,
+    needed: Sequence[FileRecord],
+    targets: Sequence[InstallTask],
+    args: argparse.Namespace,
+) -> list[FileRecord]:
+    """Fetch the seed packages, and return the files that change nothing for the `needed` ones."""
+    seeds = fetch_seeds(targets, config, quiet=args.quiet, excluded=args.exclude).records
+    with opened(config.home) as archives, Databases(config.home) as databases:
+        routes, private_files = databases.routes(), PrivateFiles.of(databases, archives)
+        # A private one would need --include-private, and would hide its project on the other side.
+        private = {
+            project_of(each.project)
+            for each in (*needed, *seeds)
+            if _is_private(project_of(each.project), each.sha256 or "", routes, private_files)
+        }
+    taken = {each.filename for each in needed}
+    seeds = [x for x in seeds if x.filename not in taken and project_of(x.project) not in private]
+    present = {*args.exclude, *(project_of(each.project) for each in (*needed, *seeds))}
+    if (absent := [name for name in SEEDS if name not in present]) and not args.quiet:
+        sys.stderr.write(
+            f"note: new environments may need {', '.join(absent)}, which your index does not offer"
+            " as public wheels; --with NAME adds one, or says why it cannot\n"
+        )
+    return seeds
+
+
+def _needed_files(
+    config: Settings, contents: _Contents, args: argparse.Namespace
+) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
+    """Return the public and the private files. Raises IncompleteSnapshot, PrivateInSnapshot."""
+    with opened(config.home) as archives, Databases(config.home) as databases:
+        packages = (package for plan in contents.fetched.plans for package in plan.packages)
+        if blocked := why_blocked(config, databases, contents.records, packages):
+            raise IncompleteSnapshot(
+                f"the snapshot would be incomplete: {printable('; '.join(shortened(blocked)))}",
+                hint="--exclude NAME makes the snapshot without that package",
+            )
+        has_cutoff = any(task.needs.has_cutoff for task in contents.tasks)
+        files = _stored_files(databases, contents.records, with_times=has_cutoff)
+        public, private = _by_audience(
+            files, databases.routes(), PrivateFiles.of(databases, archives)
+        )
+    if private and not args.include_private:
+        raise PrivateInSnapshot(
+            f"the project needs packages that are private, by URL or from another index:"
+            f" {names_of(private)}",
+            hint="to write them into the wheelhouse, add --include-private"
+            if args.format == "wheelhouse"
+            else "to write them into a file, add -o FILE.car --include-private",
+        )
+    return public, private
+
+
+def _warn_of_old_pythons(tasks: Sequence[InstallTask], *, has_python: bool) -> None:
+    """Point to a wheelhouse if the closed machine may have no Python that can run dpip."""
+    versions = {Version(task.python) for task in tasks}
+    if old := sorted(each for each in versions if each < OLDEST_PYTHON):
+        # Whoever brings Python 3.9 along has dpip and uv there.
+        label = "note" if has_python else "warning"
+        sys.stderr.write(
+            f"{label}: using this snapshot needs dpip, which does not run on Python"
+            f" {', '.join(map(str, old))}\n"
+            f"hint: if the closed machine has no Python {OLDEST_PYTHON} or later, use `--format"
+            " wheelhouse -o DIR`, which needs only pip\n"
+        )
+
+
+def _mention_uv(contents: _Contents, args: argparse.Namespace) -> None:
+    """Say what the closed machine needs in order to get the project's Python."""
+    if version := contents.uv_version:
+        has_it = any(each.filename.startswith(f"uv-{version}-") for each in contents.records)
+        sys.stderr.write(
+            f"note: install its Python with uv {version}, because other versions ask for other"
+            f" archives{'' if has_it else f'; --with uv=={version} adds that uv'}\n"
+        )
+    elif not args.python and any(in_version_file(x.project.folder) for x in contents.tasks):
+        sys.stderr.write(
+            "note: if the closed machine lacks the Python in .python-version, add --with-python\n"
+        )
+
+
+def _mention_other_hosts(tasks: list[InstallTask], records: list[FileRecord]) -> None:
+    """Say what a tool would request from other hosts than the server of the closed network."""
+    # Lock files name PyPI even if upstream is a mirror, and a server answers for both.
+    elsewhere = {
+        record.project or record.filename
+        for record in records
+        if record.index_url != OWN_INDEX
+        and DigestPath.of(record.url) is None
+        and not is_repository_archive(record.project, record.filename)
+    }
+    if elsewhere:
+        sys.stderr.write(
+            "note: use `dpip install` or `dpip run` for packages from URLs and other indexes; a"
+            " client without dpip may not get them:"
+            f" {printable(', '.join(shortened(sorted(elsewhere))))}\n"
+        )
+    for tool in dict.fromkeys(tool_of(task.project.path) for task in tasks):
+        if tool.needs_mirror_plugin:
+            needed = "`dpip run`, or a mirror plugin,"
+            sys.stderr.write(f"note: {tool.name} needs {needed} to use a snapshot\n")
+
+
+def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> PrefetchResult:
+    """Let the node download what is missing. Raises IncompleteSnapshot."""
+    fetched = prefetch(tasks, config, quiet=quiet)
+    if problems := _listed(tasks, [plan.problems for plan in fetched.plans]):
+        raise IncompleteSnapshot(
+            f"the snapshot would be incomplete:{problems}",
+            hint="see `dpip doctor`"
+            if fetched.not_stored
+            else "--exclude NAME makes the snapshot without that package",
+        )
+    if doubts := _listed(tasks, [plan.doubts for plan in fetched.plans]):
+        sys.stderr.write(f"warning: an install may need more than the snapshot has:{doubts}\n")
+    return fetched
+
+
+def _listed(tasks: list[InstallTask], reasons: list[list[str]]) -> str:
+    """Return the reasons of all tasks, each on a new, indented line."""
+    lines = dict.fromkeys(
+        printable(f"{task.project}: {each}")
+        for task, task_reasons in zip(tasks, reasons, strict=True)
+        for each in task_reasons
+    )
+    return "".join(f"\n  {line}" for line in shortened([*lines]))
+
+
+def _stored_files(
+    databases: Databases, records: Iterable[FileRecord], *, with_times: bool
+) -> list[SnapshotFile]:
+    """Return the files for a snapshot, sorted. Raises IncompleteSnapshot."""
+    by_name: dict[str, set[SnapshotFile]] = {}
+    for record in records:
+        stored = databases.catalog.archive(record.sha256 or "")
+        if stored is None:
+            raise IncompleteSnapshot(f"{record.filename} was removed from the store meanwhile")
+        uploaded = _upload_time(databases, record) if with_times else None
+        project = project_of(record.project)
+        file = SnapshotFile(project, record.filename, stored.sha256, stored.size, uploaded)
+        by_name.setdefault(file.filename, set()).add(file)
+    files: set[SnapshotFile] = set()
+    for filename, same in by_name.items():
+        if len(same) > 1:
+            sys.stderr.write(
+                f"warning: {len(same)} different files are named {printable(filename)};"
+                " only a lock file with their hashes finds them in the snapshot\n"
+            )
+        files.update(same if len(same) == 1 else map(_named_by_hash, same))
+    return sorted(files)
+
+
+def _named_by_hash(file: SnapshotFile) -> SnapshotFile:
+    """Return a file under a project of its own. On a page, it would be taken for its namesake."""
+    project = project_for_hash(file.sha256)
+    return replace(file, project=project, filename=f"{project.replace('-', '_')}-0.zip")
+
+
+def _upload_time(databases: Databases, record: FileRecord) -> str | None:
+    page = databases.catalog.for_index(record.index_url).project(record.project)
+    listed = page.files if page else ()
+    return next((file.upload_time for file in listed if file.filename == record.filename), None)
+
+
+def _is_private(project: str, sha256: str, routes: Routes, private_files: PrivateFiles) -> bool:
+    return private_files.is_private(sha256) or routes.source_of(project) != DEFAULT_SOURCE
+
+
+def _by_audience(
+    files: Sequence[SnapshotFile], routes: Routes, private_files: PrivateFiles
+) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
+    """Return the public and the private files. One private file makes its project private."""
+    private = {
+        file.project
+        for file in files
+        if _is_private(file.project, file.sha256, routes, private_files)
+    }
+    return (
+        [file for file in files if file.project not in private],
+        [file for file in files if file.project in private],
+    )
