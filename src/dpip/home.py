@@ -119,8 +119,8 @@ class Home:
     """Exists once packages may have come from upstream with credentials."""
     large_store_mark = _Entry("archives/large")
     """Exists while a server or an offline node has left more than a laptop would keep."""
-    bytecode = _Entry("bytecode")
-    """Compiled on this machine, see `dpip.store.archives.bytecode`."""
+    install_cache = _Entry("bytecode")  # Existing homes have this name.
+    """Bytecode and unpacked wheels, see `dpip.store.archives.install_cache`."""
     reserve = _Entry("reserve")
     """Space that is released when the disk is full."""
 

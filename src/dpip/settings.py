@@ -44,6 +44,8 @@ OF_THE_TEAM = (
     "cooldown", "cooldown_exceptions", "osv_feeds", "public_hosts", "trusted_nodes", "name",
 )  # fmt: skip
 """Settings that become a team's rules. With `database_url`, the database has them."""
+OF_COMMANDS = ("link_mode",)
+"""Settings that each command reads itself, and that mean nothing to a node."""
 _OF_THE_PRIMARY = ("host", "public_url", "tls_files")
 """Settings in the file of a shared home that describe one machine. Its secondaries ignore them."""
 
@@ -94,6 +96,14 @@ def _parse_flag(text: str) -> bool:
 
 def _parse_log_level(text: str) -> str:
     return _parse_choice(text, get_args(_Level), _LEVELS)
+
+
+def _parse_link_mode(text: str) -> str:
+    if text.strip().lower() == "symlink":
+        # It is uv's fourth mode.
+        hint = "use hardlink, with which environments outlive the cache"
+        raise UsageError("dpip makes no symbolic links", hint=hint)
+    return _parse_choice(text, get_args(_LinkMode), _LINK_MODES)
 
 
 def _parse_list(text: str) -> tuple[str, ...]:
@@ -202,6 +212,9 @@ PemFiles = Annotated[tuple[str, ...], _Kind("one file or two", _parse_list, high
 _Level = Literal["debug", "info", "warning", "error"]
 _LEVELS = "debug, info, warning or error"
 LogLevel = Annotated[_Level, _Kind(_LEVELS, _parse_log_level)]
+_LinkMode = Literal["clone", "copy", "hardlink"]
+_LINK_MODES = "clone, copy or hardlink"
+LinkMode = Annotated[_LinkMode, _Kind(_LINK_MODES, _parse_link_mode)]
 
 
 class Settings(NamedTuple):
@@ -286,6 +299,10 @@ class Settings(NamedTuple):
     store_size: OptionalSize = None
     """Maximum disk space for all packages, such as 50GB; 0 means no limit. Default: a tenth of the
     disk, but at least 10GB; on a server, until four fifths of the disk are full."""
+    link_mode: LinkMode = "clone"
+    """How `dpip install` puts cached files into an environment: "clone" (copy-on-write where the
+    file system has it, else a copy), "copy" or "hardlink". With hard links, editing a file changes
+    it in all environments."""
     archive_url: Text = ""
     """Object store for packages, such as s3://bucket/prefix. Default: the data directory."""
     database_url: DatabaseUrl = ""

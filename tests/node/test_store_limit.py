@@ -22,8 +22,8 @@ from dpip.node.maintenance.default_limit import limit_in_force
 from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.resolver.search.facts import CandidateFile
 from dpip.settings import Settings
-from dpip.store.archives.bytecode import BytecodeStore
 from dpip.store.archives.content_store import Limit, maintain, opened
+from dpip.store.archives.install_cache import InstallCache
 from dpip.store.archives.owner_files import OwnerFiles
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.databases import Databases
@@ -146,7 +146,7 @@ def test_the_limit_is_that_of_the_disk_with_the_archives(
 def test_bytecode_counts_the_same_before_and_after_a_round(tmp_path: Path) -> None:
     settings = Settings(home=tmp_path, timeouts=patient(quiet_store=0))
     maintenance = StoreMaintenance(settings, catalog_with({"archives": 0, "archive_bytes": 0}))
-    BytecodeStore(tmp_path).put("a" * 64, "3.11", {"lamp.py": os.urandom(10**6)})
+    InstallCache(tmp_path).put_bytecode("a" * 64, "3.11", {"lamp.py": os.urandom(10**6)})
     assert maintenance.use().size == pytest.approx(10**6, rel=0.1)
     asyncio.run(maintenance.run_if_due())
     assert maintenance.use().size == pytest.approx(10**6, rel=0.1)

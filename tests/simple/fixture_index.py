@@ -147,6 +147,8 @@ class Switches:
     hashes: bool = True
     metadata: bool = True
     etag: bool = True
+    etag_is_hash: bool = False
+    """The ETag of a file is its SHA-256, as a node's is."""
     max_age: int | None = None
     """max-age of pages in seconds."""
     ranges: bool = True
@@ -392,7 +394,8 @@ class IndexHandler(BaseHTTPRequestHandler):
             lie = b"lie" if switches.metadata_lies else b""
             return self.send(200, "application/octet-stream", archive.metadata + lie)
         content = noise(len(archive.content), b"wrong") if switches.wrong_bytes else archive.content
-        headers = {"ETag": f'"{archive.sha256[:16]}"'} if switches.etag else {}
+        etag = archive.sha256 if switches.etag_is_hash else archive.sha256[:16]
+        headers = {"ETag": f'"{etag}"'} if switches.etag else {}
         status, start, end = 200, 0, len(content)
         wanted = re.fullmatch(r"bytes=(\d*)-(\d*)", self.headers.get("Range", ""))
         condition = self.headers.get("If-Range")

@@ -78,6 +78,7 @@ from dpip.ipc.process import (
 )
 from dpip.settings import (
     ENVIRONMENT_PREFIX,
+    OF_COMMANDS,
     Settings,
     comparable,
     from_environment,
@@ -98,7 +99,7 @@ HEALTH_TIMEOUT = 20.0
 """Seconds until a node counts as unresponsive: on a busy machine, it may stall for several."""
 _RUN = ["-P", "-m", "dpip", "node", "run", "--json"]
 """How `start` has always begun the arguments of a node."""
-_HARMLESS = frozenset({"home", "port", "name", "log_level", "cache_extra_indexes"})
+_HARMLESS = frozenset({"home", "port", "name", "log_level", "cache_extra_indexes", *OF_COMMANDS})
 """Settings that do not change what the node serves, and to whom."""
 _LOCATIONS = ("HOME", "APPDATA", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS", "PIP_CONFIG_FILE", "NETRC")
 """Variables that say where the user's own configuration files are."""

@@ -1,9 +1,10 @@
 """Installs wheels in any Python, with nothing but the standard library of Python 3.9.
 
 `wheel_install.py` installs one wheel as pip would, for `dpip install`, isolated builds and packed
-executables. The other modules are the rest of a packed executable: at its first start,
-`launcher.py` creates a virtual environment and fills it.
+executables. `dpip install` may give it the files of `unpacked_wheel.py` in place of an archive.
+The other modules are the rest of a packed executable: at its first start, `launcher.py` creates a
+virtual environment and fills it.
 
-These modules run in the user's Python, and are copied into each executable. So they import only
-each other.
+These modules run in the user's Python, and most are copied into each executable. So they import
+only each other.
 """

@@ -27,10 +27,10 @@ import time
 import zipfile
 import zlib
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, NamedTuple
+from typing import IO, TYPE_CHECKING, BinaryIO, NamedTuple, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
+    from collections.abc import Collection, Iterable, Iterator
 
 SITE = "site-packages"
 MAX_TEXT = 64 * 2**20
@@ -38,6 +38,7 @@ MAX_TEXT = 64 * 2**20
 ZIP_ERRORS = (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, UnicodeDecodeError)
 """What `zipfile` raises for a damaged or encrypted archive, or an unknown compression."""
 _MAX_SHEBANG = 127
+_ANY_PYTHON = b"#!python"
 _PIECE = 2**20
 _SHIPPED_SCRIPT = re.compile(
     r"[^/]*\.data/scripts/(?:.*/)?(?P<entry_point>.*?)(?i:\.exe|-script\.py|\.pya)?", re.DOTALL
@@ -151,16 +152,73 @@ def metadata_directory(names: Iterable[str]) -> str:
     return directories.pop()
 
 
-def read_text(archive: zipfile.ZipFile, name: str) -> str:
-    """Return a member as text, or "" if it is missing. Raises BadWheel and ZIP_ERRORS."""
+class WheelFiles(Protocol):
+    """The files of a wheel: in its archive, or unpacked (`unpacked_wheel.py`)."""
+
+    sizes: dict[str, int]
+    """In bytes, by the names in the wheel. Those of folders end with a slash."""
+    needed_space: int
+    """The bytes that extracting all of them takes."""
+
+    def is_executable(self, name: str) -> bool:
+        """Return whether the wheel marks a file as executable."""
+
+    def read(self, name: str, limit: int) -> bytes:
+        """Return the first `limit` bytes of a file."""
+
+    def extract(self, name: str, destination: str, mode: int) -> None:
+        """Create a file, which has the permissions in `mode` whatever the umask is."""
+
+
+class ZippedWheel:
+    """The `WheelFiles` in an archive."""
+
+    def __init__(self, archive: zipfile.ZipFile) -> None:
+        self._archive = archive
+        # `zipfile` changes backslashes on Windows, and cuts names at a null byte.
+        self.names = [member.orig_filename for member in archive.infolist()]
+        """Unlike `sizes`, this shows if the archive has a name twice."""
+        self._members = {member.orig_filename: member for member in archive.infolist()}
+        self.sizes = {name: member.file_size for name, member in self._members.items()}
+        self.needed_space = sum(self.sizes.values())
+
+    def is_executable(self, name: str) -> bool:
+        """Return whether the wheel marks a file as executable."""
+        attributes = self._members[name].external_attr >> 16
+        return stat.S_ISREG(attributes) and bool(attributes & 0o111)
+
+    def open(self, name: str) -> IO[bytes]:
+        """Open a file for reading."""
+        return self._archive.open(self._members[name])
+
+    def read(self, name: str, limit: int) -> bytes:
+        """Return the first `limit` bytes of a file."""
+        with self.open(name) as source:
+            return source.read(limit)
+
+    def extract(self, name: str, destination: str, mode: int) -> None:
+        """Create a file, which has the permissions in `mode` whatever the umask is."""
+        with self.open(name) as source, create(destination, mode) as out:
+            shutil.copyfileobj(source, out, _PIECE)
+
+
+@contextlib.contextmanager
+def opened(wheel: str) -> Iterator[ZippedWheel]:
+    """Yield the files in the archive at a path. Raises BadWheel, also in the block, and OSError."""
     try:
-        size = archive.getinfo(name).file_size
-    except KeyError:
+        with zipfile.ZipFile(wheel) as archive:
+            yield ZippedWheel(archive)
+    except ZIP_ERRORS as error:
+        raise BadWheel(str(error)) from None
+
+
+def read_text(files: WheelFiles, name: str) -> str:
+    """Return a file as text, or "" if it is missing. Raises BadWheel and ZIP_ERRORS."""
+    if name not in files.sizes:
         return ""
-    if size > MAX_TEXT:
+    if files.sizes[name] > MAX_TEXT:
         raise BadWheel(f"{name} is too large")
-    with archive.open(name) as member:
-        return member.read(size).decode("utf-8", "replace")
+    return files.read(name, files.sizes[name]).decode("utf-8", "replace")
 
 
 def script_source(module: str, function: str) -> str:
@@ -239,7 +297,7 @@ class ScriptWriter:
 
 
 def install(
-    wheel: str,
+    wheel: str | WheelFiles,
     target: str,
     scripts: ScriptWriter,
     layout: Layout = FLAT,
@@ -250,17 +308,18 @@ def install(
 ) -> list[Path]:
     """Install a wheel into the directory `target`; return the scripts that Python is to run.
 
-    `is_requested`: the user has asked for it by name (PEP 376). `direct_url` is the text of
-    direct_url.json (PEP 610), and `installer` the name in the file INSTALLER. Raises BadWheel
-    before anything is written if a name is not acceptable, and OSError.
+    `wheel` is the path of an archive, or its files. `is_requested`: the user has asked for it by
+    name (PEP 376). `direct_url` is the text of direct_url.json (PEP 610), and `installer` the name
+    in the file INSTALLER. Raises BadWheel before anything is written if a name is not acceptable,
+    and OSError.
     """
     try:
-        with zipfile.ZipFile(wheel) as archive:
-            installation = _Installation(archive, target, scripts, layout)
+        with opened(wheel) if isinstance(wheel, str) else contextlib.nullcontext(wheel) as files:
+            installation = _Installation(files, target, scripts, layout)
             return installation.run(
                 is_requested=is_requested, direct_url=direct_url, installer=installer
             )
-    except (*ZIP_ERRORS, csv.Error) as error:
+    except csv.Error as error:
         raise BadWheel(str(error)) from None
 
 
@@ -268,9 +327,9 @@ class _Installation:
     """Paths are strings with slashes, relative to the target: `Path` is slow for 10,000 files."""
 
     def __init__(
-        self, archive: zipfile.ZipFile, target: str, scripts: ScriptWriter, layout: Layout
+        self, files: WheelFiles, target: str, scripts: ScriptWriter, layout: Layout
     ) -> None:
-        self._archive = archive
+        self._files = files
         self._target = target
         self._scripts = scripts
         self._layout = layout
@@ -278,25 +337,23 @@ class _Installation:
         self._python_scripts: list[Path] = []
 
     def run(self, *, is_requested: bool, direct_url: str, installer: str) -> list[Path]:
-        archive, layout, windows = self._archive, self._layout, os.name == "nt"
-        # `zipfile` changes backslashes on Windows, and cuts names at a null byte.
-        members = {member.orig_filename: member for member in archive.infolist()}
+        files, layout, windows = self._files, self._layout, os.name == "nt"
+        members = files.sizes
         paths = destinations(members, layout, windows=windows)
         info = metadata_directory(members)
-        scripts = entry_points(read_text(archive, f"{info}/entry_points.txt"), windows=windows)
-        needed = sum(member.file_size for member in members.values())
-        if needed > shutil.disk_usage(self._target).free:
+        scripts = entry_points(read_text(files, f"{info}/entry_points.txt"), windows=windows)
+        if (needed := files.needed_space) > shutil.disk_usage(self._target).free:
             raise WheelTooLarge(f"it needs {needed:,} bytes, more than the disk has free")
 
         # As in pip, the wheel's own rows stay. Only those of moved and changed files are corrected.
-        lines = read_text(archive, f"{info}/RECORD").splitlines()
+        lines = read_text(files, f"{info}/RECORD").splitlines()
         rows = {row[0]: row for row in csv.reader(lines) if len(row) == 3 and row[0] in members}
         for name, path in paths.items():
             script = _SHIPPED_SCRIPT.fullmatch(name)
             if script and script["entry_point"] in scripts:
                 continue  # Old build tools have added what is generated below.
             recorded = rows.get(name, ["", "", ""])[1:]
-            changed = self._extract(members[name], path, is_script=bool(script))
+            changed = self._extract(name, path, is_script=bool(script))
             # pip computes no hash for a file that RECORD does not list, even if it has changed.
             rows[name] = changed if changed and name in rows else [self._in_record(path), *recorded]
 
@@ -318,24 +375,21 @@ class _Installation:
         self._write(f"{layout.site}/{info}/RECORD", text.getvalue().encode())
         return self._python_scripts
 
-    def _extract(self, member: zipfile.ZipInfo, path: str, *, is_script: bool) -> list[str] | None:
-        """Write a member. If its content had to be changed, return its row for RECORD."""
-        attributes = member.external_attr >> 16
-        is_marked = stat.S_ISREG(attributes) and attributes & 0o111
-        mode = 0o111 if is_marked or (is_script and not self._scripts.trusts_modes) else 0
-        with self._archive.open(member) as source:
-            first = source.readline(MAX_TEXT) if is_script else b""
-            if first.startswith(b"#!python") and member.file_size <= MAX_TEXT:
-                self._python_scripts.append(Path(self._target, path))
-                return self._write(path, self._scripts.first_line() + source.read(), mode=mode)
-            with self._create(path, mode) as out:
-                out.write(first)
-                shutil.copyfileobj(source, out, _PIECE)
+    def _extract(self, name: str, path: str, *, is_script: bool) -> list[str] | None:
+        """Write a file. If its content had to be changed, return its row for RECORD."""
+        files, size = self._files, self._files.sizes[name]
+        is_executable = files.is_executable(name) or (is_script and not self._scripts.trusts_modes)
+        mode = 0o111 if is_executable else 0
+        if is_script and size <= MAX_TEXT and files.read(name, len(_ANY_PYTHON)) == _ANY_PYTHON:
+            self._python_scripts.append(Path(self._target, path))
+            _, _, code = files.read(name, size).partition(b"\n")
+            return self._write(path, self._scripts.first_line() + code, mode=mode)
+        files.extract(name, self._destination(path), mode)
         return None
 
     def _write(self, path: str, content: bytes, *, mode: int = 0) -> list[str]:
         """Write a file, and return its row for RECORD."""
-        with self._create(path, mode) as out:
+        with create(self._destination(path), mode) as out:
             out.write(content)
         digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).decode().rstrip("=")
         return [self._in_record(path), f"sha256={digest}", str(len(content))]
@@ -346,24 +400,28 @@ class _Installation:
             return path[len(site) :]
         return posixpath.relpath(f"/{path}", f"/{site}")
 
-    def _create(self, path: str, mode: int) -> BinaryIO:
-        """Open a new file, which has the permissions in `mode` whatever the umask is."""
+    def _destination(self, path: str) -> str:
+        """Return the whole path of a file, after creating its folder."""
         destination = f"{self._target}/{path}"
         folder = destination.rpartition("/")[0]
         if folder not in self._directories:
             os.makedirs(folder, exist_ok=True)
             self._directories.add(folder)
-        file = create(destination)
-        if mode:
-            os.chmod(destination, os.stat(destination).st_mode | mode)
-        return file
+        return destination
 
 
-def create(path: str) -> BinaryIO:
-    """Open a new file. An old one is deleted, not opened: it may be a link to Python itself."""
+def create(path: str, mode: int = 0) -> BinaryIO:
+    """Open a new file, which has the permissions in `mode` whatever the umask is.
+
+    An old one is deleted, not opened: it may be a link to Python itself, or a hard link that other
+    environments have too.
+    """
     # With a given size of the buffer, Python does not ask whether the file is a terminal.
     try:
-        return open(path, "xb", io.DEFAULT_BUFFER_SIZE)
+        file = open(path, "xb", io.DEFAULT_BUFFER_SIZE)  # noqa: SIM115 - the caller closes it
     except FileExistsError:
         os.unlink(path)
-        return open(path, "xb", io.DEFAULT_BUFFER_SIZE)
+        file = open(path, "xb", io.DEFAULT_BUFFER_SIZE)  # noqa: SIM115
+    if mode:
+        os.chmod(path, os.stat(path).st_mode | mode)
+    return file

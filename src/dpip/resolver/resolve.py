@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from dpip.resolver.metadata.direct_url import DirectUrlReader
     from dpip.resolver.metadata.isolated_build import BuildProcesses
     from dpip.resolver.metadata.sdist import SdistReader
-    from dpip.resolver.search.facts import FactRequest, Facts, PackageSource
+    from dpip.resolver.search.facts import CandidateFile, FactRequest, Facts, PackageSource
     from dpip.resolver.search.report import Explanation
     from dpip.resolver.search.result import Pin
 
@@ -68,6 +68,8 @@ class Resolver:
         transport: The HTTP client to use in place of the one that `config` describes.
         stored_repository: Called with the URL and the revision of each git dependency. It may
             return a local repository, which is then read in place of the host.
+        on_wheel: Called, in any thread, with each wheel that is downloaded whole for its metadata
+            (`IndexConfig.whole_up_to`), and with its path. The wheel has been verified.
     """
 
     def __init__(
@@ -80,11 +82,13 @@ class Resolver:
         *,
         transport: Transport | None = None,
         stored_repository: Callable[[GitSource], Path | None] = lambda _source: None,
+        on_wheel: Callable[[CandidateFile, Path], object] = lambda _file, _path: None,
     ) -> None:
         self.config = config
         self.cache = cache
         self.now = now
         self.stored_repository = stored_repository
+        self.on_wheel = on_wheel
         self._directory = directory
         self._built: dict[str, Path] = {}
         self.transport = transport or Transport(
@@ -242,7 +246,7 @@ class DependencyReaders:
         self._chain = chain
         self.metadata = MetadataReader(
             resolver.config, resolver.transport, resolver.cache, resolver.downloads,
-            lambda: self.sdists,
+            lambda: self.sdists, on_wheel=resolver.on_wheel,
         )  # fmt: skip
 
     def open_facts(self, progress: Callable[[int, int], Any] = lambda *_: None) -> FactFetcher:

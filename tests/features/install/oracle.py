@@ -6,7 +6,8 @@
 Each seed gives two small indexes, an environment and a sequence of commands, each of which starts
 with what the one before has left. They have caps, extras, markers, pre-releases, yanks, installed
 packages and shared files far more often than real ones. Each is tried with the oldest and the
-newest pip, and with each kind of target.
+newest pip, and with each kind of target. dpip does each command with an empty cache, and again
+until it takes the wheels unpacked from there.
 """
 
 from __future__ import annotations
@@ -149,7 +150,11 @@ def try_seeds(folder: Path, pip: str, target: str, seeds: range) -> tuple[Counte
     """Return how often pip got the job for each reason ("" if it did not), and the differences."""
     reasons, differences = Counter[str](), []
     sides = Sides(folder, pip, is_virtual=target not in {"python", "user"})
+    sides.use_cache()
+    sides.fills_cache = True
     with FixtureIndex() as main, FixtureIndex() as extra, sides:
+        # As behind a node. The wheels of the other index are downloaded even if they are unpacked.
+        main.switches.etag_is_hash = True
         for seed in seeds:
             try:
                 for argv in commands(seed, target, sides, main, extra):
@@ -159,6 +164,7 @@ def try_seeds(folder: Path, pip: str, target: str, seeds: range) -> tuple[Counte
                         sides.keep()
             except AssertionError as error:
                 differences.append(f"seed {seed} with {pip} and {target}: {error}")
+    print(f"{sides.reused} wheels came unpacked from the cache")
     return reasons, differences
 
 

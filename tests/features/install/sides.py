@@ -34,7 +34,9 @@ from dpip.base.http.pip_config import pip_of
 from dpip.features.install import commands
 from dpip.features.install.environment import PipCommand, PythonFacts, PythonProbe
 from dpip.features.install.options import FOR_TAGS, PipOptions
+from dpip.features.install.workers import Workers
 from dpip.installer import wheel_install
+from dpip.store.archives.install_cache import InstallCache
 
 PIPS = ("pip", "old-pip")
 _SERVER = """
@@ -146,8 +148,15 @@ class Sides:
             "DPIP_HOME": str(folder / "home"),
             "PYTHONUSERBASE": str(folder / "user"),
         }
+        self.cache = InstallCache(folder / "home")
         self.installed: Sequence[Path] = ()
         """The wheels that the environment has before each command."""
+        self.fills_cache = False
+        """Whether `compare` runs dpip with an empty cache, and then with a filled one."""
+        self.reused = 0
+        """The number of wheels that dpip has installed from their unpacked files."""
+        self.compilations = 0
+        """How often dpip has given some sources to a worker."""
         self._ignored = ""
         self._facts: dict[str, PythonFacts] = {}
         if not is_virtual:
@@ -168,6 +177,11 @@ class Sides:
         copy = Path(tempfile.mkdtemp(dir=self.folder))
         subprocess.run(["cp", "-a", *filter(Path.exists, self._places), copy], check=True)
         return copy
+
+    def use_cache(self) -> None:
+        """Let dpip keep unpacked wheels. pip has a cache then too, which makes it build less."""
+        del self.environ["PIP_NO_CACHE_DIR"]
+        self.environ["PIP_CACHE_DIR"] = str(self.folder / "pip-cache")
 
     def keep(self) -> None:
         """Let the following commands start with what is there now."""
@@ -233,8 +247,11 @@ class Sides:
             contextlib.redirect_stderr(output),
             patch.object(commands, "run_pip", return_value=0),
             patch.object(commands, "PythonProbe", self._probe),
+            patch.object(Workers, "submit", autospec=True, side_effect=Workers.submit) as submit,
         ):
             code = commands.run(command, environ)
+        self.reused += sum(bool(call.kwargs.get("link_mode")) for call in submit.call_args_list)
+        self.compilations += sum("paths" in call.kwargs for call in submit.call_args_list)
         reason = output.getvalue().partition("using pip: ")[2].strip()
         return Outcome(code, output.getvalue(), self.files(), reason)
 
@@ -253,10 +270,18 @@ class Sides:
         self._ignored = ignored
         self.reset()
         before = self.files()
+        if self.fills_cache:
+            self.cache.clear()
         ours = self.by_dpip(*argv, **variables)
         if ours.fallback_to_pip:
             assert ours.files == before, "dpip has changed something before it gave up"
             return ours
+        # Where files are copied, the second install keeps a wheel, and the third one uses it.
+        for _ in range(2 if self.fills_cache and ours.files != before else 0):
+            self.reset()
+            again = self.by_dpip(*argv, **variables)
+            is_same = again.files == ours.files and again.messages() == ours.messages()
+            assert is_same, f"{' '.join(argv)}: the cache changes the result\n{again.output}"
         self.reset()
         theirs = self.by_pip(*argv, **variables)
         paths = ours.files.keys() | theirs.files.keys()

@@ -23,7 +23,6 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.client.environments.target_environment import STAGING_FOLDER
 from dpip.features.install import staging
-from dpip.features.install.workers import Workers
 from dpip.resolver.errors import CannotWrite
 
 pytestmark = pytest.mark.process
@@ -323,9 +322,9 @@ def test_a_wrong_file_changes_nothing(sides: Sides, index: FixtureIndex) -> None
 def test_bytecode_is_compiled_once_and_again_if_it_is_damaged(sides: Sides) -> None:
     def compilations() -> int:
         sides.reset()
-        with patch.object(Workers, "submit", autospec=True, side_effect=Workers.submit) as submit:
-            assert sides.by_dpip("install", "lamp").files == expected
-        return sum(call.args[1] == "compile_sources" for call in submit.call_args_list)
+        sides.compilations = 0
+        assert sides.by_dpip("install", "lamp").files == expected
+        return sides.compilations
 
     expected = sides.by_dpip("install", "lamp").files
     assert compilations() == 0

@@ -19,6 +19,8 @@ USER_AGENT = f"dpip/{__version__} pip/compatible"
 """Some indexes, such as devpi, have pages only for clients that they know as installers."""
 ONLY_CACHED = "only-if-cached"
 """With this `Cache-Control`, a cache answers by itself, or with 504 (RFC 9111, 5.2.1.7)."""
+FIRST_BYTE = "bytes=0-0"
+"""With this `Range`, and an ETag in `If-Range`, an install confirms a file that it has already."""
 DENIES_UNKNOWN_NAMES = ("https://download.pytorch.org/",)
 """Indexes that answer 403 instead of 404. uv makes the same exception."""
 MAX_REDIRECTS = 10

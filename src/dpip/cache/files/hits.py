@@ -5,6 +5,9 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
+from dpip.base.handlers.requests import header
+from dpip.base.http.urls import FIRST_BYTE
+
 if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
@@ -22,6 +25,14 @@ def counting_hits(serve: FileHandler, traffic: Traffic) -> FileHandler:
         # A file that is passed on without being stored has no ranges.
         if is_download and response.status_code == 200 and "accept-ranges" in response.headers:
             traffic.count_response(file.key, int(response.headers["content-length"]), time.time())
+        elif is_download and response.status_code == 206 and _is_confirmation(request):
+            size = response.headers["content-range"].rpartition("/")[2]
+            traffic.count_response(file.key, int(size), time.time())
         return response
 
     return counted
+
+
+def _is_confirmation(request: Request) -> bool:
+    """Return whether this stands for a download, by an install that has the file unpacked."""
+    return header(request, b"range") == FIRST_BYTE and header(request, b"if-range") is not None

@@ -18,7 +18,7 @@ the installer of wheels (`installer/wheel_install.py`).
 
 On the fast path, pip builds paths, URLs and source archives, and hands the wheels over
 (`builds.py`). `fetching.py` fetches and verifies the others, and `preparing.py` unpacks and
-compiles all in a staging folder. `placing.py` then removes old versions and moves the new ones into
-place, in pip's order. The journal of `staging.py` undoes that after an error or a kill (decision
-61).
+compiles each in a staging folder as soon as it is there. `reuse.py` keeps unpacked wheels for later
+installs (decision 66). `placing.py` then removes old versions and moves the new ones into place, in
+pip's order. The journal of `staging.py` undoes that after an error or a kill (decision 61).
 """

@@ -9,6 +9,9 @@ alone, but for two things, which are filled in for each environment:
 
 So the files are those that pip writes, with one exception: pip 26.3 cannot load codecs while it
 installs, and skips sources in rare encodings such as Big5.
+
+With hard links, a source has the same time in all environments. So they share its bytecode too,
+which is a third of their size. It then names the source without the folder of any environment.
 """
 
 from __future__ import annotations
@@ -16,12 +19,15 @@ from __future__ import annotations
 import contextlib
 import csv
 import hashlib
+import io
 import os
 import re
 import shutil
 import struct
 from typing import TYPE_CHECKING
 
+from dpip.installer.unpacked_wheel import FilesChanged, FolderWriter
+from dpip.installer.wheel_install import create
 from dpip.settings import find_home
 
 if TYPE_CHECKING:
@@ -30,6 +36,9 @@ if TYPE_CHECKING:
 
     from dpip.features.install.environment import PythonFacts
     from dpip.features.install.workers import Workers
+    from dpip.installer.unpacked_wheel import Summary
+
+    Sources = Mapping[str, os.stat_result]
 
 RECORD, LEGACY_RECORD = "*.dist-info/RECORD", "*.egg-info/installed-files.txt"
 BYTES_PER_TASK = 2**17
@@ -49,6 +58,8 @@ class InstalledFiles:
         self._final_root = os.path.join(final_root or root, "")
         self.base = str(record.parent if self._is_legacy else record.parent.parent)
         """The folder that the names in the list are relative to."""
+        self._folders: dict[str, str] = {}
+        """The paths of the folders for bytecode that exist, by their names in the list."""
         with record.open(encoding="utf-8", newline="") as file:
             lines = [[line] for line in file.read().splitlines()] if self._is_legacy else None
             self._rows = lines or [row for row in csv.reader(file) if row]
@@ -76,9 +87,16 @@ class InstalledFiles:
                     sources[name] = os.stat(path)
         return sources
 
-    def add(self, name: str) -> None:
-        """Add a file that has no hash."""
-        self._rows.append([name, "", ""])
+    def add_bytecode(self, source: str, suffix: str) -> str:
+        """List the bytecode of a source, and create its folder. Returns where to write it."""
+        parent, slash, filename = source.rpartition("/")
+        folder = f"{parent}{slash}__pycache__"
+        if folder not in self._folders:
+            self._folders[folder] = self.path(folder)
+            os.makedirs(self._folders[folder], exist_ok=True)
+        filename = filename.removesuffix(".py") + suffix
+        self._rows.append([f"{folder}/{filename}", "", ""])
+        return f"{self._folders[folder]}/{filename}"
 
     def save(self) -> None:
         """Write the list."""
@@ -99,65 +117,102 @@ class Compiler:
     """Compiles for one Python, whose processes the `workers` are. Any thread may use it."""
 
     def __init__(self, workers: Workers, python: PythonFacts, environ: Mapping[str, str]) -> None:
-        from dpip.store.archives.bytecode import BytecodeStore  # noqa: PLC0415 - pip need not wait for it
+        from dpip.store.archives.install_cache import InstallCache  # noqa: PLC0415 - pip need not wait for it
 
         assert python.compiler is not None
         self._workers = workers
         self._facts = python.compiler
-        self._environ = environ
-        self._store = BytecodeStore(find_home(environ=environ))
+        self._has_times = not environ.get("SOURCE_DATE_EPOCH")
+        self._cache = InstallCache(find_home(environ=environ))
 
-    def compile(self, files: InstalledFiles, wheel: str = "") -> None:
+    def compile(
+        self, files: InstalledFiles, wheel: str = "", linked: Summary | None = None
+    ) -> None:
         """Write the bytecode of a distribution, and add it to its list of files. Raises OSError.
 
-        `wheel` is the SHA-256 of the wheel that it is from, if that is known.
+        `wheel` is the SHA-256 of the wheel that it is from, if that is known. `linked` describes
+        the unpacked wheel to which its files are hard links, if they are. The bytecode is then
+        linked too, and FilesChanged may be raised.
         """
         sources = files.sources()
         if not sources:
             return
-        # The first line of a script names its environment, so its hash is no good elsewhere.
-        lasting = [name for name in sources if not name.startswith("../")]
         # No module can contain a hash that covers it.
-        placeholder = key = wheel or _digest(files, lasting)
-        compiled = self._store.get(key, self._facts.identity)
+        key = wheel or _digest(files, _lasting(sources))
+        try:
+            done = self._link(files, sources, key, linked) if linked else set()
+            if rest := {name: sources[name] for name in sources if name not in done}:
+                compiled = self._compiled(files, sources, key, linked)
+                for name in filter(compiled.get, rest):
+                    code = self._finished(compiled[name], key, files.final_path(name), rest[name])
+                    _write_whole(files.add_bytecode(name, self._facts.suffix), code)
+        finally:
+            files.save()
+
+    def _compiled(
+        self, files: InstalledFiles, sources: Sources, key: str, linked: Summary | None
+    ) -> dict[str, bytes]:
+        """Return the bytecode by source, with `key` as its path; empty for one with an error."""
+        compiled = self._cache.bytecode(key, self._facts.identity)
         missing = {name: status.st_size for name, status in sources.items() if name not in compiled}
         tasks = []
         for names in _in_portions(missing):
             paths = [files.path(name) for name in names]
-            task = self._workers.submit("compile_sources", paths=paths, name=placeholder)
-            tasks.append((names, task))
+            tasks.append((names, self._workers.submit("compile_sources", paths=paths, name=key)))
         for names, task in tasks:
             compiled.update(zip(names, task.result(), strict=True))
-        if not missing.keys().isdisjoint(lasting):
-            self._store.put(key, self._facts.identity, {name: compiled[name] for name in lasting})
-        try:
-            self._write(files, sources, compiled, placeholder)
-        finally:
-            files.save()
+        if linked:
+            _check_unedited(map(files.path, missing), linked)
+        if _lasting(missing):
+            lasting = {name: compiled[name] for name in _lasting(sources)}
+            self._cache.put_bytecode(key, self._facts.identity, lasting)
+        return compiled
 
-    def _write(
-        self,
-        files: InstalledFiles,
-        sources: Mapping[str, os.stat_result],
-        compiled: Mapping[str, bytes],
-        placeholder: str,
-    ) -> None:
-        folders = set()
-        for name, status in sources.items():
-            if not (code := compiled[name]):
-                continue
-            code = _with_path(code, placeholder, files.final_path(name))
-            if not self._environ.get("SOURCE_DATE_EPOCH"):
-                stamp = int(status.st_mtime) & 0xFFFFFFFF, status.st_size & 0xFFFFFFFF
-                code = code[:4] + struct.pack("<III", 0, *stamp) + code[16:]
-            parent, slash, filename = name.rpartition("/")
-            folder = f"{parent}{slash}__pycache__"
-            if folder not in folders:
-                os.makedirs(files.path(folder), exist_ok=True)
-                folders.add(folder)
-            target = f"{folder}/{filename.removesuffix('.py')}{self._facts.suffix}"
-            _write_whole(files.path(target), code)
-            files.add(target)
+    def _finished(self, code: bytes, placeholder: str, path: str, source: os.stat_result) -> bytes:
+        """Return bytecode for a source with a path and a status."""
+        code = _with_path(code, placeholder, path)
+        if not self._has_times:
+            return code
+        stamp = int(source.st_mtime) & 0xFFFFFFFF, source.st_size & 0xFFFFFFFF
+        return code[:4] + struct.pack("<III", 0, *stamp) + code[16:]
+
+    def _link(
+        self, files: InstalledFiles, sources: Sources, wheel: str, linked: Summary
+    ) -> set[str]:
+        """Link the bytecode of the sources that are links themselves; return their names."""
+        # A source that had to be copied has another time, for which that bytecode is not valid.
+        names = [name for name in _lasting(sources) if sources[name].st_mtime == linked.modified]
+        variant = repr((self._facts.identity, self._has_times, linked.modified))
+        if names and self._cache.unpacked(wheel, "hardlink", variant) is None:
+            compiled = self._compiled(files, sources, wheel, linked)
+            with self._cache.adding(wheel, variant) as folder:
+                writer = FolderWriter(folder, linked.filename)
+                for name in names:
+                    if code := compiled[name]:
+                        # Its path is relative. Python corrects that when it imports the module.
+                        code = self._finished(code, wheel, name, sources[name])
+                    writer.add(f"{name}c", io.BytesIO(code))
+                writer.finish()
+        if (stored := self._cache.unpacked(wheel, "hardlink", variant)) is None:
+            return set()
+        done = {name for name in names if f"{name}c" in stored.sizes}
+        for name in done:
+            if stored.sizes[f"{name}c"]:  # else its source has an error
+                stored.extract(f"{name}c", files.add_bytecode(name, self._facts.suffix), 0)
+        return done
+
+
+def _check_unedited(paths: Iterable[str], linked: Summary) -> None:
+    """Keep an edit in another environment from being stored as the bytecode of the wheel."""
+    for path in paths:
+        status = os.stat(path)
+        if status.st_nlink > 1 and status.st_mtime != linked.modified:
+            raise FilesChanged(f"{path} was edited while it was compiled")
+
+
+def _lasting(sources: Iterable[str]) -> list[str]:
+    """Return the sources that are the same everywhere. A script names its environment."""
+    return [name for name in sources if not name.startswith("../")]
 
 
 def _digest(files: InstalledFiles, names: Iterable[str]) -> str:
@@ -206,10 +261,9 @@ def _with_path(code: bytes, placeholder: str, path: str) -> bytes:
 def _write_whole(path: str, data: bytes) -> None:
     """Write a file, or leave none: Python cannot import a module whose bytecode is cut off."""
     try:
-        with open(path, "wb", 0) as file:
-            view = memoryview(data)
-            while view:
-                view = view[file.write(view) :]
+        # Not into an existing file, which may be a hard link that other environments have too.
+        with create(path) as file:
+            file.write(data)
     except OSError:
         with contextlib.suppress(OSError):
             os.unlink(path)

@@ -32,6 +32,8 @@ class PackageMetadata(NamedTuple):
     """Whether it is a wheel with C headers."""
     is_purelib: bool = True
     """Whether it is a wheel whose modules go to `purelib`, and not to `platlib`."""
+    unpacked_size: int = 0
+    """For a wheel, the bytes of its files."""
     is_unclear: bool = False
     """Whether it is installed in a way that pips read differently, such as twice in one folder."""
 

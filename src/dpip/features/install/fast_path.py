@@ -4,7 +4,8 @@
 2. Have pip build what is given as a path or a URL (`builds.py`).
 3. Find the files that pip would choose, download them and check their hashes (`fetching.py`).
 4. Check that the wheels are ordinary ones (`wheels.py`).
-5. Unpack and compile each in a folder of its own (`preparing.py`, `bytecode.py`).
+5. Unpack and compile each in a folder of its own (`preparing.py`, `bytecode.py`). A wheel takes
+   steps 4 and 5 as soon as it has arrived, or is found unpacked in the cache (`reuse.py`).
 6. Remove old versions and move the new ones into place (`placing.py`), all or nothing
    (`staging.py`), and say what pip would say (`messages.py`).
 
@@ -24,6 +25,7 @@ import sys
 import time
 from contextlib import closing
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -44,7 +46,7 @@ from dpip.features.install.fetching import PipFetcher, progress
 from dpip.features.install.options import FOR_TAGS, FallbackToPip
 from dpip.features.install.order import installation_order
 from dpip.features.install.placing import place_in_environment, place_in_target
-from dpip.features.install.preparing import NewWheel, prepare
+from dpip.features.install.preparing import NewWheel, Preparation
 from dpip.features.install.requirements import WantedPackages
 from dpip.features.install.staging import FileTransaction, RepairFailed, staging
 from dpip.features.install.uninstalling import files_of
@@ -61,7 +63,6 @@ if TYPE_CHECKING:
 
     from dpip.features.install.distributions import PackageMetadata
     from dpip.features.install.environment import ExaminedCommand, PipFacts
-    from dpip.features.install.fetching import DownloadedFile
     from dpip.features.install.with_pip import KeptBuilds
     from dpip.resolver import UserRequirement
     from dpip.resolver.installing import PipChoice
@@ -196,12 +197,19 @@ class _Job:
         """Save the files in a folder; return their number."""
         if self._wanted.direct:
             raise FallbackToPip("a path or a URL is to be downloaded")
-        choices, files = self._fetch(have=target)
-        self._transaction.add(self._folder / "files-chosen")
-        for file in files.values():
-            was_there = file.path.parent == target
-            words = "File was already downloaded" if was_there else "Saved"
-            self._say(f"{words} {_from_here(target / file.path.name)}")
+        with closing(PipFetcher(self._examined, self._folder)) as fetcher:
+            request = self._request(self._wanted.named, fetcher.sources)
+            fetcher.download_locked(request)
+            choices = fetcher.choose(request, self._build)
+            paths = fetcher.fetch_each(choices, partial(fetcher.download, have=target))
+        # pip has described the source archives.
+        wheels = {name: path for name, path in paths.items() if name not in self._built}
+        self._describe(choices, {x: read_wheel(wheels[x], to_install=False) for x in wheels})
+        fetcher.chosen_folder.mkdir(exist_ok=True)
+        self._transaction.add(fetcher.chosen_folder)
+        for path in paths.values():
+            words = "File was already downloaded" if path.parent == target else "Saved"
+            self._say(f"{words} {_from_here(target / path.name)}")
         if choices:
             self._say(f"Successfully downloaded {' '.join(self._name(each) for each in choices)}")
         return len(choices)
@@ -215,31 +223,29 @@ class _Job:
             self._installed = environment
         if destination.kind == "user" and not options.get("user"):
             self._say(messages.DEFAULTING_TO_USER)
-        choices, files = self._fetch(self._add_direct(built))
-        new = {}
+        with (
+            closing(PipFetcher(self._examined, self._folder)) as fetcher,
+            Preparation(self._examined, destination, self._folder, fetcher) as preparation,
+        ):
+            requirements = [*self._wanted.named, *self._add_direct(built)]
+            request = self._request(requirements, fetcher.sources)
+            preparation.start_early({each.requirement.name for each in requirements})
+            fetcher.download_locked(request, preparation.is_unpacked)
+            choices = fetcher.choose(request, self._build)
+            new = self._fetch_new(choices, fetcher, preparation)
+            trees = preparation.finish(new, self._spellings)
         for choice in choices:
-            name = choice.record.name
-            if name in self._installed and self._installed[name].is_unclear:
-                raise FallbackToPip(f"{name} is installed twice, or in an old way")
-            if choice.file or name in self._direct_urls:
-                new[name] = NewWheel(
-                    package=self._packages[name],
-                    sha256=files[name].sha256 if name in files else "",
-                    spellings=self._spellings[name],
-                    is_requested=bool(choice.by_user),
-                    direct_url=self._direct_urls.get(name, ""),
-                )
-            else:
+            if (name := choice.record.name) not in new:
                 self._say(
                     f"Requirement already satisfied: {self._as_required(choice)}"
                     f" in {_from_here(self._installed[name].path.parent)} ({choice.record.version})"
                 )
         if new:
             if not options.get("no-deps") and options.get("warn-conflicts", "1"):
-                afterwards = environment | {name: wheel.package for name, wheel in new.items()}
+                afterwards = environment | {name: self._packages[name] for name in new}
                 for line in messages.conflicts(afterwards, new, self._pip.markers):
                     self._say(line, ERROR)
-            self._install_wheels(new, choices, destination)
+            self._place_trees(trees, choices, destination)
         is_root = os.name == "posix" and user_id() == 0
         if is_root and not self._python.is_virtual and options.get("root-user-action") != "ignore":
             self._say(messages.AS_ROOT, WARNING)
@@ -255,30 +261,31 @@ class _Job:
 
     # Choosing and downloading
 
-    def _fetch(
-        self, direct: Sequence[UserRequirement] = (), have: Path | None = None
-    ) -> tuple[list[PipChoice], dict[str, DownloadedFile]]:
-        """Return pip's choices, and the files that were downloaded for them.
+    def _fetch_new(
+        self, choices: Sequence[PipChoice], fetcher: PipFetcher, preparation: Preparation
+    ) -> dict[str, PipChoice]:
+        """Hand the wheels that are to be installed to `preparation`; return their choices."""
+        new = {}
+        for choice in choices:
+            name = choice.record.name
+            if name in self._installed and self._installed[name].is_unclear:
+                raise FallbackToPip(f"{name} is installed twice, or in an old way")
+            if choice.file or name in self._direct_urls:
+                new[name] = choice
+        # pip has downloaded the source archives itself.
+        for name in new.keys() & self._built.keys():
+            url = self._direct_urls.get(name, "")
+            preparation.add(NewWheel(self._built[name], bool(new[name].by_user), direct_url=url))
+        wheels = [choice for name, choice in new.items() if name not in self._built]
+        self._describe(choices, fetcher.fetch_each(wheels, preparation.fetch))
+        return new
 
-        `direct` are the paths and URLs, as `_add_direct` names them. The files in the folder
-        `have` are not downloaded again.
-        """
-        options, is_install = self._options, self._options.command == "install"
-        fetcher = PipFetcher(self._examined, self._folder)
-        with closing(fetcher):
-            request = self._request([*self._wanted.named, *direct], fetcher.sources)
-            choices = fetcher.choose(request, self._build)
-            # For an install, pip has downloaded the source archives itself.
-            needed = [
-                each
-                for each in choices
-                if each.file and not (is_install and each.file.kind == "sdist")
-            ]
-            files = fetcher.download(needed, self._folder / "files-chosen", have=have)
-        self._packages = self._installed | self._built
-        for name, file in files.items():
-            if name not in self._built:
-                self._packages[name] = read_wheel(file.path, to_install=is_install)
+    def _describe(
+        self, choices: Sequence[PipChoice], wheels: Mapping[str, PackageMetadata]
+    ) -> None:
+        """Take the metadata of the fetched wheels, check it, and note pip's warnings."""
+        options = self._options
+        self._packages = self._installed | self._built | dict(wheels)
         self._check_extras(choices)
         lines = [*self._direct_names, *self._wanted.lines]
         self._spellings = spelling.spellings(lines, choices, self._packages)
@@ -289,7 +296,6 @@ class _Job:
         warnings = messages.warnings(choices, with_extras=not options.get("no-deps"))
         for line in (*self._builds.warnings.splitlines(), *warnings):
             self._say(line, WARNING)
-        return choices, files
 
     def _check_extras(self, choices: Sequence[PipChoice]) -> None:
         """Raise FallbackToPip if an older pip would stumble over the extras in a result."""
@@ -389,17 +395,16 @@ class _Job:
 
     # Installing
 
-    def _install_wheels(
-        self, new: Mapping[str, NewWheel], choices: Sequence[PipChoice], destination: Destination
+    def _place_trees(
+        self, trees: Mapping[str, Path], choices: Sequence[PipChoice], destination: Destination
     ) -> None:
         old = {
             name: package
             for name, package in self._installed.items()
-            if name in new and destination.uninstalls(package, self._python)
+            if name in trees and destination.uninstalls(package, self._python)
         }
-        trees = prepare(new, self._examined, destination, self._folder)
         self._warn_about_scripts(trees.values(), destination)
-        order = installation_order(choices, new, self._pip.markers)
+        order = installation_order(choices, trees, self._pip.markers)
         if destination.kind == "target":
             upgrades = bool(self._options.get("upgrade"))
             warnings = place_in_target(
@@ -416,7 +421,7 @@ class _Job:
             self._say(f"WARNING: {warning}", WARNING)
         for package in old.values():
             self._say(f"Successfully uninstalled {package.written.name}-{package.record.version}")
-        listed = sorted((each.spellings[0], each.package.record.version) for each in new.values())
+        listed = sorted((self._spellings[x][0], self._packages[x].record.version) for x in trees)
         self._say(f"Successfully installed {' '.join(map('-'.join, listed))}")
 
     # Messages

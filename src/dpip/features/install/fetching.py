@@ -9,33 +9,41 @@ from __future__ import annotations
 
 import threading
 import time
+from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import unquote, urlsplit
 
 from msgspec.structs import replace
 
 from dpip import __version__
 from dpip.base.cache_directory import FILE_NAME
+from dpip.base.errors import DpipError
 from dpip.base.http.connection_settings import from_environment
 from dpip.base.http.errors import BadAnswer
-from dpip.base.http.transport import Transport
-from dpip.base.http.urls import local_path
+from dpip.base.http.transport import Request, Transport
+from dpip.base.http.urls import FIRST_BYTE, local_path
 from dpip.base.threads import in_parallel
 from dpip.cli.output import Progress
 from dpip.features.install.options import FallbackToPip
 from dpip.home import Home
 from dpip.resolver import IndexConfig, Pin, ProxyKind, ResolveCache, Resolver
-from dpip.resolver.installing import MAX_TRANSFERS, PipSearch, hash_of, is_standard_page
+from dpip.resolver.installing import (
+    MAX_TRANSFERS,
+    PipSearch,
+    hash_of,
+    is_standard_page,
+    wheel_metadata,
+)
 from dpip.resolver.search.facts import FactRequest, split_page_key
 from dpip.settings import find_home
 from dpip.simple.filenames import release_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from pathlib import Path
 
-    from dpip.base.http.transport import Request, Response
+    from dpip.base.http.transport import Response
     from dpip.features.install.environment import ExaminedCommand
     from dpip.features.install.options import PipOptions
     from dpip.resolver.installing import PipChoice, PipRequest
@@ -43,6 +51,7 @@ if TYPE_CHECKING:
 
     Build = Callable[[Sequence[CandidateFile]], Mapping[CandidateFile, Dependencies]]
 
+Result = TypeVar("Result")
 PIP_TIMEOUT = "15"
 """pip's default, in seconds."""
 WHOLE_UP_TO = 16 * 2**20
@@ -57,30 +66,36 @@ def progress(options: PipOptions, label: str, *, is_bytes: bool = False) -> Prog
 
 
 class AwaitedPackages:
-    """Keeps the first unfinished one of some packages on a progress line. Thread-safe."""
+    """Keeps the first unfinished one of some packages on a progress line. Thread-safe.
 
-    def __init__(self, line: Progress, names: Iterable[str]) -> None:
+    `sizes` has the work for each, in the unit of the line; 0 if it is not known yet.
+    """
+
+    def __init__(self, line: Progress, sizes: Mapping[str, int]) -> None:
         self._line = line
-        self._names = list(names)
-        self._total = len(self._names)
+        self._sizes = dict(sizes)
+        self._done = dict.fromkeys(sizes, 0)
+        self._names = list(sizes)
         self._lock = threading.Lock()
         self._show()
+
+    def advance(self, name: str, size: int, done: int, _awaited: str) -> None:
+        """Note how far the work on a package has come."""
+        with self._lock:
+            if name in self._names:
+                self._sizes[name], self._done[name] = size, done
+                self._show()
 
     def finish(self, name: str) -> None:
         """Note that the work on a package is done."""
         with self._lock:
             self._names.remove(name)
+            self._done[name] = self._sizes[name]
             self._show()
 
     def _show(self) -> None:
-        self._line.show(self._total, self._total - len(self._names), next(iter(self._names), ""))
-
-
-class DownloadedFile(NamedTuple):
-    """A file that has been verified."""
-
-    path: Path
-    sha256: str
+        total, done = sum(self._sizes.values()), sum(self._done.values())
+        self._line.show(total, done, next(iter(self._names), ""))
 
 
 class _PipTransport(Transport):
@@ -110,6 +125,10 @@ class PipFetcher:
     def __init__(self, examined: ExaminedCommand, folder: Path) -> None:
         options, pip, environ = examined.options, examined.pip, examined.command.environ
         self._options = options
+        self.chosen_folder = folder / "files-chosen"
+        self.on_early_wheel: Callable[[CandidateFile, Path], object] = lambda _file, _path: None
+        """Called, in any thread, with each verified wheel that arrives before `choose` returns."""
+        self._advance: Callable[[str, int, int, str], None] = lambda *_: None
         indexes, links = options.indexes(pip.default_index), options.values("find-links")
         for place in links:
             if "://" not in place.removeprefix("file://") and any(local_path(place).glob("*.htm*")):
@@ -138,8 +157,9 @@ class PipFetcher:
         self._resolving = progress(options, "resolving")
         self._counts = (0, 0)
         self._resolver = Resolver(
-            config, cache, folder, time.time(), self._count, transport=transport
-        )
+            config, cache, folder, time.time(), self._count, transport=transport,
+            on_wheel=lambda file, path: self.on_early_wheel(file, path),  # noqa: PLW0108 - set later
+        )  # fmt: skip
 
     def _count(self, requested: int, received: int) -> None:
         self._counts = (requested, received)
@@ -151,7 +171,6 @@ class PipFetcher:
     def choose(self, request: PipRequest, build: Build) -> list[PipChoice]:
         """Return pip's choices. `build` gives the dependencies of source archives."""
         search = PipSearch(request, self._resolver.facts)
-        self._download_locked(request)
         with self._resolving:
             while isinstance(result := search.run(), FactRequest):
                 if result.metadata and result.metadata[0].kind == "sdist":
@@ -167,47 +186,89 @@ class PipFetcher:
                 raise FallbackToPip(f"the URL of {file.filename} has another name")
         return result
 
-    def _download_locked(self, request: PipRequest) -> None:
-        """Get the wheels of a lock file. It has no metadata, and they are needed whole anyway."""
+    def download_locked(
+        self, request: PipRequest, is_unpacked: Callable[[CandidateFile], bool] = lambda _: False
+    ) -> None:
+        """Get the wheels of a lock file, except those that are installed or at hand unpacked.
+
+        This goes before `choose`: a lock has no metadata, and its wheels are needed whole anyway.
+        """
         wheels = {}
         for name, file in request.locked.items():
             installed = request.installed.get(name)
             release = release_of(file.filename)
             is_installed = installed and release and str(release[1]) == installed.version
-            if file.kind == "wheel" and not is_installed:
+            if file.kind == "wheel" and not is_installed and not is_unpacked(file):
                 wheels[name] = file
-        with progress(self._options, "downloading") as line:
-            awaited = AwaitedPackages(line, wheels)
 
-            def get(name: str, file: CandidateFile) -> None:
-                self._resolver.downloads.get(file.url, file.filename, file.sha256)
-                awaited.finish(name)
+        def get(name: str) -> None:
+            file = wheels[name]
+            path, _ = self._resolver.downloads.get(file.url, file.filename, file.sha256)
+            wheel_metadata(path, file.filename)  # It refuses what programs would read differently.
+            self.on_early_wheel(file, path)
 
-            in_parallel([partial(get, *each) for each in wheels.items()], MAX_TRANSFERS)
+        self._in_parallel(wheels, get)
 
-    def download(
-        self, choices: Sequence[PipChoice], folder: Path, *, have: Path | None = None
-    ) -> dict[str, DownloadedFile]:
-        """Download and verify the files of choices; return them by project.
+    def fetch_each(
+        self, choices: Sequence[PipChoice], fetch: Callable[[PipChoice, CandidateFile], Result]
+    ) -> dict[str, Result]:
+        """Call `fetch` in parallel for the files of choices; return its results by project.
 
-        Those that are in the folder `have` already stay there.
+        It gets each file with a SHA-256 that the user allows, and calls `download` or `confirm`.
         """
-        files = in_parallel([partial(self._with_hash, each) for each in choices], MAX_TRANSFERS)
-        downloaded, pins = {}, []
-        for choice, file in zip(choices, files, strict=True):
-            name, sha256 = choice.record.name, file.sha256 or ""
-            downloaded[name] = DownloadedFile(folder / file.filename, sha256)
-            if have is None or not (have / file.filename).exists():
-                pins.append(Pin(name, choice.record.version, file, (file,), choice.record, file))
-            elif hash_of(have / file.filename) == sha256:
-                downloaded[name] = DownloadedFile(have / file.filename, sha256)
-            else:
-                raise FallbackToPip(f"the folder has another {file.filename}")
+        by_name = {choice.record.name: choice for choice in choices}
+        files = {name: choice.file for name, choice in by_name.items() if choice.file}
+        return self._in_parallel(
+            files, lambda name: fetch(by_name[name], self._with_hash(by_name[name]))
+        )
+
+    def _in_parallel(
+        self, files: Mapping[str, CandidateFile], fetch: Callable[[str], Result]
+    ) -> dict[str, Result]:
         # The largest first, so that it does not come last and alone.
-        pins.sort(key=lambda pin: pin.file.size or 0, reverse=True)
+        names = sorted(files, key=lambda name: files[name].size or 0, reverse=True)
         with progress(self._options, "downloading", is_bytes=True) as line:
-            self._resolver.download(pins, folder, line.show)
-        return downloaded
+            awaited = AwaitedPackages(line, {name: files[name].size or 0 for name in names})
+            self._advance = awaited.advance
+
+            def fetch_one(name: str) -> tuple[str, Result]:
+                result = fetch(name)
+                awaited.finish(name)
+                return name, result
+
+            results = dict(in_parallel([partial(fetch_one, x) for x in names], MAX_TRANSFERS))
+        return {name: results[name] for name in files}
+
+    def download(self, choice: PipChoice, file: CandidateFile, have: Path | None = None) -> Path:
+        """Download and verify a file into `chosen_folder`, unless the folder `have` has it."""
+        if have is not None and (have / file.filename).exists():
+            if hash_of(have / file.filename) != file.sha256:
+                raise FallbackToPip(f"the folder has another {file.filename}")
+            return have / file.filename
+        name = choice.record.name
+        pin = Pin(name, choice.record.version, file, (file,), choice.record, file)
+        (path,) = self._resolver.download([pin], self.chosen_folder, partial(self._advance, name))
+        return path
+
+    def confirm(self, file: CandidateFile) -> bool:
+        """Return whether a download would now bring a file with this SHA-256.
+
+        This asks for the first byte. The node treats that like the whole download: it applies its
+        rules, notes who has got the file, and fetches and verifies the file if it lacks it. Its
+        ETag is the hash. Any other answer, such as that of a host without a node, proves nothing.
+        """
+        # For these, `download` asks nobody.
+        is_fetched = self._resolver.downloads.cached(file.sha256, file.filename)
+        if file.url.startswith("file:") or is_fetched:
+            return False
+        etag = f'"{file.sha256}"'
+        # With If-Range, the node sends no byte that it has not verified.
+        headers = {"Accept-Encoding": "identity", "Range": FIRST_BYTE, "If-Range": etag}
+        request = Request(file.url, headers)
+        with suppress(DpipError), self._resolver.transport.send(request) as response:
+            is_same = response.status == 206 and response.headers.get("etag") == etag
+            return is_same and len(response.read(1)) == 1
+        return False
 
     def _with_hash(self, choice: PipChoice) -> CandidateFile:
         """Return a file with its SHA-256, which takes a download if its page has none."""

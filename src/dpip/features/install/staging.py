@@ -333,13 +333,13 @@ def _take_back(path: Path, staged: Path, files: frozenset[str]) -> None:
     staged.mkdir()
 
 
-def _files_in(folder: Path, prefix: str = "") -> Iterator[str]:
+def _files_in(folder: Path | os.DirEntry[str], prefix: str = "") -> Iterator[str]:
     """Yield the files and links below a folder, relative to it. A file or a link has none."""
     if folder.is_symlink() or not folder.is_dir():
         return
     for entry in list(os.scandir(folder)):
         if entry.is_dir(follow_symlinks=False):
-            yield from _files_in(Path(entry), f"{prefix}{entry.name}/")
+            yield from _files_in(entry, f"{prefix}{entry.name}/")
         else:
             yield prefix + entry.name
 

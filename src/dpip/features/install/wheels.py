@@ -9,7 +9,7 @@ from __future__ import annotations
 import csv
 import os
 import re
-import zipfile
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.features.install.distributions import PackageMetadata
@@ -18,7 +18,7 @@ from dpip.installer import wheel_install
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
-    from pathlib import Path
+    from dpip.installer.unpacked_wheel import UnpackedWheel
 
 _WHEEL_VERSION = re.compile(r"(?:[\w-]+:.*\n)*?Wheel-Version: 1\.0\r?(?:\n|$)")
 _DATA = re.compile(r"[^/]+\.data/(purelib|platlib|scripts|headers|data)/.+")
@@ -29,32 +29,44 @@ _SCRIPT_NAME = re.compile(r"(?!easy_install$)\w[\w.+-]*", re.ASCII)
 def read_wheel(path: Path, *, to_install: bool) -> PackageMetadata:
     """Return the metadata of an ordinary wheel.
 
-    Raises FallbackToPip, BadWheel, BadMetadata, OSError and `wheel_install.ZIP_ERRORS`.
+    Raises FallbackToPip, BadWheel, BadMetadata and OSError.
     """
-    with zipfile.ZipFile(path) as archive:
-        names = [member.orig_filename for member in archive.infolist()]
-        info = wheel_install.metadata_directory(names)
-        package = PackageMetadata.parse(
-            wheel_install.read_text(archive, f"{info}/METADATA").encode(), path
-        )
-        fields = wheel_install.read_text(archive, f"{info}/WHEEL")
-        if not normalize(info).startswith(package.record.name):
-            oddity = f"its metadata is in {info}"
-        elif not _WHEEL_VERSION.match(fields):
-            oddity = "its format is not 1.0"
-        else:
-            oddity = _oddity(archive, names, info) if to_install else ""
+    with wheel_install.opened(str(path)) as files:
+        package, oddity = _read(files, path)
+        if to_install and not oddity:
+            oddity = _oddity(files, files.names)
     if oddity:
         raise FallbackToPip(f"{path.name} is unusual: {oddity}")
-    return package._replace(
-        has_headers=any(".data/headers/" in name for name in names),
+    return package
+
+
+def read_unpacked(files: UnpackedWheel) -> PackageMetadata:
+    """Return the metadata of a wheel in the cache, which has only ordinary ones.
+
+    Raises FilesChanged, and as `read_wheel` does.
+    """
+    package, _ = _read(files, Path(files.folder, files.summary.filename))
+    return package
+
+
+def _read(files: wheel_install.WheelFiles, path: Path) -> tuple[PackageMetadata, str]:
+    """Return the metadata of a wheel, and what is unusual about that."""
+    info = wheel_install.metadata_directory(files.sizes)
+    text = wheel_install.read_text(files, f"{info}/METADATA")
+    fields = wheel_install.read_text(files, f"{info}/WHEEL")
+    package = PackageMetadata.parse(text.encode(), path)._replace(
+        has_headers=any(".data/headers/" in name for name in files.sizes),
         is_purelib=bool(re.search(r"(?im)^Root-Is-Purelib:[ \t]*true\r?$", fields)),
+        unpacked_size=sum(files.sizes.values()),
     )
+    if not normalize(info).startswith(package.record.name):
+        return package, f"its metadata is in {info}"
+    return package, "" if _WHEEL_VERSION.match(fields) else "its format is not 1.0"
 
 
-def _oddity(archive: zipfile.ZipFile, names: list[str], info: str) -> str:
+def _oddity(files: wheel_install.WheelFiles, names: list[str]) -> str:
     """Return what is unusual about the files of a wheel, or an empty string."""
-    windows = os.name == "nt"
+    windows, info = os.name == "nt", wheel_install.metadata_directory(names)
     places = wheel_install.destinations(names, wheel_install.FLAT, windows=windows)
     if len(set(places.values())) != sum(not name.endswith("/") for name in names):
         return "two files have the same place"
@@ -64,12 +76,12 @@ def _oddity(archive: zipfile.ZipFile, names: list[str], info: str) -> str:
             return f"it has a file {name!r}"
     if f"{info}/RECORD" not in names:
         return "it has no RECORD"
-    rows = list(csv.reader(wheel_install.read_text(archive, f"{info}/RECORD").splitlines()))
+    rows = list(csv.reader(wheel_install.read_text(files, f"{info}/RECORD").splitlines()))
     recorded = {row[0] for row in rows if len(row) == 3}
     if len(recorded) != len(rows) or not recorded <= set(names):
         return "its RECORD lists a file twice, or one that it does not have"
 
-    text = wheel_install.read_text(archive, f"{info}/entry_points.txt")
+    text = wheel_install.read_text(files, f"{info}/entry_points.txt")
     scripts = wheel_install.entry_points(text, windows=windows)
     for name in scripts:
         # On Windows, pip drops a suffix such as `.py` from the name.

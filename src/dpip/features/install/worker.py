@@ -3,9 +3,9 @@
 That Python runs this text, so it suits 3.8, and imports nothing of dpip but the installer of
 wheels, which needs only the standard library. The argument is the folder of that installer.
 
-A request is the name of one of the two functions, and its arguments. The answer is a name too,
+A request is the name of one of the three functions, and its arguments. The answer is a name too,
 and what goes with it: "done" and the result, "OSError" and the number and text of the error, or
-"BadWheel" and its text. Any other error ends the process.
+"BadWheel" or "FilesChanged" and its text. Any other error ends the process.
 """
 
 from __future__ import annotations
@@ -22,15 +22,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Callable, Collection
 
 if TYPE_CHECKING or __package__:
     # Only tools import this file as a module of dpip, such as the one that writes the reference.
-    from dpip.installer import wheel_install
+    from dpip.installer import unpacked_wheel, wheel_install
 else:
     # Its bytecode would be written into dpip's own folder.
     sys.dont_write_bytecode = True
     sys.path.append(sys.argv[1])
+    import unpacked_wheel
     import wheel_install
 
 
@@ -76,12 +77,28 @@ class PipScripts(wheel_install.ScriptWriter):
 
 
 def unpack(
-    *, wheel: str, tree: str, layout: list[str], scripts: list[str], **metadata: Any
+    *, wheel: str, link_mode: str, tree: str, layout: list[str], scripts: list[str], **metadata: Any
 ) -> None:
-    """Install a wheel into a folder. The lists are the arguments of `Layout` and `PipScripts`."""
+    """Install a wheel into a folder. The lists are the arguments of `Layout` and `PipScripts`.
+
+    `wheel` is the path of an archive, or with a `link_mode` that of an unpacked wheel.
+    """
+    files = unpacked_wheel.UnpackedWheel(wheel, link_mode) if link_mode else wheel
     wheel_install.install(
-        wheel, tree, PipScripts(*scripts), wheel_install.Layout(*layout), **metadata
+        files, tree, PipScripts(*scripts), wheel_install.Layout(*layout), **metadata
     )
+
+
+def keep(*, wheel: str, folder: str) -> None:
+    """Unpack an archive into an empty folder of the cache."""
+    writer = unpacked_wheel.FolderWriter(folder, Path(wheel).name)
+    with wheel_install.opened(wheel) as files:
+        # This refuses names that lead out of the folder.
+        wheel_install.destinations(files.names, wheel_install.FLAT, windows=os.name == "nt")
+        for name in files.names:
+            with files.open(name) as content:
+                writer.add(name, content, is_executable=files.is_executable(name))
+    writer.finish()
 
 
 def compile_sources(*, paths: list[str], name: str) -> list[bytes]:
@@ -101,9 +118,18 @@ def _compiled(source: bytes, name: str) -> bytes:
     return header + marshal.dumps(code)
 
 
+_FUNCTIONS: dict[str, Callable[..., Any]] = {
+    "unpack": unpack,
+    "keep": keep,
+    "compile_sources": compile_sources,
+}
+
+
 def _answer(function: str, arguments: dict[str, Any]) -> tuple[str, Any]:
     try:
-        return "done", (unpack if function == "unpack" else compile_sources)(**arguments)
+        return "done", _FUNCTIONS[function](**arguments)
+    except unpacked_wheel.FilesChanged as error:
+        return "FilesChanged", str(error)
     except wheel_install.WheelTooLarge as error:
         return "OSError", (errno.ENOSPC, str(error))
     except wheel_install.BadWheel as error:

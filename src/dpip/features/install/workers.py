@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from dpip.base.safe_path import with_safe_path
 from dpip.features.install.options import FallbackToPip
 from dpip.installer import wheel_install
+from dpip.installer.unpacked_wheel import FilesChanged
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -47,6 +48,9 @@ class Workers:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
         """Drop the work that has not begun, and wait until nothing is written any more."""
         self._callers.shutdown(wait=False, cancel_futures=True)
         self._requests.shutdown(cancel_futures=True)
@@ -59,8 +63,15 @@ class Workers:
         """Call a function that uses `submit`, in enough threads to keep all processes busy."""
         list(self._callers.map(call, items))
 
+    def start(self, call: Callable[..., Item], *arguments: object) -> Future[Item]:
+        """Like `for_each`, but for one call, and without waiting for it."""
+        return self._callers.submit(call, *arguments)
+
     def submit(self, function: str, **arguments: Any) -> Future[Any]:
-        """Have a function of `worker.py` called. Its result raises OSError and FallbackToPip."""
+        """Have a function of `worker.py` called.
+
+        Its result raises OSError, FallbackToPip and FilesChanged.
+        """
         return self._requests.submit(self._ask, function, arguments)
 
     def _ask(self, function: str, arguments: dict[str, Any]) -> Any:
@@ -82,6 +93,8 @@ class Workers:
             raise OSError(*value)
         if outcome == "BadWheel":
             raise FallbackToPip(value)
+        if outcome == "FilesChanged":
+            raise FilesChanged(value)
         return value
 
 

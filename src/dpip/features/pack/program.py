@@ -100,7 +100,8 @@ def _check_reference(module: str, function: str, wheels: Sequence[PackedWheel]) 
     for wheel in wheels:
         for path in wheel.members.keys() & {f"{base}.py", f"{base}/__init__.py"}:
             with wheel.open() as archive:
-                source = wheel_install.read_text(archive, wheel.members[path])
+                files = wheel_install.ZippedWheel(archive)
+                source = wheel_install.read_text(files, wheel.members[path])
             if not re.search(rf"\b{name}\b|import\s*\*|__getattr__|globals\(|sys\.modules", source):
                 raise CannotPack(f"the module {module} has no function {name}", hint=_CHOOSE)
 

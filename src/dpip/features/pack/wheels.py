@@ -95,10 +95,11 @@ class WheelReader:
         with opened() as archive:
             assert archive.fp is not None
             size = archive.fp.seek(0, io.SEEK_END)
-            names = [member.orig_filename for member in archive.infolist()]
+            files = wheel_install.ZippedWheel(archive)
+            names = files.names
             paths = wheel_install.destinations(names, wheel_install.FLAT, windows=False)
             info = wheel_install.metadata_directory(names)
-            text = wheel_install.read_text(archive, f"{info}/entry_points.txt")
+            text = wheel_install.read_text(files, f"{info}/entry_points.txt")
             scripts = wheel_install.entry_points(text, windows=False)
         members = {place: name for name, place in paths.items()}
         self._read[file] = PackedWheel(

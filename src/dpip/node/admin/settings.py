@@ -46,6 +46,8 @@ class LiveSettings:
         one, or None.
         """
         wanted = self._load()
+        of_commands = {each: getattr(wanted, each) for each in settings.OF_COMMANDS}
+        self._current = self._current._replace(**of_commands)
         for names, apply in self._appliers.items():
             updated = self._current._replace(**{each: getattr(wanted, each) for each in names})
             if updated != self._current:

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import DpipError
 from dpip.home import Home, disk_errors
 from dpip.node.maintenance.default_limit import limit_in_force, note_size
-from dpip.store.archives.bytecode import BytecodeStore
 from dpip.store.archives.content_store import hot_size_of, splits_archives
+from dpip.store.archives.install_cache import InstallCache
 
 if TYPE_CHECKING:
     from dpip.settings import Settings
@@ -93,9 +93,9 @@ class StoreMaintenance:
         self._done_at = time.monotonic()
 
     def _size(self) -> int:
-        # Installs write bytecode without telling the node, so it is measured each time.
-        bytecode = BytecodeStore(self._settings.home).size()
-        return max(0, self._catalog.totals()["archive_bytes"] + self._correction) + bytecode
+        # Installs fill their cache without telling the node, so it is measured each time.
+        of_installs = sum(InstallCache(self._settings.home).size())
+        return max(0, self._catalog.totals()["archive_bytes"] + self._correction) + of_installs
 
     def _note_size(self) -> None:
         total, _ = self._disk()

@@ -20,9 +20,10 @@ from pathlib import Path
 
 from dpip.base.errors import DpipError
 from dpip.base.system.processes import lower_priority
+from dpip.ipfs import disk
 from dpip.store import disk_reserve
-from dpip.store.archives.bytecode import BytecodeStore
 from dpip.store.archives.content_store import Limit, delete_partial_downloads, maintain, opened
+from dpip.store.archives.install_cache import InstallCache
 from dpip.store.databases import Databases
 
 
@@ -34,7 +35,7 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
     delete_partial_downloads(home, time.time())
     try:
         with Databases(home) as databases, opened(home) as archives:
-            bytecode = BytecodeStore(home).trim(store_size)
+            bytecode, _ = InstallCache(home).trim(store_size, disk.store_size(archives))
             limit = Limit(databases, store_size and store_size - bytecode)
             limit.forget_lost(archives)
             done = maintain(

@@ -43,6 +43,7 @@ from dpip.simple import archive_metadata
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from pathlib import Path
 
     from dpip.base.http.transport import Transport
     from dpip.resolver.config import IndexConfig
@@ -60,7 +61,8 @@ _decode = msgspec.msgpack.Decoder(Dependencies).decode
 class MetadataReader:
     """Reads the dependencies of listed files. Thread-safe.
 
-    `builder` returns the reader of source archives, which is slow to import.
+    `builder` returns the reader of source archives, which is slow to import. `on_wheel` is called
+    with each wheel that is downloaded because of `whole_up_to`, and its path.
     """
 
     def __init__(
@@ -70,12 +72,15 @@ class MetadataReader:
         cache: ResolveCache,
         downloads: Downloads,
         builder: Callable[[], SdistReader],
+        *,
+        on_wheel: Callable[[CandidateFile, Path], object] = lambda _file, _path: None,
     ) -> None:
         self._config = config
         self._transport = transport
         self._cache = cache
         self._downloads = downloads
         self._builder = builder
+        self._on_wheel = on_wheel
         self._range_modes: dict[str, RangeMode] = {}
         self._balance: Counter[str] = Counter()
         """Metadata files received minus those missing, by host. Below zero it is not asked again.
@@ -150,7 +155,10 @@ class MetadataReader:
                 self._balance[host_of(file.url)] = DISTRUSTED
         # Without a hash, the download would not be found again.
         if file.sha256 and file.size and file.size <= self._config.whole_up_to:
-            return identified(wheel_metadata(self._downloads.path_of(file), file.filename), file)
+            path = self._downloads.path_of(file)
+            metadata = identified(wheel_metadata(path, file.filename), file)
+            self._on_wheel(file, path)
+            return metadata
         return identified(self._by_ranges(file), file)
 
     # -- the metadata file

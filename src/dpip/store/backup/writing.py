@@ -61,7 +61,7 @@ LEFT_OUT = (
     Home.partial_downloads,
     Home.partial_uploads,
     Home.reserve,
-    Home.bytecode,
+    Home.install_cache,
     Home.lock_summaries,
     Home.repositories,
     Home.staging,

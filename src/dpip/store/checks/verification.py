@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.ipfs.disk import INDEX, FileFinding
+from dpip.simple.names import project_from_filename
 from dpip.store.archives.content_store import open_blocks, open_uploads, opened
+from dpip.store.archives.install_cache import InstallCache
 from dpip.store.checks.home_check import check_home
 from dpip.store.checks.scan import Report, Scan, archives_of
 from dpip.store.databases import Databases
@@ -19,6 +21,8 @@ if TYPE_CHECKING:
 
 LOST_UPLOAD = "lost-upload"
 """Kind of the finding about an upload of which the home has no intact copy."""
+DAMAGED_UNPACKED_WHEEL = "damaged-unpacked-wheel"
+"""Kind of the finding about an unpacked wheel, which installs then no longer use."""
 
 
 def verify(
@@ -67,6 +71,19 @@ def verify(
                 scan.projects(names)
             else:
                 scan.everything(block_progress)
+    cache = InstallCache(settings.home)
+    for filename, damage in cache.verify(
+        lambda name: not names or project_from_filename(name) in names,
+        with_hashes=not quick,
+        repair=repair,
+    ):
+        report.unpacked += 1
+        progress(total, report.archives, filename)
+        if damage:
+            detail = f"{damage}; installs will unpack it again"
+            report.findings.append(
+                FileFinding(DAMAGED_UNPACKED_WHEEL, filename, detail, repaired=repair)
+            )
     return report
 
 

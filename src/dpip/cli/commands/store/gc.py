@@ -17,8 +17,8 @@ from dpip.home import Home, check_format
 from dpip.ipfs import disk
 from dpip.ipfs.disk import GRACE, PIN, collect, compact
 from dpip.store import disk_reserve
-from dpip.store.archives.bytecode import BytecodeStore
 from dpip.store.archives.content_store import Limit, delete_partial_downloads, hot_size_of, opened
+from dpip.store.archives.install_cache import CacheSize, InstallCache
 from dpip.store.catalog.tombstones import Reason
 from dpip.store.databases import Databases
 
@@ -76,13 +76,11 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
         Databases(config.home) as databases,
         opened(config.home) as archives,
     ):
-        size_limit, compiled = _size_limit(config), BytecodeStore(config.home)
-        cleared = compiled.trim(0, dry_run=True) if args.cache else 0
+        size_limit = _size_limit(config)
+        kept, cleared = _trim_install_cache(config, args, size_limit, disk.store_size(archives))
         if args.cache and not args.dry_run:
-            compiled.clear()
             shutil.rmtree(Home(config.home).repositories, ignore_errors=True)
-        bytecode = compiled.trim(size_limit, dry_run=args.dry_run)
-        limit = Limit(databases, size_limit and size_limit - bytecode)
+        limit = Limit(databases, size_limit and size_limit - kept.bytecode)
         private, catalog = databases.state.listed_upload_hashes(), databases.catalog
         released = _released(catalog, archives, private, deleted=args.deleted, grace=grace)
         if args.cache:
@@ -126,18 +124,31 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
             ).freed
             with Progress("compacting", unit="B") as copying:
                 answer["freed"] += compact(archives.store, progress=copying.show).freed
-        answer["size"] = disk.store_size(archives) + bytecode
+        answer["size"] = disk.store_size(archives) + sum(kept)
     if not args.dry_run:
         command_table: CommandTable = args.command_table
         for notify in command_table.after_store_change():
             notify(config, "garbage is collected on this node")
-    lines = _lines(done, over, answer["size"], bytecode=cleared, dry_run=args.dry_run)
+    lines = _lines(done, over, answer["size"], cleared=cleared, dry_run=args.dry_run)
     print_result(answer, *lines, as_json=args.json)
     return 0
 
 
+def _trim_install_cache(
+    config: settings.Settings, args: argparse.Namespace, size_limit: int, archives_size: int
+) -> tuple[CacheSize, CacheSize]:
+    """Delete bytecode and unpacked wheels; return the size of what stays, and of what goes."""
+    cache = InstallCache(config.home)
+    before, kept = cache.size(), CacheSize(0, 0)
+    if not args.cache:
+        kept = cache.trim(size_limit, archives_size, grace=args.grace, dry_run=args.dry_run)
+    elif not args.dry_run:
+        cache.clear()
+    return kept, CacheSize(before.bytecode - kept.bytecode, before.unpacked - kept.unpacked)
+
+
 def _lines(
-    done: CollectionResult, over: list[Archive], size: int, *, bytecode: int, dry_run: bool
+    done: CollectionResult, over: list[Archive], size: int, *, cleared: CacheSize, dry_run: bool
 ) -> list[str]:
     """Return what is removed, and as the last line the sum and the size of the store."""
     verb = "Would remove" if dry_run else "Removed"
@@ -149,8 +160,10 @@ def _lines(
         parts.append(f"{what} ({format_size(done.size)})")
     if over:
         parts.append(f"{counted(len(over), 'file')} over the limit")
-    if bytecode:
-        parts.append(f"{format_size(bytecode)} of bytecode")
+    if cleared.bytecode > 0:
+        parts.append(f"{format_size(cleared.bytecode)} of bytecode")
+    if cleared.unpacked > 0:
+        parts.append(f"{format_size(cleared.unpacked)} of unpacked wheels")
     result = f"{verb} {', and '.join(parts)}" if parts else "Nothing to remove"
     return [*lines, f"{result}; the store has {format_size(size)}"]
 

@@ -1,7 +1,7 @@
 """`dpip store verify`: check stored packages for damage, and repair them.
 
-Reads state.db, all uploads, and the cache: its catalog, blocks and archives. With `--index`, a
-published index is compared with upstream instead.
+Reads state.db, all uploads, and the cache: its catalog, blocks, archives and unpacked wheels. With
+`--index`, a published index is compared with upstream instead.
 
 The exit code is 1 if something is wrong and was not repaired, and 9 if nothing is, but something
 could not be checked.
@@ -84,7 +84,7 @@ def run(args: argparse.Namespace) -> int:
             )
     for problem in report.problems:
         sys.stderr.write(f"warning: {problem}\n")
-    if report.archives or report.blocks or report.projects or report.findings:
+    if report.archives or report.blocks or report.unpacked or report.projects or report.findings:
         lines += _lines(report)
     else:
         place = args.index or config.home
@@ -115,6 +115,7 @@ def _lines(report: Report) -> list[str]:
     parts = [
         (report.archives, "stored file", f" ({hashed})"),
         (report.blocks, "block", ""),
+        (report.unpacked, "unpacked wheel", ""),
         (report.projects, "project", f" with {counted(report.files, 'file')}"),
     ]
     checked = ", ".join(counted(count, noun) + more for count, noun, more in parts if count)

@@ -1,0 +1,393 @@
+"""Later installs take a wheel's files from the cache, and each wheel is begun when it arrives."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import shutil
+import subprocess
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from tests import programs
+from tests.features.install.sides import Sides, mounted
+from tests.features.install.test_commands import Installs
+from tests.features.install.test_like_pip import FILES, with_modes
+from tests.node.nodes import dpip, node
+from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.waiting import PATIENCE, until
+
+from dpip import settings
+from dpip.base.errors import UsageError
+from dpip.client.environments.target_environment import STAGING_FOLDER
+from dpip.features.install.bytecode import Compiler
+from dpip.features.install.workers import Workers
+from dpip.store.archives.install_cache import InstallCache
+
+pytestmark = pytest.mark.process
+
+LAMP = with_modes(wheel("lamp", "1.0", requires=["bulb"], files={**FILES, "lamp/empty/": b""}))
+BULB = wheel("bulb", "1.0", files={"bulb/wire.py": b"WATTS = 40\n"})
+
+
+@pytest.fixture
+def index() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as fixture:
+        fixture.switches.etag_is_hash = True
+        fixture.add("lamp", LAMP)
+        fixture.add("bulb", BULB)
+        yield fixture
+
+
+def environment(folder: Path, index: FixtureIndex, link_mode: str, name: str = "venv") -> Sides:
+    """Return an environment. Those in one folder have one home."""
+    sides = Sides(folder, "pip", name)
+    sides.use_cache()
+    sides.environ |= {"PIP_INDEX_URL": index.url, "DPIP_LINK_MODE": link_mode}
+    return sides
+
+
+def install(sides: Sides, *argv: str, **variables: str) -> int:
+    """Install into the emptied environment; return how many wheels came from unpacked files."""
+    sides.reset()
+    before = sides.reused
+    assert not sides.by_dpip("install", *argv, **variables).fallback_to_pip
+    return sides.reused - before
+
+
+def kept(sides: Sides) -> list[Path]:
+    """Return the copies of one file of bulb in the cache."""
+    return list(sides.cache.unpacked_folder.glob("*/files/bulb/wire.py"))
+
+
+def compiles_again(sides: Sides, module: str) -> bool:
+    """Return whether Python finds no valid bytecode for a module."""
+    argv = [str(sides.python), "-BIvc", f"import {module}"]
+    log = subprocess.run(argv, capture_output=True, text=True, check=True).stderr
+    return f"matches {sides.site}/{module.replace('.', '/')}.py" not in log
+
+
+def test_copies_are_kept_from_the_second_install_on_and_give_pips_result(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    with environment(tmp_path, index, "copy") as sides:
+        assert (install(sides, "lamp"), kept(sides)) == (0, [])
+        assert (install(sides, "lamp"), len(kept(sides))) == (0, 1)
+        assert not sides.compare("install", "lamp").fallback_to_pip
+        assert sides.reused == 2
+    install(sides, "bulb")
+    (sides.site / "bulb/wire.py").write_text("WATTS = 60\n")
+    assert kept(sides)[0].read_text() == "WATTS = 40\n"
+    assert sides.cache.unpacked_folder.stat().st_mode & 0o077 == 0
+
+
+@pytest.mark.parametrize(
+    ("argv", "variables"),
+    [
+        (["--no-cache-dir"], {}),
+        ([], {"PIP_NO_CACHE_DIR": "off"}),
+        ([], {"DPIP_STORE_SIZE": "1MB"}),
+    ],
+)
+def test_nothing_is_kept_without_a_cache_or_beyond_the_limit(
+    tmp_path: Path, index: FixtureIndex, argv: list[str], variables: dict[str, str]
+) -> None:
+    index.add("desk", wheel("desk", "1.0", files={"desk/wood.bin": bytes(2 * 10**6)}))
+    sides = environment(tmp_path, index, "hardlink")
+    assert install(sides, "--no-compile", "desk", *argv, **variables) == 0
+    assert not list(sides.cache.unpacked_folder.glob("*"))
+
+
+@pytest.mark.full
+def test_the_cache_of_another_user_is_not_used(tmp_path: Path, index: FixtureIndex) -> None:
+    if os.geteuid() != 0:
+        pytest.skip("only root can give a folder away")
+    sides = environment(tmp_path, index, "hardlink")
+    assert install(sides, "bulb") == 1
+    os.chown(sides.cache.unpacked_folder, 12345, -1)
+    assert install(sides, "bulb") == 0
+
+
+def test_hard_links_share_files_and_bytecode_and_outlive_the_cache(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    first, second = (environment(tmp_path, index, "hardlink", name) for name in ("a", "b"))
+    with first:
+        assert not first.compare("install", "lamp", ignored=".pyc").fallback_to_pip
+    listed = (first.site / "bulb-1.0.dist-info/RECORD").read_text()
+    assert (install(first, "lamp"), install(second, "lamp")) == (2, 2)
+    (compiled,) = (path.relative_to(first.site) for path in first.site.glob("bulb/*/wire.*.pyc"))
+    for name in ("bulb/wire.py", "lamp/run.sh", compiled):
+        assert (first.site / name).samefile(second.site / name)
+    assert str(compiled) in listed
+    assert str(compiled) in (second.site / "bulb-1.0.dist-info/RECORD").read_text()
+    assert str(second.python) in (second.prefix / "bin/shipped.py").read_text()
+    first.cache.clear()
+    assert not compiles_again(second, "bulb.wire")
+
+
+@pytest.mark.full
+def test_a_link_that_would_have_other_permissions_is_a_copy(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    before = os.umask(0o022)
+    try:
+        install(environment(tmp_path, index, "hardlink", "a"), "lamp")
+        os.umask(0o077)
+        with environment(tmp_path, index, "hardlink", "b") as sides:
+            assert not sides.compare("install", "lamp").fallback_to_pip
+    finally:
+        os.umask(before)
+    assert sides.reused == 2
+
+
+def test_dpip_does_not_write_through_a_link(tmp_path: Path, index: FixtureIndex) -> None:
+    """This wheel has files that an install replaces. pip then installs over the links."""
+    sides = environment(tmp_path, index, "hardlink")
+    suffix = f"cpython-{sides.site.parent.name.removeprefix('python').replace('.', '')}.pyc"
+    files = {f"desk/__pycache__/__init__.{suffix}": b"old", "desk-1.0.dist-info/INSTALLER": b"old"}
+    index.add("desk", wheel("desk", "1.0", files=files))
+    assert install(sides, "desk", "bulb") == 2
+    assert not sides.by_dpip("install", "--force-reinstall", "desk", "bulb").fallback_to_pip
+    variables = {"VIRTUAL_ENV": str(sides.prefix), "DPIP_HOME": str(tmp_path / "home")}
+    done = dpip("install", "--no-node", "-I", "-i", index.url, "bulb", **variables)
+    assert done.returncode == 0, done.stderr
+    checked = list(sides.cache.verify(lambda _: True, with_hashes=True, repair=False))
+    assert [damage for _, damage in checked] == [""] * 4
+
+
+def edit(path: Path) -> None:
+    path.write_bytes(path.read_bytes().replace(b"40", b"60"))
+
+
+@pytest.mark.parametrize("link_mode", ["hardlink", pytest.param("copy", marks=pytest.mark.full)])
+def test_an_edited_entry_is_not_installed_again(
+    tmp_path: Path, index: FixtureIndex, link_mode: str
+) -> None:
+    sides = environment(tmp_path, index, link_mode)
+    damages: list[Callable[[Path], object]] = [
+        edit,
+        Path.unlink,
+        lambda path: (path.parents[1] / "bulb-1.0.dist-info/METADATA").write_text("Name: x"),
+        lambda path: (path.parents[2] / "manifest").write_text("[]"),
+    ]
+    install(sides, "bulb")
+    install(sides, "bulb")
+    for damage in damages:
+        damage(kept(sides)[0])
+        install(sides, "bulb")
+        assert (sides.site / "bulb/wire.py").read_text() == "WATTS = 40\n"
+        assert (sides.site / "bulb-1.0.dist-info/METADATA").read_bytes() == BULB.metadata
+        assert kept(sides)[0].read_text() == "WATTS = 40\n"
+        assert not compiles_again(sides, "bulb.wire")
+
+
+def test_an_edit_during_an_install_does_not_reach_the_bytecode(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    sides, compile_ = environment(tmp_path, index, "hardlink"), Compiler.compile
+    install(sides, "--no-compile", "bulb")
+    to_edit = kept(sides)
+
+    def edit_first(*arguments: Any) -> None:
+        while to_edit:
+            edit(to_edit.pop())
+        compile_(*arguments)
+
+    with patch.object(Compiler, "compile", edit_first):
+        install(sides, "bulb")
+    argv = [str(sides.python), "-Ic", "import bulb.wire; print(bulb.wire.WATTS)"]
+    assert subprocess.check_output(argv) == b"40\n"
+
+
+@pytest.mark.full_except("unpack")
+@pytest.mark.parametrize("step", ["keep", "unpack", "compile_sources"])
+def test_a_gc_during_an_install_only_makes_it_unpack_again(
+    tmp_path: Path, index: FixtureIndex, step: str
+) -> None:
+    sides, submit = environment(tmp_path, index, "hardlink"), Workers.submit
+
+    def collect_first(workers: Workers, function: str, **arguments: Any) -> Any:
+        if function == step:
+            sides.cache.clear()
+        return submit(workers, function, **arguments)
+
+    if step == "unpack":
+        install(sides, "bulb")
+    with patch.object(Workers, "submit", collect_first):
+        install(sides, "bulb")
+    assert (sides.site / "bulb/wire.py").read_text() == "WATTS = 40\n"
+    assert not compiles_again(sides, "bulb.wire")
+
+
+@pytest.mark.full
+def test_a_full_cache_on_another_disk_means_a_copy_and_no_warning(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    sides = environment(tmp_path, index, "hardlink")
+    sides.cache.unpacked_folder.mkdir(parents=True)
+    # It has space for all, but not for the files of lamp.
+    with mounted(sides.cache.unpacked_folder, "-t", "tmpfs", "-o", "size=1g,nr_inodes=20", "tmpfs"):
+        for name in ("bulb", "bulb", "lamp", "lamp"):
+            install(sides, name)
+        sides.reset()
+        sides.reused = 0
+        assert "warn" not in sides.by_dpip("install", "lamp").output.lower()
+        assert sides.reused == 1
+        assert not list(sides.cache.unpacked_folder.glob(".*"))
+    assert (sides.site / "lamp/nested.py").read_bytes() == FILES["lamp/nested.py"]
+
+
+def test_clones_share_their_space_from_the_first_install_on(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    mkfs, bmap = (programs.require(name, f"/usr/sbin/{name}") for name in ("mkfs.xfs", "xfs_bmap"))
+
+    def blocks(path: Path) -> bytes:
+        return subprocess.check_output([bmap, path]).partition(b"\n")[2]
+
+    image, disk = tmp_path / "xfs.img", tmp_path / "disk"
+    with image.open("wb") as file:
+        file.truncate(2**29)
+    subprocess.run([mkfs, "-q", image], check=True)
+    disk.mkdir()
+    with mounted(disk, "-o", "loop", str(image)):
+        first, second = (environment(disk, index, "", name) for name in ("a", "b"))
+        with first:
+            assert not first.compare("install", "lamp").fallback_to_pip
+        assert (first.reused, install(first, "lamp"), install(second, "lamp")) == (2, 2, 2)
+        one, other = (each.site / "bulb/wire.py" for each in (first, second))
+        assert blocks(one) == blocks(other) == blocks(kept(first)[0])
+        edit(one)
+        assert other.read_text() == kept(first)[0].read_text() == "WATTS = 40\n"
+        edit(kept(first)[0])
+        install(second, "lamp")
+        assert other.read_text() == "WATTS = 40\n"
+        assert install(second, "lamp", DPIP_LINK_MODE="copy") == 2
+        assert blocks(other) != blocks(kept(first)[0])
+    image.unlink()
+
+
+def test_hashes_are_checked_as_if_the_wheel_were_fetched(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    sides = environment(tmp_path, index, "hardlink")
+    install(sides, "bulb")
+    (tmp_path / "r.txt").write_text(f"bulb==1.0 --hash=sha256:{LAMP.sha256}")
+    assert sides.compare("install", "-r", "r.txt").fallback_to_pip
+    # As a host without a node, whose ETag proves nothing.
+    index.switches.etag_is_hash, index.switches.wrong_bytes = False, True
+    assert "sha256 is" in sides.compare("install", "bulb").fallback_to_pip
+
+
+def lock_for(index: FixtureIndex, path: Path) -> str:
+    lines = ['lock-version = "1.0"', 'created-by = "hand"']
+    for name, (file,) in index.projects.items():
+        url, hashes = f"{index.origin}/packages/{file.filename}", f'sha256 = "{file.sha256}"'
+        lines += ["[[packages]]", f'name = "{name}"', 'version = "1.0"']
+        lines += [f'wheels = [{{url = "{url}", hashes = {{{hashes}}}}}]']
+    path.write_text("\n".join(lines))
+    return str(path)
+
+
+def test_the_node_treats_a_reused_wheel_as_a_download(
+    tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A lock file needs no page, so only the request for the file can meet a block."""
+    home, installs = Path(os.environ["DPIP_HOME"]), Installs(tmp_path, index)
+    del index.projects["lamp"]
+    lock = lock_for(index, tmp_path / "pylock.toml")
+    monkeypatch.delenv("PIP_NO_CACHE_DIR", raising=False)
+    with node(home, "--index-url", index.url):
+        # A node that others use has no objection to this variable.
+        monkeypatch.setenv("DPIP_LINK_MODE", "hardlink")
+        installs.without_pip("-r", lock)
+        # A download from the node would now bring the wrong bytes.
+        (stored,) = home.glob("archives/whole/**/bulb-*.whl")
+        stored.chmod(0o644)
+        stored.write_bytes(bytes(len(BULB.content)))
+        installs.without_pip("-r", lock)
+        savings = json.loads(dpip("status", "--json").stdout)["savings"]
+        assert savings["saved_bytes"] == len(BULB.content)
+        stored.unlink()
+        installs.without_pip("-r", lock)
+        assert index.count(f"/packages/{BULB.filename}") == 2, "the node has fetched it again"
+
+        assert dpip("block", "bulb==1.0", "--why", "steals").returncode == 0
+        shutil.rmtree(next(tmp_path.glob("venv/lib/*/site-packages/bulb-*.dist-info")))
+        done = dpip("install", "-r", lock, "-i", index.url, VIRTUAL_ENV=str(tmp_path / "venv"))
+        assert (done.returncode, "steals" in done.stderr) == (1, True)
+    assert InstallCache(home).unpacked(BULB.sha256, "copy")
+
+
+@contextlib.contextmanager
+def held_back(filename: str, then: Callable[[], object] = lambda: None) -> Iterator[None]:
+    """Let the index send a file only after another wheel has been compiled, and after `then`."""
+    compiled, in_time = threading.Event(), []
+    compile_, answer = Compiler.compile, IndexHandler.do_GET
+
+    def compile_and_tell(*arguments: Any) -> None:
+        compile_(*arguments)
+        compiled.set()
+
+    def answer_late(handler: IndexHandler) -> None:
+        if handler.path.endswith(filename):
+            in_time.append(compiled.wait(PATIENCE))
+            then()
+        answer(handler)
+
+    with (
+        patch.object(Compiler, "compile", compile_and_tell),
+        patch.object(IndexHandler, "do_GET", answer_late),
+    ):
+        yield
+    assert set(in_time) == {True}
+
+
+@pytest.mark.parametrize("source", ["metadata files", "no metadata files", "lock"])
+def test_a_wheel_is_compiled_while_another_one_is_still_to_come(
+    tmp_path: Path, index: FixtureIndex, source: str
+) -> None:
+    index.switches.metadata = source == "metadata files"
+    lock = lock_for(index, tmp_path / "pylock.toml")
+    wanted = ["-r", lock] if source == "lock" else ["lamp", "bulb"]
+    with environment(tmp_path, index, "copy") as sides, held_back(LAMP.filename):
+        assert not sides.compare("install", *wanted).fallback_to_pip
+
+
+def test_nothing_is_installed_if_the_last_wheel_is_wrong(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    sides = environment(tmp_path, index, "copy")
+    with held_back(LAMP.filename, then=lambda: setattr(index.switches, "wrong_bytes", True)):
+        assert "sha256 is" in sides.compare("install", "lamp").fallback_to_pip
+
+
+def test_a_wheel_that_is_begun_early_and_then_not_chosen_leaves_nothing(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    """lamp leads to the newest bulb, before desk arrives and excludes that."""
+    index.switches.metadata = False
+    desk, newer = wheel("desk", "1.0", requires=["bulb<2"]), wheel("bulb", "2.0")
+    index.add("desk", desk)
+    index.add("bulb", newer)
+
+    def wait_for_newer() -> None:
+        until(lambda: list(tmp_path.glob(f"venv/{STAGING_FOLDER}/*/lib/*/*/bulb-2.0.dist-info")))
+
+    with environment(tmp_path, index, "copy") as sides:
+        with held_back(desk.filename, then=wait_for_newer):
+            ours = sides.by_dpip("install", "lamp", "desk")
+        sides.reset()
+        assert ours.files == sides.by_pip("install", "lamp", "desk").files
+
+
+def test_uvs_fourth_mode_is_refused_with_a_hint() -> None:
+    with pytest.raises(UsageError, match="no symbolic links") as refusal:
+        settings.coerce("link_mode", "symlink")
+    assert "hardlink" in str(refusal.value.hint)
