@@ -5,6 +5,7 @@
                                  [--indexes near,distant]
     python -m benchmarks.install --indexes near --cases web-service --parts setup,uv,idle
     python -m benchmarks.install --short --indexes near --parts whole-python,pip-conf,upgrade
+    python -m benchmarks.install --indexes near --parts first-start [--cases science]
     python -m benchmarks.install --choices [--cases poetry,FILE]
 
 The near index is the one that pip is configured with. The distant one replays it, 50 ms away at
@@ -12,6 +13,8 @@ The near index is the one that pip is configured with. The distant one replays i
 node has just started with an empty home; a warm one has served the same command before. Tables go
 to standard output, single runs to standard error. The exit code is 1 if a command has failed, or
 has chosen other files through a node. Linux only.
+
+The part `first-start` has a table of its own, with warm caches: see `first_start.py`.
 
 `--choices` measures nothing. It compares the files that pip chooses with and without dpip, or its
 errors, for the applications and for all public projects in `projects.py`.
@@ -30,6 +33,7 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
+from benchmarks import first_start
 from benchmarks.projects import APPLICATIONS, PROJECTS
 from benchmarks.runs import (
     PIP_CONF,
@@ -65,7 +69,7 @@ PARTS = {
     "setup": Part("uv sync", "uv sync after setup", {"near": (1.8, 0.9)}, WITH_NGINX),
     "uv": Part("uv sync", "dpip run uv sync", {"near": (1.9, 1.25), "distant": (1.05, 0.3)}),
     "download": Part("pip download", "dpip download", {"near": (0.55, 0.35)}),
-    "install": Part("pip install", "dpip install", {"near": (0.55, 0.2)}),
+    "install": Part("pip install", "dpip install", {"near": (0.55, 0.2), "distant": (0.38, 0.2)}),
     "use-pip": Part("pip install", "dpip install --use-pip", {}),
     "uv-bytecode": Part("pip install", "uv pip install --compile-bytecode", {}, TWO_RUNS),
     "uv-plain": Part("pip install", "uv pip install", {}, TWO_RUNS),
@@ -89,6 +93,7 @@ IDLE_SYNC = Part("uv sync --only-dev", "dpip run uv sync --only-dev", {})
 """Nothing to install, in a project with a lock file of the usual size."""
 MEDIAN_BUDGETS = {"dpip download": (0.8, 0.5), "dpip install": (0.7, 0.3)}
 """For the median of all projects on the near index. Those in `PARTS` are for the web service."""
+FIRST_START = "first-start"
 SHORT = {"cases": "web-service", "rounds": 1}
 BIG5_BYTECODE = "joblib/test/__pycache__/test_func_inspect_special_encoding."
 IDLE_ROUNDS = 21
@@ -265,7 +270,9 @@ def main() -> int:
     parser.add_argument("--short", action="store_true", help="one project, one round")
     parser.add_argument("--choices", action="store_true", help="only compare what pip chooses")
     parser.add_argument("--cases", default=",".join(APPLICATIONS))
-    parser.add_argument("--parts", default=",".join([*PARTS, *SITUATIONS, "idle", "floor"]))
+    parser.add_argument(
+        "--parts", default=",".join([*PARTS, *SITUATIONS, "idle", "floor", FIRST_START])
+    )
     parser.add_argument("--indexes", default="near,distant")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--recording", type=Path, default=RECORDING)
@@ -280,7 +287,13 @@ def main() -> int:
     for index in args.indexes.split(","):
         opened = live(args.recording) if index == "near" else recorded(args.recording, "50", "100")
         with opened as bench:
-            is_same &= report(bench, index, args)
+            if args.parts != FIRST_START:
+                is_same &= report(bench, index, args)
+            if FIRST_START in args.parts.split(",") and index == "near":
+                named = args.cases.split(",")
+                is_all = named == list(APPLICATIONS)
+                programs = [name for name in first_start.PROGRAMS if is_all or name in named]
+                first_start.print_table(bench, programs, args.rounds)
     return 0 if is_same else 1
 
 

@@ -125,7 +125,7 @@ class Bench:
         """Run a tool in a new environment. Its cache is empty, unless it has an absolute path."""
         name = tool
         tool, _, situation = name.partition(" # ")
-        wanted = self._pins(requirements, days_ago=0) if situation == UPGRADE else requirements
+        wanted = self.pins(requirements, days_ago=0) if situation == UPGRADE else requirements
         argv = [*self._command(tool, wanted, node), "-q", "--cache-dir", cache]
         with tempfile.TemporaryDirectory(dir=self._folder) as empty:
             environ = self.environ | {"DPIP_HOME": node.home if node else empty}
@@ -178,7 +178,7 @@ class Bench:
             environ["PIP_CONFIG_FILE"] = str(config)
         elif situation == UPGRADE:
             # pip installs the old versions from a folder, so that a cold node stays cold.
-            old = self._downloaded(self._pins(requirements, days_ago=183))
+            old = self._downloaded(self.pins(requirements, days_ago=183))
             argv = [
                 str(python),
                 "-m",
@@ -190,7 +190,7 @@ class Bench:
             ]
             subprocess.run(argv, env=self.environ, check=True)
 
-    def _pins(self, requirements: Path, *, days_ago: int) -> Path:
+    def pins(self, requirements: Path, *, days_ago: int) -> Path:
         """Return a file that pins the versions which were the newest some days ago."""
         path = self._folder / f"{requirements.stem}-{days_ago}.txt"
         if not path.exists():
