@@ -16,6 +16,10 @@ def wheel_metadata(path: Path, filename: str) -> bytes:
     """Return the METADATA of a wheel on disk.
 
     Raises BadMetadata, also for a zip archive that different programs would read differently.
+
+    Args:
+        path: The archive, whatever it is called there.
+        filename: Its name on the index, which says whose metadata to look for.
     """
     try:
         return archive_metadata.read_wheel(path, filename)
