@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from dpip.ipfs.disk import LOST, check_archive
 from dpip.ipfs.errors import Unavailable
+from dpip.store.archives.install_cache import InstallCache
 from dpip.store.state import findings
 from dpip.store.state.findings import Finding
 
@@ -16,6 +17,8 @@ if TYPE_CHECKING:
     from dpip.store.databases import Databases
 
 DAMAGED_CATALOG = "damaged-catalog"
+DAMAGED_UNPACKED_WHEEL = "damaged-unpacked-wheel"
+"""Kind of the finding about an unpacked wheel, which installs then no longer use."""
 REPLACED_KEY = "replaced-key"
 """Not a finding of `dpip store verify`: the node has made a new key in place of a damaged one."""
 OF_COMPLETE_FILES = frozenset({LOST, "damaged-archive"})
@@ -76,6 +79,8 @@ def _is_still_damaged(databases: Databases, archives: Archives, finding: Finding
 def _fingerprint(databases: Databases, archives: Archives, finding: Finding) -> str:
     if finding.kind == DAMAGED_CATALOG:
         return str(databases.catalog.epoch)
+    if finding.kind == DAMAGED_UNPACKED_WHEEL:
+        return str(finding.name in InstallCache(databases.home.root).damaged())
     if not finding.sha256:
         return ""  # Only the next `dpip store verify` can tell.
     file = archives.files.find(finding.sha256)

@@ -7,7 +7,9 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, HomeNotWritable
 from dpip.ipfs.disk import INDEX, FileFinding
+from dpip.simple.names import project_from_filename
 from dpip.store.archives.content_store import open_blocks, open_uploads, opened
+from dpip.store.archives.install_cache import InstallCache
 from dpip.store.checks import damage
 from dpip.store.checks.home_check import check_home
 from dpip.store.checks.scan import Report, Scan, archives_of
@@ -70,6 +72,14 @@ def verify(
                 scan.projects(names)
             else:
                 scan.everything(block_progress)
+            _check_unpacked_wheels(
+                InstallCache(settings.home),
+                names,
+                report,
+                lambda name: progress(total, report.archives, name),
+                quick=quick,
+                repair=repair,
+            )
             # A quick check cannot see all damage, so it only adds to the record.
             checked = () if quick else scan.checked if names else None
             of_cache = (each for each in report.findings if each.kind != LOST_UPLOAD)
@@ -114,6 +124,28 @@ def _check_uploads(
         report.archives += 1
     report.problems += map(str, result.unchecked)
     return {each.sha256 for each in (*result.lost, *result.unchecked)}
+
+
+def _check_unpacked_wheels(
+    cache: InstallCache,
+    names: Sequence[str],
+    report: Report,
+    on_checked: Callable[[str], object],
+    *,
+    quick: bool,
+    repair: bool,
+) -> None:
+    def is_wanted(filename: str) -> bool:
+        return not names or project_from_filename(filename) in names
+
+    for filename, problem in cache.verify(is_wanted, with_hashes=not quick, repair=repair):
+        report.unpacked += 1
+        on_checked(filename)
+        if problem:
+            detail = f"{problem}; installs will unpack it again"
+            report.findings.append(
+                FileFinding(damage.DAMAGED_UNPACKED_WHEEL, filename, detail, repaired=repair)
+            )
 
 
 def _repair_block_index(home: Path) -> Iterator[FileFinding]:
