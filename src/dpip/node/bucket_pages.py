@@ -29,7 +29,8 @@ from dpip.simple.model import MEDIA_PREFIX, Project, is_valid_name, with_files
 from dpip.simple.page import PARTIAL_WARNING, PageResponse
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog import deletions
-from dpip.store.catalog.senders import BUCKET_SENDER, joint_sender
+from dpip.store.catalog.records import BUCKET_SENDER
+from dpip.store.catalog.senders import joint_sender
 from dpip.store.catalog.tombstones import QUARANTINED, Reason
 from dpip.store.page_entries import DELETED, PageEntries, PageEntry
 

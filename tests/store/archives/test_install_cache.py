@@ -11,7 +11,10 @@ from tests.simple.fixture_index import noise
 
 from dpip.home import Home, prepare
 from dpip.installer.unpacked_wheel import FolderWriter
+from dpip.store.archives.content_store import opened
 from dpip.store.archives.install_cache import InstallCache
+from dpip.store.checks.damage import forget_mended
+from dpip.store.databases import Databases
 
 
 def keep(cache: InstallCache, wheel: str, content: bytes = b"code") -> Path:
@@ -113,9 +116,17 @@ def test_verify_finds_an_edit_that_keeps_size_and_time(tmp_path: Path, is_repair
     done = dpip(*verify, *["--repair"] * is_repaired)
     assert "a-1.0-py3-none-any.whl: lamp.py has another hash" in done.stdout
     assert (done.returncode, file.exists()) == ((0, False) if is_repaired else (1, True))
+    assert known_damage(home) == ([] if is_repaired else ["a-1.0-py3-none-any.whl"])
     assert cache.unpacked("a", "copy") is None
     assert not cache.bytecode("a", "3.12")
     assert other.exists()
+    assert known_damage(home) == [], "an install has discarded it"
+
+
+def known_damage(home: Path) -> list[str]:
+    """Return the files that the list of known problems names, as a node would check it."""
+    with Databases(home) as databases, opened(home) as archives:
+        return [finding.name for finding in forget_mended(databases, archives)]
 
 
 def test_a_backup_has_none_of_it(tmp_path: Path) -> None:

@@ -53,8 +53,7 @@ from dpip.simple.repository import (
 )
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.file_records import OWN_INDEX, to_records
-from dpip.store.catalog.records import PageRecord
-from dpip.store.catalog.senders import is_from_bucket
+from dpip.store.catalog.records import PageRecord, is_from_bucket
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:

@@ -23,7 +23,8 @@ from dpip.node.access.policy import Access, Route
 from dpip.node.explainer import Explainer, Refusal
 from dpip.node.routing import AND_BELOW
 from dpip.node.service import Service
-from dpip.store.catalog.senders import BUCKET_SENDER, PEER_SENDER, TEAM_SENDER, forget_senders
+from dpip.store.catalog.records import BUCKET_SENDER
+from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, forget_senders
 
 if TYPE_CHECKING:
     from concurrent.futures import Future

@@ -19,8 +19,7 @@ from dpip.store.catalog.file_records import (
     with_known_facts,
 )
 from dpip.store.catalog.page_values import DecodedPage, offered, project_in
-from dpip.store.catalog.records import PageRecord
-from dpip.store.catalog.senders import is_from_bucket
+from dpip.store.catalog.records import PageRecord, is_from_bucket
 from dpip.store.catalog.tombstones import QUARANTINED, Reason
 
 if TYPE_CHECKING:

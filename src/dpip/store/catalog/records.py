@@ -7,6 +7,14 @@ from typing import NamedTuple
 from dpip.simple.page import Validators
 from dpip.simple.routing import DEFAULT_SOURCE
 
+BUCKET_SENDER = "bucket"
+"""The sender of a page with entries that other servers of the team have left in its bucket."""
+
+
+def is_from_bucket(sender: str) -> bool:
+    """Return whether a page was put together during an outage, and may lack most of its files."""
+    return BUCKET_SENDER in sender.split()
+
 
 class PageRecord(NamedTuple):
     """The last response of an index about a page. `confirmed_at` is seconds since the epoch.

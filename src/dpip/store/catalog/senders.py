@@ -23,13 +23,6 @@ log = logging.getLogger(__name__)
 TEAM_SENDER = "team:"
 PEER_SENDER = "peer:"
 """The key hash of a node follows these two."""
-BUCKET_SENDER = "bucket"
-"""For a page with entries that other servers of the team have left in its bucket."""
-
-
-def is_from_bucket(sender: str) -> bool:
-    """Return whether a page was put together during an outage, and may lack most of its files."""
-    return BUCKET_SENDER in sender.split()
 
 
 def joint_sender(*senders: str) -> str:

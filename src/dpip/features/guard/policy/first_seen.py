@@ -16,7 +16,7 @@ import msgspec
 
 from dpip.base.system.files import write_atomically
 from dpip.ipfs.archive import is_sha256
-from dpip.store.catalog.senders import is_from_bucket
+from dpip.store.catalog.records import is_from_bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -26,7 +26,8 @@ from dpip.features.peers.events.rids import PrivateRelease, PypiProject
 from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.codecs import decode_json_page
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, project_of, uploads_of
-from dpip.store.catalog.senders import PEER_SENDER, is_from_bucket
+from dpip.store.catalog.records import is_from_bucket
+from dpip.store.catalog.senders import PEER_SENDER
 
 if TYPE_CHECKING:
     from collections.abc import Callable
