@@ -155,3 +155,34 @@ def test_a_source_in_a_project_without_a_lock_file(world: World, tool: str, key:
     closed.run(THROUGH_DPIP[tool].removesuffix(" --locked"))
     assert closed.installed() == {"stool 1.0 by a repository"}
     assert stool_commit() in closed.files()[f"{tool}.lock"]
+
+
+@pytest.mark.full
+def test_a_blocked_package_stays_out_even_if_it_is_from_git(world: World) -> None:
+    connected = world.connected("connected")
+    connected.write({"requirements.txt": f"stool @ git+{STOOL_URL}"})
+    command = "dpip block stool --why steals; dpip snapshot create -o ../../a.car"
+    assert "steals" in connected.run(command, fails=True)
+
+
+@pytest.mark.full
+def test_a_name_that_is_both_a_branch_and_a_tag_is_refused(world: World) -> None:
+    world.forge.git("joiner/stool", "tag", "stable")
+    world.forge.commit("joiner/stool", {"NEWS": "later"})
+    world.forge.git("joiner/stool", "branch", "stable")
+    connected = world.connected("connected")
+    connected.write({"requirements.txt": f"stool @ git+{STOOL_URL}@stable"})
+    assert "both a branch and a tag" in connected.run("dpip snapshot create", fails=True)
+
+
+@pytest.mark.full
+def test_the_users_own_clone_keeps_its_branches(world: World) -> None:
+    connected = world.connected("connected")
+    connected.write({"requirements.txt": "desk"})
+    connected.run(f"dpip prefetch -- git clone -q {STOOL_URL} ../../clone")
+    connected.run("dpip snapshot create -o ../../a.car")
+    closed = world.closed("closed")
+    closed.run("dpip snapshot use ../../a.car")
+    before = closed.run("git -C ../../clone branch -r")
+    closed.run("cd ../../clone; dpip run -- git fetch --prune", fails=True)
+    assert closed.run("git -C ../../clone branch -r") == before

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import io
 import json
 import re
 import stat
+import zipfile
 
 import pytest
 from tests.air_gap import pytorch
 from tests.air_gap.projects import LOCK, SOURCES, Dependency, project
-from tests.air_gap.world import DESK, VASE, Machine, SourceArchive, World
+from tests.air_gap.world import DESK, VASE, Machine, SourceArchive, World, sources_of
 from tests.parity.indexes import Wheel
 from tests.parity.network import FORGE, Response
 from tests.parity.tools import program_of
@@ -155,6 +157,34 @@ def test_a_stored_file_that_is_blocked_stays_out(world: World, source: str) -> N
     for create in (CREATE, "dpip snapshot create -o ../../house"):
         assert "steals" in connected.run(create, fails=True)
         assert not (world.folder / "house").exists()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("tool", ["pip", "uv", "poetry"])
+def test_a_subdirectory_is_not_taken_for_the_whole_archive(world: World, tool: str) -> None:
+    files = sources_of(Wheel("bench", "1.0", "the top folder"))
+    files |= {f"lib/{x}": text for x, text in sources_of(Wheel("bench", "1.0", "lib")).items()}
+    with zipfile.ZipFile(content := io.BytesIO(), "w") as archive:
+        for path, text in files.items():
+            archive.writestr(f"bench-main/{path}", text)
+    world.network.hosts[FORGE] = lambda _request: Response(200, content.getvalue())
+    connected = world.connected("connected")
+    url = f"https://{FORGE}/joiner/bench/releases/download/v1/main.zip#subdirectory=lib"
+    connected.write(project(tool, Dependency("bench", f" @ {url}"), python="3.9"))
+    assert "in a subdirectory" in connected.run(f"{LOCK[tool]}; {CREATE}", fails=True)
+
+
+@pytest.mark.full
+def test_an_added_archive_without_a_name_is_known_by_its_package(world: World) -> None:
+    bench = SourceArchive("bench", "1.0", "a release")
+    world.network.hosts[FORGE] = lambda _request: Response(200, bench.content)
+    connected = world.connected("connected")
+    connected.write(project("pip", SOURCES["PyPI"]))
+    url = f"https://{FORGE}/joiner/bench/releases/download/v1/main.tar.gz"
+    connected.run(f"dpip prefetch -- uv pip install --target ../site 'bench @ {url}'; {CREATE}")
+    assert (world.folder / "house" / "bench-1.0.tar.gz").exists()
+    assert "steals" in connected.run(f"dpip block bench --why steals; {CREATE}", fails=True)
+    connected.run(f"{CREATE} --exclude bench")
 
 
 @pytest.mark.full

@@ -88,7 +88,7 @@ NAME = "k51qzi5uqu5djh7btpkc5yskccxx96ncpb76tndc0kx86j3yyndbish58a94ag"
 REFUSED = [
     "install lamp", "run -- python -V", "resolve lamp", "prefetch .", "pack lamp -m lamp -o x.pyz",
     "setup", "doctor", "node run", "node start", "node restart", "node backup x.tar",
-    "node recover", "node migrate", "team remove alice", "team resume",
+    "node recover", "node migrate", "team remove alice", "team resume", "team forget s1",
     "config set name laptop", "config unset page_max_age",
     "block lamp --why bad", "rules list", "rules allow lamp==1 --why fix", "rules explain lamp",
     "rules dismiss lamp", "team",

@@ -29,4 +29,19 @@ from dpip.tools import named_packages
     ],
 )
 def test_named_packages(command: str, expected: list[str]) -> None:
-    assert named_packages(shlex.split(command)) == expected
+    assert named_packages(shlex.split(command)) == (expected, False)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "uv pip install --index-url https://packages.example/simple lamp",
+        "pip install lamp -ihttps://packages.example/simple",
+        "pip install --no-index -f wheels lamp",
+        "uvx --index=https://packages.example/simple lamp",
+        "uv tool install --from git+https://git.example/lamp lamp",
+        "pipx install --new-option=value lamp",
+    ],
+)
+def test_a_name_with_a_source_of_its_own_is_not_repeated(command: str) -> None:
+    assert named_packages(shlex.split(command)) == ([], True)

@@ -22,9 +22,10 @@ def environment_managers_in(argv: Sequence[str]) -> set[str]:
 
     Such a program may be an argument, as in `uvx tox`, `python -m nox` or `sh -c "tox -r"`.
     """
-    # In `pip install tox`, it is not run.
+    # In `pip install tox` and `uv run --with tox pytest`, it is not run.
     words = takewhile(
-        lambda word: word not in {"install", "add", "download"}, " ".join(argv).split()
+        lambda word: word not in {"install", "add", "download", "wheel"},
+        re.sub(r"--with[ =]\S+", "", " ".join(argv)).split(),
     )
     names = (re.split(r"@|\.exe$", PurePath(word).name)[0].replace("_", "-") for word in words)
     return {"tox", "nox", "hatch", "pre-commit"}.intersection(names)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -9,7 +11,7 @@ import pytest
 from dpip.base.git import RepositoryUnusable
 from dpip.base.git_sources import GitSource, sources_in
 from dpip.client.git.records import RecordedRef, read_indirect, read_ref, write_indirect, write_ref
-from dpip.client.git.wrapper import GitCall, fetched_sources
+from dpip.client.git.wrapper import GitCall, GitWrapper, fetched_sources
 
 URL, COMMIT = "https://git.example/lamp", "a" * 40
 
@@ -72,6 +74,11 @@ def test_a_command_finds_the_revision_in_a_table(key: str) -> None:
         ([f"/a: fetch {URL} +{COMMIT}:refs/commit/{COMMIT}"], [COMMIT]),
         ([f"/a: fetch {URL} +refs/heads/*:refs/a/* +HEAD:a", "/a: rev-parse 1f2e^0"], ["1f2e"]),
         ([f"/a: remote add origin {URL}", "/a: -c a.b=2 fetch origin v1 --depth=1"], ["v1"]),
+        ([f"/a: remote add origin {URL}", "/a: fetch origin --tags", "/a: checkout v1"], ["v1"]),
+        ([f"/a: remote add origin {URL}", "/a: checkout v1"], []),
+        ([f"/: clone --shallow-since 2020 {URL} a", "/a: switch dev"], ["dev"]),
+        ([f"/: clone {URL} a", "/a: checkout -- setup.py", "/a: reset --hard v1"], ["v1"]),
+        ([f"/: clone {URL} a", "/a: checkout -b work origin/dev"], ["dev"]),
         (["/: clone --local /cache/lamp /a", "/: status", "/:", "/a: fetch origin main"], []),
     ],
 )
@@ -79,3 +86,17 @@ def test_the_calls_of_git_show_what_was_fetched(calls: list[str], revisions: lis
     pairs = (each.split(":", 1) for each in calls)
     sources = fetched_sources(GitCall(folder, arguments.split()) for folder, arguments in pairs)
     assert [source.revision for source in sources] == revisions
+
+
+@pytest.mark.skipif(os.name == "nt", reason="Windows has no wrapper")
+def test_the_wrapper_works_before_the_shim_of_a_version_manager(tmp_path: Path) -> None:
+    (shims := tmp_path / "shims").mkdir()
+    (shims / "git").write_text(
+        f"""#!/bin/sh\nPATH=$(echo "$PATH" | sed 's|{shims}:||')\nexec git "$@"\n"""
+    )
+    (shims / "git").chmod(0o700)
+    (folder := tmp_path / "my [files]").mkdir()
+    wrapper = GitWrapper(folder)
+    variables = wrapper.install({"PATH": f"{shims}:{os.environ['PATH']}"}, {})
+    subprocess.run(["git", "--version"], env=variables, check=True, timeout=20)
+    assert [call.arguments for call in wrapper.calls() or ()] == [["--version"]]

@@ -104,9 +104,19 @@ def find_commit(
         patterns = [name + end for name in source.ref_names for end in ("^{}", "")]
         lines = git(repository, "ls-remote", "--", _url_of(source), *patterns, environ=environ)
         listed = {name: value for value, name in re.findall(f"(?m)^({OBJECT_ID})\t(.+)", lines)}
-        for pattern in patterns:
-            if pattern in listed:
-                return pattern.removesuffix("^{}"), listed[pattern]
+        commits = {
+            name: commit
+            for name in source.ref_names
+            if (commit := listed.get(f"{name}^{{}}") or listed.get(name))
+        }
+        if len(set(commits.values())) > 1:
+            # Tools disagree on which one it means, and `tag = "…"` is not passed on to here.
+            raise NoSuchRevision(
+                f"{source.ref!r} is both a branch and a tag; write {' or '.join(commits)}, or lock"
+                " the project"
+            )
+        if commits:
+            return next(iter(commits.items()))
         if source.is_short_id:
             # No server looks an abbreviation up, so all branches have to be fetched for it.
             _fetch_refs(repository, source, _ALL_BRANCHES, max_bytes, environ)

@@ -20,16 +20,15 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.git import RepositoryUnusable, as_user, git, with_settings
-from dpip.base.git_sources import sources_in
+from dpip.base.git_sources import GitSource, sources_in
 from dpip.base.threads import in_parallel
 from dpip.client import control
 from dpip.client.git.from_node import NodeRepositories, StoredCommit
-from dpip.client.git.wrapper import GitWrapper, fetched_sources
+from dpip.client.git.wrapper import GitWrapper, fetched_sources, folders_that_fetch
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 
-    from dpip.base.git_sources import GitSource
     from dpip.client.node_link import NodeLink
     from dpip.client.proxy.report import ProxyReport
 
@@ -83,7 +82,11 @@ class Redirects:
         """
         self._add_all(sources)
         named = {source.location for source in self._sources}
-        self._add_all(self._indirect_sources(indirect))
+        hidden = self._indirect_sources(indirect)
+        # In the user's own clone of such a repository, `git fetch --prune` would take the stored
+        # commits for all that the host has, and delete the other branches.
+        own = _remotes_of(Path.cwd()) if hidden else set()
+        self._add_all([source for source in hidden if source.location not in own])
         if not (self._repositories or self._errors or self._report.is_recording):
             self._report_on(named)
             yield {}
@@ -99,6 +102,8 @@ class Redirects:
             yield variables
             calls = wrapper.calls()
         used = self._report.fetched_repositories = fetched_sources(calls or ())
+        for clone in sorted(folders_that_fetch(calls or ()))[:MAX_SOURCES]:
+            named |= _remotes_of(Path(clone)) if self._repositories.keys() - named else set()
         self._report_on(named | {x.location for x in (self._sources if calls is None else used)})
         # Such as another branch of a repository in a tox.ini.
         stored = {source.project for source in self._sources if self._sources[source]}
@@ -193,6 +198,17 @@ class Redirects:
                 report.archives.add(stored.archive.filename)
                 if not source.commit:
                     report.recorded_refs.add(source.describe(stored.commit))
+
+
+def _remotes_of(folder: Path) -> set[str]:
+    """Return the locations of the remotes of the clone that a folder is in, if it is in one."""
+    for top in (folder, *folder.parents):
+        if os.path.exists(top / ".git"):  # noqa: PTH110 - this raises nothing
+            with suppress(RepositoryUnusable):
+                lines = git(top / ".git", "config", "--get-regexp", r"^remote\..*\.url$")
+                return {GitSource(x.partition(" ")[2], "").location for x in lines.splitlines()}
+            break
+    return set()
 
 
 def configuration(targets: Mapping[str, Path]) -> str:

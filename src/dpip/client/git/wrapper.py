@@ -28,9 +28,16 @@ MAX_LOG = 2**26
 _START = "dpip-git-call"
 _WITH_VALUE = frozenset(
     {"-b", "--branch", "-c", "--config", "--depth", "--filter", "-j", "--jobs", "-o", "--origin"}
-    | {"--reference", "--template"}
+    | {"--reference", "--reference-if-able", "--template", "--separate-git-dir", "-B"}
+    | {"--shallow-since", "--shallow-exclude"}
 )
 """The options of `git clone`, `git fetch` and `git checkout` whose value is the next argument."""
+_LEAVE_PATH = """rest=":$PATH:"
+case "$rest" in *:"$own":*)
+  rest="${rest%%:"$own":*}:${rest#*:"$own":}" && rest="${rest#:}" && PATH="${rest%:}"
+esac
+"""
+"""The next `git` may be the shim of a version manager, which looks for git on the PATH again."""
 
 
 class GitCall(NamedTuple):
@@ -59,6 +66,7 @@ class GitWrapper:
         script.write_text(
             "#!/bin/sh\n"
             f"""printf '%s\\0' {_START} "$PWD" "$@" 2> /dev/null >> {log}\n"""
+            f"own={shlex.quote(str(self._programs))}\n{_LEAVE_PATH}"
             f'exec {shlex.join([program, *options])} "$@"\n',
             errors="surrogateescape",
         )
@@ -91,8 +99,12 @@ def fetched_sources(calls: Iterable[GitCall]) -> list[GitSource]:
     sources: list[GitSource] = []
     waiting: dict[str, GitSource] = {}
     """By folder, the repositories whose revision is not known yet."""
+    remotes: dict[str, GitSource] = {}
+    """By folder, those from which nothing has been fetched yet."""
     for call in calls:
         folder, command, values, branch = _parsed(call)
+        if command == "fetch" and values[:1] in ([], ["origin"]) and folder in remotes:
+            waiting[folder] = remotes.pop(folder)
         match command, values:
             case "clone", [url, *rest]:
                 name = rest[0] if rest else url.rstrip("/").removesuffix(".git").split("/")[-1]
@@ -101,10 +113,16 @@ def fetched_sources(calls: Iterable[GitCall]) -> list[GitSource]:
                 sources += filter(None, [waiting.get(target)])
                 waiting[target] = GitSource(url, branch)
             case "remote", ["add", "origin", url]:
-                waiting[folder] = GitSource(url, "")
-            case ("fetch", ["origin", revision]) | ("show-ref" | "checkout", [revision]):
+                remotes[folder] = GitSource(url, "")
+            case ("fetch", ["origin", revision]) | (
+                "show-ref" | "checkout" | "switch" | "reset",
+                [revision],
+            ):
                 if source := waiting.pop(folder, None):
-                    sources.append(source._replace(revision=_revision_in(revision)))
+                    name = _revision_in(revision).removeprefix("origin/")
+                    sources.append(source._replace(revision=name))
+            case "fetch", ["origin", *_]:
+                pass
             case "fetch", [url, *refspecs] if "*" not in "".join(refspecs):
                 sources += (GitSource(url, _revision_in(each)) for each in refspecs)
             case "fetch", [url, *_]:
@@ -116,11 +134,19 @@ def fetched_sources(calls: Iterable[GitCall]) -> list[GitSource]:
     return [source for source in dict.fromkeys(sources) if source.location]
 
 
+def folders_that_fetch(calls: Iterable[GitCall]) -> set[str]:
+    """Return the folders in which git may have asked a remote by its name, such as "origin"."""
+    parsed = map(_parsed, calls)
+    return {folder for folder, command, *_ in parsed if command in {"fetch", "pull", "remote"}}
+
+
 def _parsed(call: GitCall) -> tuple[str, str, list[str], str]:
     """Return the folder, the subcommand, its arguments without options, and its `--branch`."""
     folder, branch, values = call.folder, "", list[str]()
     rest = iter(call.arguments)
     for argument in rest:
+        if argument == "--" and values[:1] in (["checkout"], ["reset"]):
+            break  # Paths follow.
         if argument == "-C":
             folder = os.path.join(folder, next(rest, ""))  # noqa: PTH118
         elif argument.startswith("-"):

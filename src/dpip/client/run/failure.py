@@ -35,7 +35,8 @@ def failure_reason(began: float, *, says_offline: bool = True) -> str:
 
 def missing_offline(began: float, command: CommandLine) -> str:
     """Return what the command has lacked for want of a network, and how to get it; may be empty."""
-    named, program = "\n".join(named_packages(command.argv)), command_to_prefetch(command)
+    named = "\n".join(named_packages(command.argv).requirements)
+    program = command_to_prefetch(command)
     try:
         admin = control.admin(settings.load().home)
         # A command line may have secrets, and the query may end up in the node's log.
@@ -47,7 +48,8 @@ def missing_offline(began: float, command: CommandLine) -> str:
 
 def command_to_prefetch(command: CommandLine) -> str:
     """Return a command line for `dpip prefetch --`; "" if files or arguments show what it needs."""
-    is_opaque = not (command.tool.is_known or named_packages(command.argv))
+    named = named_packages(command.argv)
+    is_opaque = named.may_be_elsewhere or not (command.tool.is_known or named.requirements)
     if not (is_opaque or environment_managers_in(command.argv)):
         return ""
     return re.sub(r"://[^/\s]*@", "://", shlex.join(command.argv))[:MAX_COMMAND]

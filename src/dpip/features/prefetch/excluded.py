@@ -36,8 +36,16 @@ def task_without(task: InstallTask, names: Collection[str]) -> InstallTask:
 
 def package_of(file: CandidateFile) -> str:
     """Return the name by which the user knows an added file, and by which `--exclude` takes it."""
+    if release := declared_release(file):
+        return release[0]
     project = project_from_filename(file.filename) or file.filename
     return repository_name(project) if is_repository_archive(project, file.filename) else project
+
+
+def declared_release(file: CandidateFile) -> tuple[str, str] | None:
+    """Return name and version of an added archive by URL, which its `#egg=NAME==VERSION` has."""
+    name, _, version = file.url.partition("#egg=")[2].partition("==")
+    return (name, version) if name and not file.index else None
 
 
 def request_without(request: ResolveRequest, names: Collection[str]) -> ResolveRequest:

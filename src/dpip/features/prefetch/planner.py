@@ -23,6 +23,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import filterfalse, islice
 from typing import TYPE_CHECKING, Any, NamedTuple
+from urllib.parse import parse_qsl
 
 from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
@@ -31,7 +32,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.build_needs import BuildNeeds
-from dpip.features.prefetch.excluded import request_without
+from dpip.features.prefetch.excluded import declared_release, request_without
 from dpip.features.prefetch.node_client import FIRST_INDEX, in_one_line
 from dpip.features.prefetch.stored_packages import (
     OWN,
@@ -76,6 +77,9 @@ class PlannedPackage(NamedTuple):
     version: str
     """Empty if a lock file has only the URL of an archive."""
     files: frozenset[CandidateFile]
+    """Empty for one from git."""
+    subdirectory: str = ""
+    """The folder of the project in an archive by URL; empty for the root."""
 
 
 class RecordedCommit(NamedTuple):
@@ -121,7 +125,10 @@ class Planner:
         plan.doubts += filter(None, map(self._read_links, needs.link_pages))
         for package in (each for each in needs.locked if each.is_archive):
             plan.files.add(file := self._archive_at(package.url, package.hashes))
-            plan.packages.append(PlannedPackage(package.name, package.version, frozenset([file])))
+            inside = package.subdirectory or _subdirectory_in(package.url)
+            plan.packages.append(
+                PlannedPackage(package.name, package.version, frozenset([file]), inside)
+            )
         for package, page in self._pages([x for x in needs.locked if not x.is_archive], task):
             if why := self._add_locked(package, page, task, plan):
                 plan.problems.append(f"{package.name} {package.version}".strip() + f": {why}")
@@ -155,6 +162,12 @@ class Planner:
             sources.difference_update(self._stored.missing(sources))
             if not sources:
                 plan.doubts += self._unanswered(sorted(names), indexes)
+                plan.doubts += (
+                    f"{each.name} is in a subdirectory of its archive, whose build requirements"
+                    " dpip does not read; `dpip prefetch -- COMMAND` gets them"
+                    for each in plan.packages
+                    if each.subdirectory
+                )
                 return plan
             built |= sources
             waiting = [
@@ -174,6 +187,10 @@ class Planner:
         )
         files = set(added).difference(lost).union(*(self._wheels_like(x, task) for x in added))
         plan.files |= files
+        # The name of such an archive is like `main.zip`, so only this lets a block apply to it.
+        for file in by_filename(files):
+            if release := declared_release(file):
+                plan.packages.append(PlannedPackage(*release, frozenset([file])))
         return files
 
     def _wheels_like(self, file: CandidateFile, task: InstallTask) -> set[CandidateFile]:
@@ -539,7 +556,11 @@ def _package_of(pin: Pin, task: InstallTask) -> PlannedPackage:
     files = {pin.file}
     if task.all_versions:
         files |= platforms.wheels_for_all_versions(pin.files, platforms.with_version(task.target))
-    return PlannedPackage(pin.name, pin.version, frozenset(files))
+    return PlannedPackage(pin.name, pin.version, frozenset(files), _subdirectory_in(pin.url))
+
+
+def _subdirectory_in(url: str) -> str:
+    return dict(parse_qsl(url.partition("#")[2])).get("subdirectory", "")
 
 
 def _git_requirements(pins: Iterable[Pin], target: Target) -> Iterator[Requirement]:

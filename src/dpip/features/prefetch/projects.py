@@ -136,12 +136,12 @@ class Needs:
     """The packages that come from an archive on this machine, and so are not fetched."""
     repositories: list[Requirement] = field(default_factory=list)
     """Requirements on git repositories, which belong to the last of the `requests`."""
-    added: list[CandidateFile] = field(default_factory=list)
-    """Files that a command has fetched. It has fetched their dependencies too."""
     build_repositories: list[Requirement] = field(default_factory=list)
     """The same for the builds of local projects."""
     shown_repositories: list[GitSource] = field(default_factory=list, repr=False)
     """The git dependencies that a command finds in the files that it names."""
+    added: list[CandidateFile] = field(default_factory=list)
+    """Files that a command has fetched. It has fetched their dependencies too."""
     excluded: frozenset[str] = frozenset()
     """The names of packages that the user has left out."""
     folders: set[Path] = field(default_factory=set)

@@ -31,7 +31,7 @@ from dpip.features.prefetch.stored_repositories import StoredRepositories
 from dpip.features.team.status import ensure_current
 from dpip.home import Home, disk_errors
 from dpip.ipc.relay_protocol import plan_headers
-from dpip.resolver.search.facts import CandidateFile
+from dpip.resolver.search.facts import CandidateFile, DirectReference
 from dpip.resolver.stored import archive_at
 from dpip.simple.names import project_from_filename
 from dpip.store.archives.content_store import opened
@@ -50,6 +50,9 @@ if TYPE_CHECKING:
 MAX_REPOSITORIES = 200
 _CACHES = ("PIP_CACHE_DIR", "UV_CACHE_DIR", "PRE_COMMIT_HOME")
 """Not poetry's: it also has the virtual environments, which the user wants to keep."""
+_RECREATE = ("-r", "--recreate")
+_ONLY_PRINT = ("--version", "--help", "-h", "--list", "-l", "list")
+"""With these arguments, tox and the like create no environments."""
 _FOR_UV = {
     # The environments outlive the cache, so they must not have symbolic links into it.
     "UV_LINK_MODE": "copy",
@@ -73,6 +76,10 @@ def record(
     # Before the command: without a node, it would run for nothing.
     node = HomeNode(settings, ensure_current(settings))
     folder, report = Path.cwd(), ProxyReport(is_recording=True)
+    programs = environment_managers_in(command)
+    words = set(" ".join(command).split())
+    # `uvx tox` fetches tox itself, and so seems to have fetched something, even if tox does not.
+    reuses = "tox" in programs and (folder / ".tox").exists() and words.isdisjoint(_RECREATE)
     with _empty_caches(settings.home) as variables, _output_to_stderr(as_json):
         fallback = "nothing is kept"
         code = run_through_node(command, fallback, features, variables=variables, report=report)
@@ -82,9 +89,12 @@ def record(
     of_git, failed = _store_repositories(node, report.fetched_repositories, quiet=quiet)
     files, problems = files | of_git, problems + failed
     # After a failure, the program may have stopped before it had fetched everything.
-    is_complete = files and not (code or problems)
-    programs = environment_managers_in(command) if is_complete else set()
-    covered = [x for x in unread.unread_files([folder]) if x.kind.program in programs]
+    is_complete = files and not (code or problems or reuses) and words.isdisjoint(_ONLY_PRINT)
+    covered = [
+        each
+        for each in unread.unread_files([folder])
+        if is_complete and each.kind.program in programs
+    ]
     additions.add(settings.home, folder, files, covered)
 
     warnings = [f"not kept: {problem}" for problem in problems]
@@ -93,6 +103,8 @@ def record(
             "the command has fetched no package. If its environments exist already, remove them and"
             " run this again; tox has --recreate for that"
         )
+    elif reuses:
+        warnings.append("tox may have reused environments in .tox; run this again with --recreate")
     elif code:
         warnings.append(f"the command has failed with exit code {code}, so it may need more")
     sys.stderr.writelines(f"warning: {printable(line)}\n" for line in warnings)
@@ -153,7 +165,11 @@ def _stored_for(
     # The link is that of the index, or one that the node has made.
     same = [x for x in listed if location_of(x.url) == location_of(url) or f"/{x.key}/" in url]
     if not same and (direct := by_url.record(archive_at(url))):
-        return [_by_hash(direct.filename, direct.key)]
+        read = by_url.direct(url)
+        egg = ""
+        if isinstance(read, DirectReference):
+            egg = f"#egg={read.name}=={read.dependencies.version}"
+        return [_by_hash(direct.filename, direct.key, egg)]
     # If no page has this URL, the node has answered from a mirror in the place of the host.
     return [
         additions.added_file(
@@ -163,9 +179,9 @@ def _stored_for(
     ] or [_by_hash(filename, x.sha256 or "") for x in stored]
 
 
-def _by_hash(filename: str, sha256: str) -> CandidateFile:
+def _by_hash(filename: str, sha256: str, fragment: str = "") -> CandidateFile:
     # Not with its URL: that may have a secret, and other content by now.
-    return additions.added_file(filename, sha256, "", f"http://node.invalid/{filename}")
+    return additions.added_file(filename, sha256, "", f"http://node.invalid/{filename}{fragment}")
 
 
 def _plain(url: str) -> str:

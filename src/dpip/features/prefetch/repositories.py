@@ -25,7 +25,7 @@ from dpip.base.http.urls import index_root
 from dpip.client.command.command_files import read_text
 from dpip.features.prefetch.build_needs import BUILD_FILES, build_needs
 from dpip.features.prefetch.excluded import request_without
-from dpip.features.prefetch.planner import RecordedCommit
+from dpip.features.prefetch.planner import PlannedPackage, RecordedCommit
 from dpip.resolver import UserRequirement
 from dpip.resolver.inputs import (
     PROJECT_FILE,
@@ -68,6 +68,7 @@ def plan_with_repositories(
         if len(of_packages) + len(of_builds) == before or before > 2 * MAX_REQUIRED:
             plan.files |= reader.files
             plan.commits += reader.commits
+            plan.packages += reader.packages
             return plan
 
 
@@ -92,6 +93,7 @@ class _GitNeeds:
         """The dependencies that a command finds by itself (`client/git/named.py`)."""
         self.files: set[CandidateFile] = set()
         self.commits: list[RecordedCommit] = []
+        self.packages: list[PlannedPackage] = []
         self.build_repositories: list[Requirement] = []
         """The git requirements of the builds of these repositories."""
 
@@ -105,6 +107,7 @@ class _GitNeeds:
                 source = self._with_credentials(GitSource(locked.url, locked.commit))
                 self._shown.add(source.project)
                 self._add_project(package.name, source, locked.subdirectory)
+                self.packages.append(PlannedPackage(package.name, package.version, frozenset()))
         if of_builds:
             alone = needs.build_request((), self._task.target)
             wanted = (each for each in of_builds if self._task.target.matches(each.marker))
@@ -188,6 +191,7 @@ class _GitNeeds:
             return wanted.name, []
         if (project := self._add_project(label, source, subdirectory)) is None:
             return wanted.name, []
+        self.packages.append(PlannedPackage(wanted.name or project.name or label, "", frozenset()))
         try:
             name, by_extra = dependencies_of(project)
             urls = self._urls_in_sources(project)

@@ -21,7 +21,6 @@ from dpip.features.private.packages import PrivatePackages
 from dpip.features.private.public_names import NOT_CHECKED, check_route, is_served, listed_by
 from dpip.features.published.following.comparison import WORKERS, upstream_files
 from dpip.features.snapshots.importing import ORIGIN
-from dpip.simple.filenames import release_of
 from dpip.simple.repository import AccessDenied, UpstreamUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
 from dpip.store.stores import saved_index_url
@@ -113,13 +112,14 @@ def why_blocked(
     """Return the reason for each stored file that is blocked, and so must not enter a snapshot.
 
     The node applies its rules to pages and downloads, but a stored archive by URL needs neither.
-    `packages` tell the projects of such archives, whose names may be like `main.zip`.
+    `packages` tell the projects of such archives, whose names may be like `main.zip`, and of git
+    repositories.
     """
     policy, source_of = GuardPolicy(settings, databases.state), databases.routes().source_of
     guards = Guards(Guard(policy, databases.catalog, source_of, lambda: settings.index_url or ""))
     notices = [guards.of(x.index_url).about_file(x.sha256 or "", x.filename) for x in records]
     for package in packages:
-        if not any(file.index or release_of(file.filename) for file in package.files):
+        if not any(file.index for file in package.files):
             rules = replace(guards.main.rules(package.name), quarantine=None)
             notices.append(rules.block(package.version))
     return sorted({each.message for each in notices if each and each.kind is NoticeKind.BLOCKED})

@@ -310,7 +310,13 @@ def _seeds_to_add(
             if _is_private(project_of(each.project), each.sha256 or "", routes, private_files)
         }
     taken = {each.filename for each in needed}
-    seeds = [x for x in seeds if x.filename not in taken and project_of(x.project) not in private]
+    unwanted = set(private)
+    if args.format == "wheelhouse":
+        # Its line applies no build constraints, so a build would take the newer seed package.
+        constraints = (x for task in targets for x in task.needs.tool_settings.build_constraints)
+        needed_names = {project_of(each.project) for each in needed}
+        unwanted |= needed_names.intersection(each.requirement.name for each in constraints)
+    seeds = [x for x in seeds if x.filename not in taken and project_of(x.project) not in unwanted]
     present = {*args.exclude, *(project_of(each.project) for each in (*needed, *seeds))}
     if (absent := [name for name in SEEDS if name not in present]) and not args.quiet:
         sys.stderr.write(

@@ -121,6 +121,8 @@ class Wheelhouse:
         """Yield the commands for the closed machine, with comments as in a shell script."""
         if self.pythons:
             yield from ("# Python itself", self.python_command(folder))
+        if len(self.requirements) > 1:
+            yield "# Their versions may differ, so use a virtual environment for each of these:"
         for each in self.requirements:
             yield from (f"# {each.title}", each.pip_command(folder))
         if self.has_additions:
@@ -223,6 +225,13 @@ def _new_name(package: PlannedPackage, file: CandidateFile) -> str:
     """Return a name for an archive at a URL such as `…/main.zip`; "" if it can keep its own."""
     if file.kind == "wheel" or file.index:
         return ""
+    if package.subdirectory:
+        # `--find-links` has no way to say that, and pip would build the project at the top.
+        raise NotForWheelhouse(
+            f"a wheelhouse cannot hold {package.name}, which is in a subdirectory of its archive",
+            hint=f"leave it out with --exclude {package.name}, and bring its wheel from `pip wheel"
+            " --no-deps URL`; or use --format car, and dpip on the closed machine",
+        )
     version = _version_of(package)
     if release_of(file.filename) == (package.name, parse_version(version)):
         return ""

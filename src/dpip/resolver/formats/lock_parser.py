@@ -84,6 +84,8 @@ class LockedPackage(msgspec.Struct, frozen=True):
     """The URL or the path of that archive; empty for a package from an index or a repository."""
     repository: LockedRepository | None = None
     """Its repository and commit, if it comes from git."""
+    subdirectory: str = ""
+    """The folder of the project in its `archive`; empty for the root."""
 
     @property
     def hashes(self) -> tuple[str, ...]:
@@ -106,6 +108,7 @@ class FileEntry(msgspec.Struct):
     path: str = ""
     hash: str = ""
     hashes: dict[str, str] = {}
+    subdirectory: str = ""
 
     def locked(self) -> LockedFile:
         """Return the file with its SHA-256, which is the only hash that an index page has."""
@@ -130,6 +133,7 @@ class _UvSource(msgspec.Struct, frozen=True):
     git: str = ""
     url: str = ""
     path: str = ""
+    subdirectory: str = ""
 
     @property
     def folder(self) -> str | None:
@@ -208,6 +212,7 @@ class UvPackage(msgspec.Struct, rename="kebab"):
             url=source.git or source.url or source.path,
             archive=source.url or source.path,
             repository=source.repository(),
+            subdirectory=source.subdirectory,
         )
 
 
@@ -292,6 +297,7 @@ class PylockPackage(msgspec.Struct):
             url=(self.vcs or archive).url,
             archive=archive.url or archive.path,
             repository=repository,
+            subdirectory=archive.subdirectory,
         )
 
 
@@ -348,7 +354,9 @@ class PoetryPackage(msgspec.Struct):
             case "legacy":
                 return replace(package, index=source.url)
             case "url" | "file":
-                return replace(package, url=source.url, archive=source.url)
+                return replace(
+                    package, url=source.url, archive=source.url, subdirectory=source.subdirectory
+                )
             case "git":
                 git = LockedRepository(
                     source.url, source.resolved_reference, source.subdirectory, source.reference
@@ -401,6 +409,7 @@ class PdmPackage(msgspec.Struct):
             url=self.git or self.url,
             archive=self.url or (self.path if self.files else ""),
             repository=repository if self.git else None,
+            subdirectory="" if self.git else self.subdirectory,
         )
 
 
@@ -448,6 +457,7 @@ class PipenvPackage(msgspec.Struct):
             url=self.git or self.file,
             archive=self.file,
             repository=repository if self.git else None,
+            subdirectory="" if self.git else self.subdirectory,
         )
 
 

@@ -96,7 +96,7 @@ def _on_page(catalog: Catalog, record: FileRecord) -> FileOrigin | None:
         may_return = is_believed and detail != FORMER_SOURCE
         return FileOrigin(record, page.source, *facts, is_deleted=True) if may_return else None
     # This server may know of the file only from another one, and have no page yet.
-    source = None if reason else pinned_elsewhere.expected_source(catalog, record)
+    source = None if reason else pinned_elsewhere.expected_source(catalog.read, record)
     return FileOrigin(record, source, *facts) if source else None
 
 

@@ -14,9 +14,8 @@ from dpip.store.catalog.tombstones import Reason
 
 if TYPE_CHECKING:
     import sqlite3
-    from collections.abc import Container
+    from collections.abc import Callable, Container, Iterable
 
-    from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
 
@@ -26,10 +25,10 @@ def expect(connection: sqlite3.Connection, file: FileRecord, source: str) -> Non
     connection.execute("REPLACE INTO marks VALUES (?,?)", (key, file.filename))
 
 
-def expected_source(catalog: Catalog, file: FileRecord) -> str | None:
-    """Return the source with which `expect` has noted a file, if it has."""
+def expected_source(read: Callable[..., Iterable[tuple[str]]], file: FileRecord) -> str | None:
+    """Return the source with which `expect` has noted a file, if it has. `read` runs a query."""
     start = _prefix(file.index_url, file.project, "").removesuffix(" ")
-    rows = catalog.read("SELECT key FROM marks WHERE key BETWEEN ? AND ?", start, f"{start}~")
+    rows = read("SELECT key FROM marks WHERE key BETWEEN ? AND ?", start, f"{start}~")
     noted = (key.removeprefix(start).rpartition(" ") for (key,) in rows)
     return next((source for source, _, key in noted if key == file.key), None)
 

@@ -80,9 +80,10 @@ def names_for_folder(state: State, folder: Path, containing: str) -> set[str]:
     query = "SELECT install, path, filenames FROM prefetches WHERE instr(filenames, ?)"
     for key, path, filenames in state.read(query, containing):
         place = Path(json.loads(path))
-        project = place if key.startswith(ADDITION) else place.parent
+        is_addition = key.startswith(ADDITION)
+        project = place if is_addition else place.parent
         # The second is for a file such as requirements/tests.txt.
-        if folder.is_relative_to(project) or project.parent == folder:
+        if folder.is_relative_to(project) or (project.parent == folder and not is_addition):
             names.update(name for name in json.loads(filenames) if containing in name)
     return names
 
