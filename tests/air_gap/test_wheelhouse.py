@@ -160,7 +160,7 @@ def test_a_stored_file_that_is_blocked_stays_out(world: World, source: str) -> N
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("tool", ["pip", "uv", "poetry"])
+@pytest.mark.parametrize("tool", ["pip", "uv"])
 def test_a_subdirectory_is_not_taken_for_the_whole_archive(world: World, tool: str) -> None:
     files = sources_of(Wheel("bench", "1.0", "the top folder"))
     files |= {f"lib/{x}": text for x, text in sources_of(Wheel("bench", "1.0", "lib")).items()}

@@ -32,10 +32,9 @@ from dpip.base.timeouts import VARIABLE
 from dpip.cache.pages.writes import PageWrites
 from dpip.client import control
 from dpip.client.command.locked_hashes import LockedHashes
-from dpip.node.deleted_files import WHY_DELETED, YANK_REASON
 from dpip.store.catalog.deletions import put_never_listed
 from dpip.store.catalog.file_records import FileRecord
-from dpip.store.catalog.tombstones import CLAIMED
+from dpip.store.catalog.tombstones import CLAIMED, WHY_DELETED, YANK_REASON
 from dpip.store.state.prefetched import keep_prefetched
 
 pytestmark = pytest.mark.process

@@ -48,7 +48,7 @@ class Team(contextlib.ExitStack[bool | None]):
 
     def start_running(self, home: str, **variables: str) -> LocalNode:
         """Start a server that follows the team's pins, and says so, without being told to."""
-        server = self.start(home, **variables)
+        server = self.start(home, 0, **variables)
         server.schedule_tasks("watermark", "pins of the team")
         return server
 

@@ -70,6 +70,12 @@ def test_a_new_server_installs_what_the_bucket_has(
     assert team.json("new", "status")["alarms"] == []
 
 
+def test_a_new_server_does_not_wait_for_an_index_that_hangs(team: Team) -> None:
+    download_through(team.start("old"), LAMP)
+    team.index.switches.delay = 10
+    assert versions(team.start("new", **expiring(stored_page=0.2)), "lamp") == ["1.0"]
+
+
 def test_a_running_server_gains_the_files_of_the_others(team: Team) -> None:
     one, two = team.start("one"), team.start("two", **ALWAYS_ASKS)
     download_through(two, LAMP)
@@ -214,6 +220,41 @@ def test_a_pinned_file_that_upstream_has_deleted_installs_during_an_outage(team:
     new = team.start("new")
     assert versions(new, "lamp") == ["2.0"]
     assert download(new, BAD_LAMP) == (200, BAD_LAMP.content)
+
+
+@pytest.mark.parametrize("deleted", ["release", "project"])
+def test_a_pin_holds_for_members(team: Team, tmp_path: Path, deleted: str) -> None:
+    old = team.start("old")
+    download_through(old, BAD_LAMP)
+    old.stop()
+    team.run("old", "store", "pin", "lamp==2.0")
+    team.index.projects["lamp"].remove(BAD_LAMP)
+    if deleted == "project":
+        del team.index.projects["lamp"]
+    new = team.start_running("new", **ALWAYS_ASKS)
+    invitation = team.run("new", "invite", "alice", "--url", new.url, **WAITS)
+    variables: dict[str, Any] = {"DPIP_TEAM": invitation, **ALWAYS_ASKS}
+    with node(tmp_path / "alice", "--index-url", team.index.url, **variables) as alice:
+        assert pip_install(alice.simple, tmp_path / "target", "lamp==2.0") == ["lamp-2.0"]
+        team.run("new", "store", "unpin", "lamp==2.0", **WAITS)
+        assert BAD_LAMP.filename.encode() not in get(alice, "/simple/lamp/")[1]
+
+
+def test_an_earlier_dump_brings_no_pinned_malware_back(team: Team) -> None:
+    old = team.start("old", **ALWAYS_ASKS)
+    download_through(old, BAD_LAMP)
+    team.run("old", "store", "pin", "lamp==2.0")
+    earlier = dump(team.database_url, team.folder / "team.dump")
+    team.index.status["lamp"] = ("quarantined", "malware")
+    get(old, "/simple/lamp/")
+    old.stop()
+    del team.index.projects["lamp"], team.index.status["lamp"]
+    restore(team.database_url, earlier, "--clean")
+    new = team.start("new")
+    assert "recovered: the quarantine of lamp" in team.run("new", "team", "resume")
+    new.run_tasks("changes of other servers")
+    assert BAD_LAMP.filename.encode() not in get(new, "/simple/lamp/")[1]
+    assert download(new, BAD_LAMP)[0] != 200
 
 
 def test_gc_deletes_only_the_objects_of_removed_pins(team: Team) -> None:

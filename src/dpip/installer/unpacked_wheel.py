@@ -122,7 +122,7 @@ class UnpackedWheel:
 
     def __init__(self, folder: str, link_mode: str = "copy") -> None:
         self.folder = folder
-        self._link_mode = link_mode
+        self.link_mode = link_mode
         with _manifest(folder) as manifest:
             self.summary = _parse_summary(manifest.readline())
             files = json.loads(manifest.readline()).items()
@@ -140,9 +140,9 @@ class UnpackedWheel:
         """Return the first `limit` bytes of a file."""
         return b"".join(self._pieces(name, limit))
 
-    def verify(self, *, with_hashes: bool) -> None:
-        """Check the size and the time of each file, and if asked its hash."""
-        for name in (each for each in self.sizes if not each.endswith("/")):
+    def verify(self, *, with_hashes: bool, suffix: str = "") -> None:
+        """Check the size and the time of each file with a `suffix`, and if asked its hash."""
+        for name in (x for x in self.sizes if x.endswith(suffix) and not x.endswith("/")):
             if not with_hashes:
                 try:
                     self._check(name, os.stat(self._path(name)))
@@ -160,9 +160,9 @@ class UnpackedWheel:
 
         If it cannot be cloned or linked, it is copied. Raises OSError if that fails too.
         """
-        if self._link_mode != "copy":
+        if self.link_mode != "copy":
             with contextlib.suppress(OSError):
-                share = self._link if self._link_mode == "hardlink" else self._clone
+                share = self._link if self.link_mode == "hardlink" else self._clone
                 if share(name, destination, mode):
                     return
         try:

@@ -44,7 +44,7 @@ from dpip.store.catalog import deletions
 from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED, FileRecord
 from dpip.store.catalog.page_values import DecodedPage
 from dpip.store.catalog.quarantine_keys import quarantined_file
-from dpip.store.catalog.tombstones import CLAIMED, Reason
+from dpip.store.catalog.tombstones import CLAIMED, WHY_DELETED, YANK_REASON, Reason
 from dpip.store.state.prefetched import prefetched_names, stored_hashes
 
 if TYPE_CHECKING:
@@ -61,8 +61,6 @@ if TYPE_CHECKING:
     from dpip.store.catalog.deletions import DeletedFile
     from dpip.store.stores import Stores
 
-WHY_DELETED = "files are sometimes deleted because they are malware"
-YANK_REASON = f"deleted from its index, and kept by dpip; {WHY_DELETED}"
 MAX_PAGE_AGE = 600.0
 """Seconds after which a page no longer shows that a file is gone: the file may be newer."""
 MAX_NAMED = 5

@@ -103,6 +103,7 @@ class Pages:
             copies,
             stored.catalog,
             self.in_bucket.page_of if self.in_bucket else None,
+            patience=settings.timeouts.stored_page,
         )
         client = ConfiguredClient(
             index.upstream,

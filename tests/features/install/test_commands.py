@@ -23,7 +23,7 @@ from dpip.features.install import known_pips
 from dpip.features.install.decision import check_options
 from dpip.features.install.environment import PipFacts
 from dpip.features.install.options import FallbackToPip, parse_arguments, with_settings
-from dpip.node.deleted_files import WHY_DELETED
+from dpip.store.catalog.tombstones import WHY_DELETED
 
 OWN_PIP = Path(sysconfig.get_path("purelib"), "pip")
 

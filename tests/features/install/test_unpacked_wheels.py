@@ -205,6 +205,19 @@ def test_an_edit_during_an_install_does_not_reach_the_bytecode(
     assert subprocess.check_output(argv) == b"40\n"
 
 
+def test_an_edit_that_keeps_size_and_time_is_never_compiled(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    sides = environment(tmp_path, index, "hardlink")
+    install(sides, "--no-compile", "bulb")
+    before = (path := kept(sides)[0]).stat()
+    edit(path)
+    os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+    install(sides, "bulb")
+    argv = [str(sides.python), "-Ic", "import bulb.wire; print(bulb.wire.WATTS)"]
+    assert subprocess.check_output(argv) == b"40\n"
+
+
 @pytest.mark.full_except("unpack")
 @pytest.mark.parametrize("step", ["keep", "unpack", "compile_sources"])
 def test_a_gc_during_an_install_only_makes_it_unpack_again(

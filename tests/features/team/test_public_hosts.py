@@ -29,8 +29,8 @@ from dpip.client.setup.setup import uv_values
 from dpip.features.guard.rules import Action
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION
 from dpip.ipfs.disk import Pins
-from dpip.node.deleted_files import YANK_REASON
 from dpip.node.relay import public_indexes
+from dpip.store.catalog.tombstones import YANK_REASON
 
 CPU, CUDA = wheel("lamp", "1.0", size=1000), wheel("lamp", "1.0", size=1001)
 SECRET = wheel("acme", "1.0")

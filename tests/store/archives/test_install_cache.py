@@ -136,3 +136,14 @@ def test_a_backup_has_none_of_it(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stderr
     with tarfile.open(tmp_path / "backup.tar") as backup:
         assert not [name for name in backup.getnames() if "unpacked" in name]
+
+
+def test_linked_bytecode_goes_with_its_wheel(tmp_path: Path) -> None:
+    prepare(home := tmp_path / "home")
+    keep(cache := InstallCache(home), "a")
+    with cache.adding("a", "3.12") as folder:
+        writer = FolderWriter(folder, "a-1.0-py3-none-any.whl")
+        writer.add("lamp.pyc", io.BytesIO(b"c"))
+        writer.finish()
+    assert cache.trim(cache.size().unpacked - 1, 0).unpacked == 0
+    assert not list(cache.unpacked_folder.iterdir())

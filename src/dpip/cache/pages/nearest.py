@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Protocol
 
 from msgspec import structs
 
 from dpip.simple.client import Fetched, decoded, received
-from dpip.simple.repository import UpstreamUnavailable
+from dpip.simple.repository import NoResponse, UpstreamUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -34,7 +36,8 @@ class NearestPages:
     """The PageFetcher of upstream. `copies` are asked before its `index` is.
 
     `catalog` has the stored pages. `last_resort` returns a page while the index is down, if it has
-    a better one than the catalog: that is the bucket of a team with several servers.
+    a better one than the catalog: that is the bucket of a team with several servers. It is also
+    used if the index has been silent for `patience` seconds.
     """
 
     def __init__(
@@ -43,7 +46,9 @@ class NearestPages:
         copies: Sequence[PageCopies],
         catalog: Catalog,
         last_resort: Callable[[str], Awaitable[PageResponse | None]] | None = None,
+        patience: float | None = None,
     ) -> None:
+        self._patience = patience
         self._index = index
         self._catalog = catalog
         self._last_resort = last_resort
@@ -54,7 +59,10 @@ class NearestPages:
         if self._index.is_offline:
             raise UpstreamUnavailable("the node is offline", retry_after=0)
         await self._index.prepare()
-        fetched = await self.fetch_with(self._index.fetch, name, known, takes_copy=True)
+        # A stored page has its own time limit in the cache, whose request goes on afterwards.
+        is_new = self._last_resort is not None and self._catalog.revision(name) is None
+        ask = self._ask_unless_it_hangs if is_new else self._index.fetch
+        fetched = await self.fetch_with(ask, name, known, takes_copy=True)
         if fetched.project is None and fetched.response is not None and fetched.is_modified:
             # This is a copy. The rules of a mirror and followed indexes need a project.
             with_project = await decoded(fetched.response, name, self._index.root)
@@ -86,6 +94,21 @@ class NearestPages:
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the project list."""
         return self._index.projects()
+
+    async def _ask_unless_it_hangs(self, name: str, known: Validators | None) -> Fetched:
+        """Ask upstream. Raises NoResponse early if it is silent and the last resort has a page."""
+        health, began = self._index.health, time.monotonic()
+        asking = asyncio.create_task(self._index.fetch(name, known))
+        try:
+            await asyncio.wait([asking], timeout=self._patience)
+            is_silent = not (asking.done() or health.is_answering)
+            if is_silent and await self._last_copy(name) and not asking.done():
+                error = NoResponse(f"the index does not respond for {name!r}", retry_after=0)
+                health.note_failure(error, began)
+                raise error
+            return await asking
+        finally:
+            asking.cancel()
 
     async def _last_copy(self, name: str) -> Fetched | None:
         response = await self._last_resort(name) if self._last_resort else None

@@ -17,7 +17,7 @@ from dpip.base.errors import DpipError
 from dpip.cache.pages.freshness import is_older
 from dpip.store.catalog.file_records import BY_URL, to_records
 from dpip.store.catalog.quarantine_keys import quarantined_file, source_key
-from dpip.store.catalog.tombstones import FORMER_SOURCE, QUARANTINED
+from dpip.store.catalog.tombstones import FORMER_SOURCE, QUARANTINED, YANK_REASON
 from dpip.store.quarantine import FOLLOWED, MAX_TEXT, Quarantine
 
 if TYPE_CHECKING:
@@ -78,6 +78,8 @@ def update_quarantine(
             return before
         else:
             files = [file for file in sent.files if not file.url.startswith("ipfs://")]
+        # A team server puts the deleted files back that it has pinned.
+        files = [file for file in files if file.yanked != YANK_REASON]
         if not files:
             return before
         if before.is_active:

@@ -26,7 +26,7 @@ import shutil
 import struct
 from typing import TYPE_CHECKING
 
-from dpip.installer.unpacked_wheel import FilesChanged, FolderWriter
+from dpip.installer.unpacked_wheel import FolderWriter
 from dpip.installer.wheel_install import create
 from dpip.settings import find_home
 
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
     from dpip.features.install.environment import PythonFacts
     from dpip.features.install.workers import Workers
-    from dpip.installer.unpacked_wheel import Summary
+    from dpip.installer.unpacked_wheel import UnpackedWheel
 
     Sources = Mapping[str, os.stat_result]
 
@@ -102,6 +102,8 @@ class InstalledFiles:
         """Write the list."""
         partial = self._record.with_name(f"{self._record.name}.tmp")
         try:
+            # A wheel may have a file of this name, which would be a hard link.
+            partial.unlink(missing_ok=True)
             with partial.open("w", encoding="utf-8", newline="") as file:
                 if self._is_legacy:
                     file.writelines(f"{row[0]}\n" for row in sorted(self._rows))
@@ -126,13 +128,13 @@ class Compiler:
         self._cache = InstallCache(find_home(environ=environ))
 
     def compile(
-        self, files: InstalledFiles, wheel: str = "", linked: Summary | None = None
+        self, files: InstalledFiles, wheel: str = "", unpacked: UnpackedWheel | None = None
     ) -> None:
         """Write the bytecode of a distribution, and add it to its list of files. Raises OSError.
 
-        `wheel` is the SHA-256 of the wheel that it is from, if that is known. `linked` describes
-        the unpacked wheel to which its files are hard links, if they are. The bytecode is then
-        linked too, and FilesChanged may be raised.
+        `wheel` is the SHA-256 of the wheel that it is from, if that is known. `unpacked` is where
+        its files were taken from, if not from the archive; FilesChanged may then be raised. If they
+        are hard links, the bytecode is linked too.
         """
         sources = files.sources()
         if not sources:
@@ -140,9 +142,11 @@ class Compiler:
         # No module can contain a hash that covers it.
         key = wheel or _digest(files, _lasting(sources))
         try:
-            done = self._link(files, sources, key, linked) if linked else set()
+            done = set[str]()
+            if unpacked and unpacked.link_mode == "hardlink":
+                done = self._link(files, sources, key, unpacked)
             if rest := {name: sources[name] for name in sources if name not in done}:
-                compiled = self._compiled(files, sources, key, linked)
+                compiled = self._compiled(files, sources, key, unpacked)
                 for name in filter(compiled.get, rest):
                     code = self._finished(compiled[name], key, files.final_path(name), rest[name])
                     _write_whole(files.add_bytecode(name, self._facts.suffix), code)
@@ -150,7 +154,7 @@ class Compiler:
             files.save()
 
     def _compiled(
-        self, files: InstalledFiles, sources: Sources, key: str, linked: Summary | None
+        self, files: InstalledFiles, sources: Sources, key: str, unpacked: UnpackedWheel | None
     ) -> dict[str, bytes]:
         """Return the bytecode by source, with `key` as its path; empty for one with an error."""
         compiled = self._cache.bytecode(key, self._facts.identity)
@@ -161,9 +165,11 @@ class Compiler:
             tasks.append((names, self._workers.submit("compile_sources", paths=paths, name=key)))
         for names, task in tasks:
             compiled.update(zip(names, task.result(), strict=True))
-        if linked:
-            _check_unedited(map(files.path, missing), linked)
         if _lasting(missing):
+            if unpacked:
+                # Bytecode outlives the entry, so even an edit that keeps size and time must not get
+                # into it. Hashing takes little time beside compiling.
+                unpacked.verify(with_hashes=True, suffix=".py")
             lasting = {name: compiled[name] for name in _lasting(sources)}
             self._cache.put_bytecode(key, self._facts.identity, lasting)
         return compiled
@@ -177,14 +183,15 @@ class Compiler:
         return code[:4] + struct.pack("<III", 0, *stamp) + code[16:]
 
     def _link(
-        self, files: InstalledFiles, sources: Sources, wheel: str, linked: Summary
+        self, files: InstalledFiles, sources: Sources, wheel: str, unpacked: UnpackedWheel
     ) -> set[str]:
         """Link the bytecode of the sources that are links themselves; return their names."""
+        linked = unpacked.summary
         # A source that had to be copied has another time, for which that bytecode is not valid.
         names = [name for name in _lasting(sources) if sources[name].st_mtime == linked.modified]
         variant = repr((self._facts.identity, self._has_times, linked.modified))
         if names and self._cache.unpacked(wheel, "hardlink", variant) is None:
-            compiled = self._compiled(files, sources, wheel, linked)
+            compiled = self._compiled(files, sources, wheel, unpacked)
             with self._cache.adding(wheel, variant) as folder:
                 writer = FolderWriter(folder, linked.filename)
                 for name in names:
@@ -200,14 +207,6 @@ class Compiler:
             if stored.sizes[f"{name}c"]:  # else its source has an error
                 stored.extract(f"{name}c", files.add_bytecode(name, self._facts.suffix), 0)
         return done
-
-
-def _check_unedited(paths: Iterable[str], linked: Summary) -> None:
-    """Keep an edit in another environment from being stored as the bytecode of the wheel."""
-    for path in paths:
-        status = os.stat(path)
-        if status.st_nlink > 1 and status.st_mtime != linked.modified:
-            raise FilesChanged(f"{path} was edited while it was compiled")
 
 
 def _lasting(sources: Iterable[str]) -> list[str]:

@@ -17,7 +17,6 @@ would stop half-way.
 from __future__ import annotations
 
 import csv
-import errno
 import json
 import os
 import re
@@ -46,7 +45,7 @@ from dpip.features.install.fetching import PipFetcher, progress
 from dpip.features.install.options import FOR_TAGS, FallbackToPip
 from dpip.features.install.order import installation_order
 from dpip.features.install.placing import place_in_environment, place_in_target
-from dpip.features.install.preparing import NewWheel, Preparation
+from dpip.features.install.preparing import NO_SPACE, NewWheel, Preparation
 from dpip.features.install.requirements import WantedPackages
 from dpip.features.install.staging import FileTransaction, RepairFailed, staging
 from dpip.features.install.uninstalling import files_of
@@ -71,7 +70,6 @@ if TYPE_CHECKING:
 FIRST_PIP_TO_SPLIT_EXTRAS = (23, 3)
 """It applies the versions and hashes of `lamp[red]` to plain `lamp` too."""
 FIRST_PIP_WITHOUT_SETUP_PY_DEVELOP = (25, 3)
-_NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 _DOUBTS = (PipMayDiffer, wheel_install.BadWheel, ValueError, csv.Error, *wheel_install.ZIP_ERRORS)
 INFO, WARNING, ERROR = 0, -1, -2
 """The lowest verbosity at which pip prints a message. Each `-q` is one less."""
@@ -107,7 +105,7 @@ def run(examined: ExaminedCommand, kept: KeptBuilds) -> None:
     except RepairFailed:
         raise
     except OSError as error:
-        if error.errno in _NO_SPACE:
+        if error.errno in NO_SPACE:
             raise no_space from None
         raise FallbackToPip(str(error)) from None
     except CannotWrite as error:

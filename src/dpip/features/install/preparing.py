@@ -11,6 +11,7 @@ while they are used. If one was edited or has gone, the tree is dropped and made
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import threading
@@ -26,6 +27,7 @@ from dpip.features.install.reuse import WheelReuse
 from dpip.features.install.wheels import read_unpacked, read_wheel
 from dpip.features.install.workers import Workers
 from dpip.installer.unpacked_wheel import FilesChanged
+from dpip.resolver.errors import CannotWrite
 from dpip.simple.names import project_from_filename
 
 if TYPE_CHECKING:
@@ -39,6 +41,8 @@ if TYPE_CHECKING:
     from dpip.installer.unpacked_wheel import UnpackedWheel
     from dpip.resolver.installing import PipChoice
     from dpip.resolver.search.facts import CandidateFile
+
+NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 
 
 class NewWheel(NamedTuple):
@@ -92,6 +96,8 @@ class Preparation:
         self._installer = "pip" if (destination.root / "conda-meta").is_dir() else "dpip"
         self._packages: dict[tuple[str | None, str], PackageMetadata] = {}
         """By the SHA-256 and the name of their archive."""
+        self._kept: list[str] = []
+        """The hashes of the wheels that this install has unpacked into the cache."""
         self._lock = threading.Lock()
         self._early: dict[str, _EarlyTree] = {}
         self._wheels: dict[str, NewWheel] = {}
@@ -101,8 +107,12 @@ class Preparation:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         self._workers.close()
+        if isinstance(error, CannotWrite) or getattr(error, "errno", None) in NO_SPACE:
+            # No environment shares their space, and the user is told that nothing has changed.
+            for sha256 in self._kept:
+                self._reuse.cache.discard(sha256)
 
     def is_unpacked(self, file: CandidateFile) -> bool:
         """Return whether the cache has the files of a wheel."""
@@ -222,6 +232,7 @@ class Preparation:
         archive, cache = wheel.package.path, self._reuse.cache
         if not self._reuse.reserve(wheel.sha256, wheel.package.unpacked_size):
             return None
+        self._kept.append(wheel.sha256)
         with cache.adding(wheel.sha256) as folder:
             self._workers.submit("keep", wheel=str(archive), folder=folder).result()
         return cache.unpacked(wheel.sha256, self._reuse.link_mode)
@@ -246,9 +257,7 @@ class Preparation:
             if self._options.get("compile", "1"):
                 (record,) = (tree / layout[0]).glob("*.dist-info/RECORD")
                 files = InstalledFiles(record, tree, self._destination.root)
-                is_linked = link_mode == "hardlink"
-                linked = wheel.unpacked.summary if wheel.unpacked and is_linked else None
-                self._compiler.compile(files, wheel.sha256, linked)
+                self._compiler.compile(files, wheel.sha256, wheel.unpacked)
         except FilesChanged:
             shutil.rmtree(tree)  # The second attempt may need its space.
             raise

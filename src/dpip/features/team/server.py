@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -24,12 +25,14 @@ from dpip.features.team.protocol import (
     TokenRefused,
 )
 from dpip.node.http.limits import Limits, raise_file_limit
-from dpip.simple.model import MEDIA_PREFIX, is_valid_name
+from dpip.simple.codecs import encode_json_page
+from dpip.simple.model import MEDIA_PREFIX, is_valid_name, with_files
 from dpip.simple.names import normalize
-from dpip.simple.page import Freshness, PageRequest, PageResponse, Purpose
+from dpip.simple.page import PARTIAL_WARNING, Freshness, Page, PageRequest, PageResponse, Purpose
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import project_of
 from dpip.simple.upload import token_from_header
+from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -190,17 +193,23 @@ class TeamServer:
         return PageAnswer(PageResponse("", 200, headers, page.json))
 
     async def _public_page(self, query: AskPage) -> Answer:
-        """Return upstream's own bytes, so that locks are the same. The member applies the rules."""
+        """Return upstream's own bytes, so that locks are the same. The member applies the rules.
+
+        Only a page from which upstream has deleted a pinned file is written anew.
+        """
         name = query.name
         if query.index != self._core.index.upstream.root:
             return Nothing()
+        pages, wanted = self._core.pages, PageRequest(name, Freshness.CONFIRMED, Purpose.INSTALL)
         try:
             page = await asyncio.wait_for(
-                self._core.pages.upstream.get(PageRequest(name, Freshness.CONFIRMED)),
+                pages.upstream.get(PageRequest(name, Freshness.CONFIRMED)),
                 self._core.settings.timeouts.team_page,
             )
         except TimeoutError:
             return Nothing()
+        except ProjectNotFound as error:
+            return await self._with_pins(await pages.deleted.in_place_of(error, OWN_INDEX, wanted))
         stored = await asyncio.to_thread(lambda: page.content.response)
         if stored is None or stored.url != f"{query.index}{name}/":
             return Nothing()
@@ -208,6 +217,8 @@ class TeamServer:
             return Nothing()  # The member has a whole page, and an earlier dpip would replace it.
         if stored.has_credentials or not stored.accepts_json:
             return Nothing()
+        if (with_pins := await pages.deleted.apply(page, wanted)).is_filtered:
+            return await self._with_pins(with_pins, is_partial=stored.is_partial)
         headers = stored.headers | (_STALE if page.is_stale and not stored.is_partial else {})
         if query.etag is not None and query.etag == stored.headers.get("etag"):
             stored = PageResponse(stored.url, 304, headers)
@@ -215,6 +226,25 @@ class TeamServer:
         has_credentials = self._core.index.is_restricted()
         return PageAnswer(
             msgspec.structs.replace(stored, headers=headers, has_credentials=has_credentials)
+        )
+
+    async def _with_pins(self, page: Page, *, is_partial: bool = False) -> Answer:
+        """Return a page with the files that upstream has deleted, and that this server keeps."""
+
+        project = await page.decode()
+
+        def encode() -> bytes:
+            files = (file for file in project.files if not file.url.startswith("ipfs://"))
+            # Without upstream's serial and ETag, which do not change when a pin is made or removed.
+            return encode_json_page(replace(with_files(project, files), last_serial=None))
+
+        headers = {"content-type": f"{MEDIA_PREFIX}v1+json"}
+        if is_partial or page.is_stale:
+            headers |= {"warning": PARTIAL_WARNING} if is_partial else _STALE
+        index, body = self._core.index, await asyncio.to_thread(encode)
+        url = f"{index.upstream.root}{page.name}/"
+        return PageAnswer(
+            PageResponse(url, 200, headers, body, has_credentials=index.is_restricted())
         )
 
 

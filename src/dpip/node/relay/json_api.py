@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.cache.pages.clients import IndexFailure
-from dpip.node.deleted_files import YANK_REASON
 from dpip.node.relay.errors import NotForPackages, OtherSource
 from dpip.node.relay.responses import naming_routed, relayed
 from dpip.simple.client import TEMPORARY_STATUSES
@@ -25,6 +24,7 @@ from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server import NoVulnerabilityData, agent_of, naming_outage
 from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.catalog.tombstones import YANK_REASON
 
 if TYPE_CHECKING:
     from starlette.responses import Response

@@ -20,8 +20,10 @@ from __future__ import annotations
 import os
 import shutil
 import time
+from collections import Counter
 from contextlib import contextmanager, suppress
 from hashlib import sha256
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -34,7 +36,6 @@ from dpip.installer.unpacked_wheel import FilesChanged, UnpackedWheel, read_summ
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 BYTECODE_SHARE = 0.25
 """The part of the store's size limit that bytecode may take."""
@@ -219,9 +220,12 @@ class InstallCache:
         limit = store_limit or float("inf")
         bytecode, old_bytecode = _fitting(self._bytecode_entries(), limit * BYTECODE_SHARE)
         room = limit - archives_size - bytecode
-        unpacked, old_unpacked = _fitting(self._unpacked_entries(), room)
+        unpacked, old_unpacked = _fitting(self._wheels_with_variants(), room)
         if not dry_run:
-            for path in (*old_bytecode, *old_unpacked, *self._expired(grace)):
+            for path in (*old_bytecode, *old_unpacked):
+                self._delete(path)
+            # Only now, because it includes the variants of the wheels that have just gone.
+            for path in list(self._expired(grace)):
                 self._delete(path)
         return CacheSize(bytecode, unpacked)
 
@@ -245,6 +249,13 @@ class InstallCache:
                 with suppress(OSError):
                     yield _Entry(path.stat().st_mtime, size, path)
 
+    def _wheels_with_variants(self) -> Iterator[_Entry]:
+        """Yield each wheel with the size of its variants too, which are of no use without it."""
+        entries, sizes = list(self._unpacked_entries()), Counter[Path]()
+        for _, size, path in entries:
+            sizes[_wheel_of(path)] += size
+        return (x._replace(size=sizes[x.path]) for x in entries if x.path in sizes)
+
     def _expired(self, grace: float) -> Iterator[Path]:
         """Yield what is of no more use, and has no size by which it would be removed."""
         for path in self._list():
@@ -255,6 +266,7 @@ class InstallCache:
                         yield path
                 else:
                     read_summary(str(path))
+                    _wheel_of(path).stat()
             except (OSError, FilesChanged):
                 yield path
 
@@ -267,7 +279,7 @@ class InstallCache:
 
     def _delete_with_bytecode(self, path: Path) -> None:
         """Delete an entry whose edit no install could notice, so that one may have compiled it."""
-        wheel = path.name.partition("-")[0]
+        wheel = _wheel_of(path).name
         for compiled in self._folder.glob(f"{wheel}-*"):
             self._delete(compiled)
         self.discard(wheel)
@@ -286,6 +298,11 @@ class InstallCache:
 
 def _name(wheel: str, variant: str) -> str:
     return f"{wheel}-{sha256(variant.encode()).hexdigest()[:16]}" if variant else wheel
+
+
+def _wheel_of(entry: Path) -> Path:
+    """Return the entry with the files of a wheel, for that entry or for a variant of it."""
+    return entry.with_name(entry.name.partition("-")[0])
 
 
 def _note_use(path: Path) -> None:

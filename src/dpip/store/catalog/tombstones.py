@@ -22,6 +22,9 @@ if TYPE_CHECKING:
     from dpip.store.catalog.file_records import FileRecord
 
 
+WHY_DELETED = "files are sometimes deleted because they are malware"
+YANK_REASON = f"deleted from its index, and kept by dpip; {WHY_DELETED}"
+"""That of a deleted file which is put back on its page (`node/deleted_files.py`)."""
 QUARANTINED = "quarantined"
 """Project status (PEP 792) under which no file is offered."""
 SHA256_HEX = 64

@@ -138,8 +138,11 @@ def _check_unpacked_wheels(
     def is_wanted(filename: str) -> bool:
         return not names or project_from_filename(filename) in names
 
+    checked = set()
     for filename, problem in cache.verify(is_wanted, with_hashes=not quick, repair=repair):
-        report.unpacked += 1
+        # With hard links, the bytecode of a wheel is an entry of the same name.
+        checked.add(filename)
+        report.unpacked = len(checked)
         on_checked(filename)
         if problem:
             detail = f"{problem}; installs will unpack it again"

@@ -7,14 +7,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from dpip.base.units import moment
-from dpip.simple.routing import PRIVATE, project_of
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, project_of
+from dpip.store.quarantine import Quarantine
 from dpip.store.state import owner_log
 from dpip.store.state.lost_names import is_more_private, lost_routes
 from dpip.store.state.owner_log import LoggedStep, Step
 from dpip.store.state.route_rows import write_route
+from dpip.store.state.sql import upsert_into
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from dpip.store.state.lost_names import KnownNames
     from dpip.store.state.sql import SqlConnection
 
@@ -58,3 +64,22 @@ def take_back_names(
         # With this entry, an earlier receipt of another member does not bring the name back.
         detail = "made public before a restore; not repeated here"
         owner_log.add_entry(database, LoggedStep(at, Step.UNROUTE, pattern, author, detail))
+
+
+def take_back_quarantines(database: SqlConnection, returned: Iterable[Quarantine]) -> None:
+    """Put upstream's quarantines back that a state lacks, or a pin would bring malware back.
+
+    They may be forged, but they only withhold files, and upstream's next page ends an active one.
+    """
+    for quarantine in returned:
+        key = DEFAULT_SOURCE, quarantine.project
+        query = "SELECT body FROM quarantines WHERE source=? AND project=?"
+        row = database.execute(query, key).fetchone()
+        own = msgspec.json.decode(row[0], type=Quarantine) if row else None
+        if own is not None and (own.is_active or own.since >= quarantine.since):
+            continue
+        # With a forged serial, all later pages would look outdated, and none would end it.
+        taken = msgspec.structs.replace(quarantine, source=DEFAULT_SOURCE, serial=None)
+        body = msgspec.json.encode(taken.with_files(own.files if own else ())).decode()
+        database.execute(upsert_into("quarantines", ("source", "project"), "body"), (*key, body))
+        note(database, f"the quarantine of {quarantine.project}", is_taken_back=True)

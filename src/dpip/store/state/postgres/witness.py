@@ -29,6 +29,7 @@ from dpip.base.errors import UsageError
 from dpip.base.units import moment
 from dpip.ipfs.archive import RemoteStoreError
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, project_of
+from dpip.store.quarantine import Quarantine
 from dpip.store.state import lost_changes, owner_log
 from dpip.store.state.lost_names import lost_routes
 from dpip.store.state.owner_log import MAKING_PUBLIC, Step
@@ -45,6 +46,8 @@ if TYPE_CHECKING:
     from dpip.store.state.sql import SqlConnection
 
 log = logging.getLogger(__name__)
+MAX_QUARANTINES = 1000
+"""A mirror knows of many more, and each change writes a marker."""
 
 
 class Testimony(msgspec.Struct, frozen=True):
@@ -61,6 +64,8 @@ class Testimony(msgspec.Struct, frozen=True):
     """The followed indexes and snapshots, without their gateways, which may have passwords."""
     pins: dict[str, float] = {}
     """When each pin, by its CID and name, was last made or withdrawn."""
+    quarantines: list[Quarantine] = []
+    """The newest of upstream's. After it has deleted such a project, nobody can ask it again."""
 
 
 class Witness:
@@ -199,6 +204,9 @@ def testimony_of(database: SqlConnection, at: float) -> Testimony:
     revoked = rows("SELECT subject FROM owner_log WHERE step=?", Step.REVOKE)
     followed = rows("SELECT value FROM team_settings WHERE name='followed_indexes'")
     pins = rows("SELECT cid, name, at FROM team_pins")
+    bodies = rows("SELECT body FROM quarantines WHERE source=?", DEFAULT_SOURCE)
+    quarantines = (msgspec.json.decode(body, type=Quarantine) for (body,) in bodies)
+    in_force = sorted((x for x in quarantines if x.blocks_anything), key=lambda x: -x.since)
     return Testimony(
         issued_at=at,
         routes=routes | {page: TEAM for (page,) in pages if page == project_of(page)},
@@ -207,6 +215,11 @@ def testimony_of(database: SqlConnection, at: float) -> Testimony:
         revoked=[token_id for (token_id,) in revoked],
         followed=[x.partition("@")[0] for (value,) in followed for x in json.loads(value)],
         pins={f"{cid} ({name})": float(at) for cid, name, at in pins},
+        # An active one covers all files, so it needs no list of them.
+        quarantines=[
+            msgspec.structs.replace(each, files=()) if each.is_active else each
+            for each in in_force[:MAX_QUARANTINES]
+        ],
     )
 
 
@@ -263,6 +276,7 @@ def _record_loss(
         )
         lost_changes.note(database, "the last changes before the restore, such as new uploads")
     lost_changes.take_back_names(database, testimony, own, who)
+    lost_changes.take_back_quarantines(database, testimony.quarantines)
     # These are only listed. Unlike a receipt, a marker is not signed, and a block may have been
     # lifted: whoever can write to the bucket must not be able to make rules.
     for topic, at in testimony.rules.items():
