@@ -185,3 +185,17 @@ def test_what_uv_has_taken_from_its_cache_gets_a_warning_and_true_advice(world: 
     world.network.is_down = True
     assert warning not in laptop.run("dpip run -- sh install.sh")
     assert "lamp 2.0 by PyPI" in laptop.installed()
+
+
+@pytest.mark.full
+def test_the_advice_for_a_project_without_a_lock_file_says_to_lock_it(world: World) -> None:
+    requires = """['desk', 'saw; sys_platform == "win32"']"""
+    files = {"pyproject.toml": f"[project]\nname = 'p'\nversion = '1'\ndependencies = {requires}"}
+    (connected := world.connected("connected")).write(files)
+    assert "there is no lock file" in connected.run("dpip snapshot create -o ../../a.car")
+    (closed := world.closed("closed")).write(files)
+    said = closed.run("dpip snapshot use ../../a.car; dpip run -- uv sync", fails=True)
+    assert "after `uv lock`" in said
+    connected.run(f"uv lock; {advised(said)}")
+    closed.write(connected.files())
+    closed.run("dpip snapshot use ../../a.car; dpip run -- uv sync")

@@ -11,6 +11,7 @@ from dpip.base.errors import DpipError, NotRunning
 from dpip.client import control
 from dpip.ipc.admin import Admin
 from dpip.tools import environment_managers_in, named_packages
+from dpip.tools.files import nearest
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -43,7 +44,23 @@ def missing_offline(began: float, command: CommandLine) -> str:
         line = admin.get("missing", since=began, named=named, program=program and "COMMAND")
     except DpipError:
         return ""
+    if "`dpip " in line and not (named or program) and _has_to_lock(command):
+        # Otherwise the advice would bring the same files again.
+        tool = command.tool
+        line += (
+            f", after `{tool.name} lock`: without {tool.lock_name}, {tool.name} needs the packages"
+            " of all platforms and Pythons. Keep that file with the project"
+        )
     return _UNPRINTABLE.sub(" ", line.replace("-- COMMAND`", f"-- {program}`"))
+
+
+def _has_to_lock(command: CommandLine) -> bool:
+    """Return whether a command works on a project that has no lock file yet."""
+    tool = command.tool
+    if not (tool.lock_name and tool.project_file and tool.uses_project(command)):
+        return False
+    has_project = nearest(tool.project_file, command.project) is not None
+    return has_project and nearest(tool.lock_name, command.project) is None
 
 
 def command_to_prefetch(command: CommandLine) -> str:

@@ -616,8 +616,9 @@ def _chosen_files(
 def _differs_elsewhere(request: ResolveRequest, pins: Sequence[Pin], needs: Needs) -> Iterator[str]:
     """Yield why a tool that locks for all environments needs more than the pins for this one."""
     reason = (
-        "there is no lock file, so the tool will first make one for all platforms and Pythons. For"
-        " that it needs {}, which was not fetched: lock the project, and prefetch again"
+        "there is no lock file. pip needs none, but uv, poetry or pdm would first make one for all"
+        " platforms and Pythons, and lack what only those need, such as {}: lock the project, and"
+        " run this again"
     )
     wanted = [(each.requirement, "") for each in request.requirements]
     for pin in pins:

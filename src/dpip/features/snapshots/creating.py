@@ -256,6 +256,9 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
     if args.exclude:
         tasks = [task_without(task, args.exclude) for task in tasks]
         sys.stderr.write(f"warning: left out of the snapshot: {', '.join(args.exclude)}\n")
+    if args.format == "wheelhouse":
+        # Its requirements files are for pip, which makes no lock file for other platforms.
+        tasks = [replace(task, needs=replace(task.needs, universal=None)) for task in tasks]
     uv_version = ""
     if args.with_python:
         pythons = find_pythons(targets, args.python)
@@ -283,6 +286,8 @@ def _mention_additions(added: Sequence[FolderAdditions], args: argparse.Namespac
         sys.stderr.write(f"note: it has the {additions.describe(each, args.exclude)}\n")
     if added:
         sys.stderr.write(
+            "note: these are only what your commands have fetched, and not what other environments"
+            " of tox and the like need\n"
             "hint: --exclude NAME leaves one out; `dpip prefetch --forget` drops all\n"
         )
 
@@ -407,11 +412,13 @@ def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> Prefet
     """Let the node download what is missing. Raises IncompleteSnapshot."""
     fetched = prefetch(tasks, config, quiet=quiet)
     if problems := _listed(tasks, [plan.problems for plan in fetched.plans]):
+        hint = "--exclude NAME makes the snapshot without that package"
+        if len({task.project.folder for task in tasks}) > 1:
+            # A search of subfolders also finds examples, and the fixtures of tests.
+            hint += "; to leave a project out, name the files of the others as arguments"
         raise IncompleteSnapshot(
             f"the snapshot would be incomplete:{problems}",
-            hint="see `dpip doctor`"
-            if fetched.not_stored
-            else "--exclude NAME makes the snapshot without that package",
+            hint="see `dpip doctor`" if fetched.not_stored else hint,
         )
     if doubts := _listed(tasks, [plan.doubts for plan in fetched.plans]):
         sys.stderr.write(f"warning: an install may need more than the snapshot has:{doubts}\n")
