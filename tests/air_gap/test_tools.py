@@ -60,6 +60,7 @@ def files_in(machine: Machine, options: str = "") -> set[str]:
     return {name.partition("-py3")[0] for name in json.loads(made)["files"]}
 
 
+@pytest.mark.full
 def test_pipx_runs_after_its_advice_was_followed(world: World) -> None:
     world.pypi.wheels += [real_pip(), tool("1.0"), tool("2.0")]
     connected, closed = world.connected("connected"), world.closed("closed")

@@ -70,12 +70,14 @@ def test_a_new_server_installs_what_the_bucket_has(
     assert team.json("new", "status")["alarms"] == []
 
 
+@pytest.mark.full
 def test_a_new_server_does_not_wait_for_an_index_that_hangs(team: Team) -> None:
     download_through(team.start("old"), LAMP)
     team.index.switches.delay = 10
     assert versions(team.start("new", **expiring(stored_page=0.2)), "lamp") == ["1.0"]
 
 
+@pytest.mark.full
 def test_a_running_server_gains_the_files_of_the_others(team: Team) -> None:
     one, two = team.start("one"), team.start("two", **ALWAYS_ASKS)
     download_through(two, LAMP)
@@ -118,6 +120,7 @@ def test_blocks_and_private_names_apply_to_the_bucket(team: Team) -> None:
     assert len(objects(team, "pages/acme")) == 1, "the upload has no entry"
 
 
+@pytest.mark.full_except("release")
 @pytest.mark.parametrize("what", ["release", "project", "quarantine"])
 def test_what_any_server_has_seen_removed_stays_away(team: Team, what: str) -> None:
     old = team.start("old", **ALWAYS_ASKS)
@@ -139,6 +142,7 @@ def test_what_any_server_has_seen_removed_stays_away(team: Team, what: str) -> N
     assert BAD_LAMP.filename.encode() not in get(old, "/simple/lamp/")[1]
 
 
+@pytest.mark.full
 def test_a_forged_entry_and_a_removed_archive_are_not_offered(team: Team) -> None:
     download_through(team.start("old"), LAMP, BAD_LAMP)
     bucket = connect(team.archive_url)
@@ -152,6 +156,7 @@ def test_a_forged_entry_and_a_removed_archive_are_not_offered(team: Team) -> Non
     assert get(new, "/simple/desk/")[0] == 503
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_pinned", [False, True], ids=["cached", "pinned"])
 def test_packages_that_needed_credentials_stay_for_readers(team: Team, is_pinned: bool) -> None:
     old = team.start("old")
@@ -163,6 +168,7 @@ def test_packages_that_needed_credentials_stay_for_readers(team: Team, is_pinned
     assert download(team.start("new", DPIP_PRIVATE_READERS="192.0.2.1/32"), LAMP)[0] == 401
 
 
+@pytest.mark.full
 def test_an_outage_does_not_start_the_cooldown_of_old_releases(team: Team) -> None:
     team.index.switches.upload_times = False
     team.run("old", "config", "set", "cooldown", "7d")
@@ -209,6 +215,7 @@ def test_a_pin_holds_on_every_server(team: Team, deleted: str) -> None:
     team.run("new", "store", "verify")
 
 
+@pytest.mark.full
 def test_a_pinned_file_that_upstream_has_deleted_installs_during_an_outage(team: Team) -> None:
     old = team.start("old", **ALWAYS_ASKS)
     download_through(old, BAD_LAMP)
@@ -222,6 +229,7 @@ def test_a_pinned_file_that_upstream_has_deleted_installs_during_an_outage(team:
     assert download(new, BAD_LAMP) == (200, BAD_LAMP.content)
 
 
+@pytest.mark.full_except("release")
 @pytest.mark.parametrize("deleted", ["release", "project"])
 def test_a_pin_holds_for_members(team: Team, tmp_path: Path, deleted: str) -> None:
     old = team.start("old")
@@ -257,6 +265,7 @@ def test_an_earlier_dump_brings_no_pinned_malware_back(team: Team) -> None:
     assert download(new, BAD_LAMP)[0] != 200
 
 
+@pytest.mark.full
 def test_gc_deletes_only_the_objects_of_removed_pins(team: Team) -> None:
     old = team.start("old")
     download_through(old, LAMP, BAD_LAMP)
@@ -270,6 +279,7 @@ def test_gc_deletes_only_the_objects_of_removed_pins(team: Team) -> None:
     assert objects(team, "uploads/pins") == [f"uploads/pins/{LAMP.sha256}/archive"]
 
 
+@pytest.mark.full
 def test_pinning_again_repairs_the_bucket(team: Team) -> None:
     old = team.start("old")
     download_through(old, LAMP)
@@ -343,6 +353,7 @@ def test_a_snapshot_is_imported_once_for_all_servers_and_members(
         assert pins_of(team, server.home.name) == []
 
 
+@pytest.mark.full
 def test_a_closed_snapshot_hides_upstream_on_every_server(team: Team, snapshot: Path) -> None:
     team.index.add("desk", wheel("desk", "99.0"))
     two = team.start_running("two")
@@ -351,6 +362,7 @@ def test_a_closed_snapshot_hides_upstream_on_every_server(team: Team, snapshot: 
     assert versions(two, "desk") == versions(team.start("new"), "desk") == ["1.0"]
 
 
+@pytest.mark.full
 def test_a_new_server_is_not_ready_until_it_has_the_snapshots(team: Team, snapshot: Path) -> None:
     team.run("one", "snapshot", "use", str(snapshot))
     may_fetch, fetch = threading.Event(), team_pins.TeamPins.fetch
@@ -372,6 +384,7 @@ def test_a_new_server_is_not_ready_until_it_has_the_snapshots(team: Team, snapsh
     assert has_desk(new)
 
 
+@pytest.mark.full
 def test_the_pins_and_snapshots_of_a_single_server_move_with_it(
     blank: Team, snapshot: Path
 ) -> None:
@@ -396,6 +409,7 @@ def test_a_backup_from_an_empty_home_has_the_pins_and_snapshots(
     team.run("restored", "store", "verify", **ALONE)
 
 
+@pytest.mark.full
 def test_an_earlier_dump_lists_a_snapshot_as_lost_and_keeps_its_files(
     team: Team, snapshot: Path
 ) -> None:
@@ -411,6 +425,7 @@ def test_an_earlier_dump_lists_a_snapshot_as_lost_and_keeps_its_files(
     assert has_desk(team.start("new"))
 
 
+@pytest.mark.full
 def test_a_slow_import_does_not_undo_what_another_server_has_followed(
     team: Team, snapshot: Path
 ) -> None:
@@ -442,6 +457,7 @@ def test_two_sets_of_rules_never_have_one_serial(team: Team, snapshot: Path) -> 
     assert (len(sent), sent[max(sent)]) == (3, {()})
 
 
+@pytest.mark.full
 def test_what_stays_with_one_server_says_so(team: Team) -> None:
     for argv in (("mirror", "init", "--allow=lamp"), ("index", "publish")):
         assert "belongs to this server alone" in team.attempt("one", *argv).stderr
