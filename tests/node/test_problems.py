@@ -16,6 +16,9 @@ from tests.waiting import until
 
 from dpip.home import Home
 
+# `dpip doctor` asks pip for its settings.
+pytestmark = pytest.mark.process
+
 
 @pytest.fixture
 def index() -> Iterator[FixtureIndex]:
@@ -67,7 +70,6 @@ def test_a_file_that_verify_has_found_damaged_is_fetched_again(laptop: LocalNode
     assert parts(laptop) == []
 
 
-@pytest.mark.process
 def test_a_file_that_has_failed_an_install_is_fetched_again(
     laptop: LocalNode, index: FixtureIndex, tmp_path: Path
 ) -> None:
