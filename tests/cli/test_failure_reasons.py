@@ -78,8 +78,7 @@ def test_a_stored_file_that_the_disk_has_damaged(environ: dict[str, str]) -> Non
     stored.write_bytes(stored.read_bytes()[::-1])
     download = ("download", "--dest", "again", "other")
     [line] = reasons(environ, *download)
-    assert line.endswith(f"{stored.name} is damaged; run `dpip store verify --repair`")
-    dpip("store", "verify", "--repair", **environ)
+    assert f"{stored.name} is damaged; try again, and it is downloaded anew" in line
     assert dpip(*download, **environ).returncode == 0
 
 

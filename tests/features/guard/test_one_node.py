@@ -200,7 +200,7 @@ def test_no_file_vanishes_because_of_a_route(home: Path) -> None:
 
 @pytest.mark.parametrize("change", ["another upstream", "a closed index"])
 def test_no_file_vanishes_because_another_index_has_its_project(
-    home: Path, tmp_path: Path, change: str
+    home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
     with node(home) as running:
         assert ask(running.url + path_of(OLD))[0] == 200
@@ -215,8 +215,9 @@ def test_no_file_vanishes_because_another_index_has_its_project(
             command(tmp_path / "publisher", "ipfs", "car", "export", root, "-o", car)
             command(home, "ipfs", "car", "import", car)
             command(home, "index", "use", "--only", root)
-            flags = []
-        with node(home, *flags) as running:
+        else:
+            monkeypatch.setenv("DPIP_INDEX_URL", other.url)
+        with node(home) as running:
             assert filenames(running.url, "demo") == [NEW.filename]
             assert "vanished" not in command(home, "rules", "explain", "demo")
             assert "vanished" not in command(home, "status")

@@ -241,7 +241,8 @@ def test_a_file_of_an_unlisted_host_is_private(index: FixtureIndex, tmp_path: Pa
         assert "by URL or from another index: model\n" in refused.stderr
         wanted.write_text("theme @ git+https://git.example/theme\n")
         refused = dpip("snapshot", "create", str(wanted), DPIP_HOME=str(home))
-        assert "git.example/theme: it is not pinned to a commit" in refused.stderr
+        assert "theme: the git repository https://git.example/theme: " in refused.stderr
+        assert (refused.returncode != 0, refused.stdout) == (True, "")
         wanted.write_text(f"-i {index.url}\nmodel @ {forge.model}\nsource @ {forge.tag}\n")
         argv = ("snapshot", "create", str(wanted), "-o", str(file), "--include-private")
         made = dpip(*argv, DPIP_HOME=str(home))
