@@ -43,6 +43,10 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 # once. See `tests/timeouts.py`.
 os.environ["DPIP_TIMEOUTS"] = "all=3600,index_retry=0.01,transport_retry=0.01,silent_server=0"
 
+# dpip would take every laptop in the tests for a CI job, and ask GitHub for that job's identity.
+for _variable in ("CI", "GITHUB_ACTIONS", "GITLAB_CI", "ACTIONS_ID_TOKEN_REQUEST_URL", "SUDO_USER"):
+    os.environ.pop(_variable, None)
+
 _may_start_processes = True
 
 

@@ -68,6 +68,8 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "join": ("features.team.commands", "Use the cache, packages and rules of a team"),
     "leave": ("features.team.commands", "Leave the team, and undo what `join` has changed"),
     "team": ("features.team.show", "Show the members, the savings and the rules of the team"),
+    "team open": ("features.team.member_commands", "Open the team's web page, signed in"),
+    "team token": ("features.team.member_commands", "Print a short-lived token for uploads"),
     "block": (
         "features.guard.commands.block",
         "Stop serving a package; on a team server, for all members",
@@ -95,6 +97,15 @@ COMMANDS: dict[str, tuple[str, str]] = {
         "Choose the index that a package comes from",
     ),
     "private": ("features.private.commands", "Manage uploaded packages and upload tokens"),
+    "private yank": (
+        "features.team.member_commands",
+        "Yank a release: installers skip it unless pinned",
+    ),
+    "private unyank": ("features.team.member_commands", "Undo a yank"),
+    "private trust": (
+        "features.identity.commands",
+        "Let CI jobs and people sign in with OpenID Connect",
+    ),
     "mirror": ("features.mirror.commands", "Mirror an index, or a part of it"),
     "index": ("features.published.commands.index", "Publish an index over IPFS, or follow one"),
     "store": ("cli.commands.store", "Free disk space; verify and pin stored files"),
@@ -119,7 +130,7 @@ WITHOUT_HOME: frozenset[str] = frozenset({"run", "resolve", "pack", "completion"
 
 NEED_PRIMARY: frozenset[str] = frozenset(
     {"index", "ipfs", "mirror", "snapshot", "invite", "peers remove"}
-    | {"private import", "private extend", "private give-back", "node migrate"}
+    | {"private import", "private extend", "private give-back", "private trust", "node migrate"}
     | {"store pin", "store unpin", "store pins", "node backup", "node restore", "node recover"}
 )
 """Commands that a secondary of a shared home refuses: it has no lasting place for their data."""
@@ -141,6 +152,8 @@ OTHER_NAMES: dict[str, str] = {
     "sync": "run -- uv sync",
     "compile": "resolve",
     "unblock": "block --undo",
+    "login": "join",
+    "logout": "leave",
     "clean": "store gc",
     "prune": "store gc",
     "fsck": "store verify",

@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING
 
 from dpip.features.guard.service import GuardService
 from dpip.features.guard.serving.release_rules import GuardRules
+from dpip.features.identity.server.service import IdentityService
+from dpip.features.identity.server.tokens import IdentityTokens
 from dpip.features.mirror.layer import MirrorExplainer, MirrorLayer
 from dpip.features.mirror.operations import NodeSync
 from dpip.features.peers.discovery.koi import PeerGraph
@@ -50,6 +52,7 @@ class Features:
     published: PublishedService
     private: PrivateService
     team: TeamService
+    identity: IdentityService
     web: WebService
     mirror: MirrorExplainer
 
@@ -92,6 +95,7 @@ def build(
     # 3. The way of pages and files
     rules = GuardRules(foundation, index)
     peer_sources = PeerSources(foundation, index, defaults, rules, graph)
+    identity_tokens = IdentityTokens(stored.state)
     extensions = CacheExtensions(
         page_copies=team_source.copies,
         page_filters=[SnapshotFilter(followed, index, rules), rules.page_filter],
@@ -101,7 +105,7 @@ def build(
         remote_files=[peer_sources.exchange, followed],
         file_names=peer_sources.file_names,
         rules=rules,
-        reader_tokens=[uploads.is_token],
+        tokens=[uploads, identity_tokens],
     )
     core = NodeCore(foundation, index, defaults, extensions, supervisor)
 
@@ -111,13 +115,14 @@ def build(
     peers = PeersService(
         core, peer_sources, koi, signed_rules=guard.events.handler, heads=published.heads
     )
-    team = TeamService(core, team_source, guard, uploads.packages, peers.koi_node.key)
+    team = TeamService(core, team_source, guard, identity_tokens, peers.koi_node.key)
     features = Features(
         guard=guard,
         peers=peers,
         published=published,
         private=PrivateService(core, uploads),
         team=team,
+        identity=IdentityService(core, identity_tokens, team.key_id),
         web=WebService(core, guard, peers, team),
         mirror=MirrorExplainer(core, mirror),
     )
@@ -131,10 +136,18 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
     published = features.published
     peers = features.peers
     team = features.team
+    identity = features.identity
     web = features.web
     sync = NodeSync(core, published.followed)
     return ServerExtensions(
-        routes=[*private.routes, *published.routes, *peers.routes, *team.routes, *web.routes],
+        routes=[
+            *private.routes,
+            *published.routes,
+            *peers.routes,
+            *team.routes,
+            *identity.routes,
+            *web.routes,
+        ],
         remote_blocks=published.remote_blocks,
         before_packages=team.before_packages,
         queries={**private.queries, **guard.queries, **team.queries, **sync.queries},
@@ -143,9 +156,10 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
             **guard.commands,
             **peers.commands,
             **team.commands,
+            **identity.commands,
             **sync.commands,
         },
         live_settings={("followed_indexes",): published.follow, **peers.live_settings},
         explainers=[guard, published.followed, features.mirror, team, peers],
-        services=[guard, peers, published, private, team, web],
+        services=[guard, peers, published, private, team, identity, web],
     )

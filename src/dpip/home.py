@@ -80,6 +80,8 @@ class Home:
     config = _SharedEntry("config.toml")
     mirror_config = _SharedEntry("mirror.toml")
     owner_key = _SharedEntry("owner.key")
+    sign_in = _SharedEntry("sign-in")
+    """A person's refresh token, see `dpip.features.identity.client.stored`."""
     setup_record = _SharedEntry("setup.json")
     """What `dpip setup` has changed."""
     no_rules_mark = _SharedEntry("setup.no-rules")

@@ -25,6 +25,7 @@ from dpip.cli.command_tree import all_parsers
 from dpip.features.guard.policy.store import RuleLog
 from dpip.features.peers.events.trust import BlockedNodes
 from dpip.features.private.packages import PrivatePackages
+from dpip.simple.upload import token_digest
 from dpip.store.backup import restore
 from dpip.store.databases import Databases
 from koinode import KoiNetNode
@@ -42,7 +43,7 @@ def check_state(home: Path, facts: dict[str, str]) -> None:
         }
         assert KoiNetNode("peer", facts["blocked_node"]) in BlockedNodes(databases.state)
         assert [str(one.subject) for one in RuleLog(databases.state).entries()] == ["evil==1.0"]
-        assert PrivatePackages(databases.state).grant(facts["token"])
+        assert PrivatePackages(databases.state).permissions(token_digest(facts["token"]))
         assert facts["private"] in databases.state.listed_upload_hashes()
         assert databases.catalog.archive(facts["whole"])
 

@@ -22,6 +22,8 @@ SCHEMAS = {
     "deploy/team/compose.yaml": "compose-spec",
     "deploy/ci/github.yml": "github-workflows",
     "deploy/ci/github-uv.yml": "github-workflows",
+    "deploy/ci/github-team.yml": "github-workflows",
+    "deploy/ci/gitlab-team.yml": "gitlab-ci",
     "deploy/ci/gitlab.yml": "gitlab-ci",
     "deploy/ci/gitlab-uv.yml": "gitlab-ci",
     ".github/workflows/release.yml": "github-workflows",

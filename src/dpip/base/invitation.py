@@ -33,7 +33,10 @@ class Invitation(NamedTuple):
         """Read an invitation. Raises UsageError, which does not repeat the text."""
         match = re.fullmatch(_FORM, text.strip())
         if match is None or int(match[5] or 0) > 65535:
-            hint = "copy the whole line that `dpip invite` prints on the team server"
+            hint = (
+                "copy the whole line that `dpip invite` prints on the team server, or sign in with"
+                " `dpip join https://HOST`"
+            )
             raise UsageError("this is not an invitation to a team", hint=hint)
         return cls(match[1] + match[4], match[2], match[3])
 
@@ -51,3 +54,12 @@ class Invitation(NamedTuple):
     def private_url(self) -> str:
         """The index that has only the team's projects. Projects name it before the public one."""
         return f"{self.url}/private/"
+
+
+def is_server_url(url: str) -> bool:
+    """Return whether a URL can be that of an invitation. It then has no credentials."""
+    try:
+        Invitation.parse(Invitation(url, "0" * 64, f"dpip-{'x' * 43}").text)
+    except UsageError:
+        return False
+    return True

@@ -98,6 +98,12 @@ class Timeouts(NamedTuple):
     """For a page that a member has asked for. Then the member is told to ask the index itself,
     before it gives up on the team server."""
 
+    # Signing in
+    sign_in_request: float = 10.0
+    """For an identity provider or the team server to answer one request. Then the sign-in fails."""
+    sign_in: float = 600.0
+    """For a person to sign in at the provider. Then `dpip join` fails."""
+
     # Published indexes
     first_head: float = 10.0
     """For the first head of a followed index. Then requests are answered without that index."""
@@ -169,6 +175,16 @@ class Timeouts(NamedTuple):
     that were too recent to delete have aged."""
     silent_server: Delay = 3.0
     """For which a change waits until a team server has fetched it. One that crashed never does."""
+    issuer_keys: Delay = 600.0
+    """For which the keys of an issuer of ID tokens are reused: it may withdraw one."""
+    issuer_retry: Delay = 10.0
+    """Between two requests for these keys at least."""
+    renewal: Delay = 3600.0
+    """Between renewals of the access of a person who has signed in."""
+    renewal_retry: Delay = 300.0
+    """Between a renewal that has failed and the next one."""
+    renewal_after_refusal: Delay = 30.0
+    """The same while the team server refuses the person's token."""
     confirmed_page: Delay = 2.0
     """For which an index's response is shared by clients that ask for a confirmed page."""
     served_page: Delay = 300.0

@@ -10,6 +10,7 @@ answer too must hold on all of them, and `change` waits until it does (`State.co
 from __future__ import annotations
 
 import getpass
+import os
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
@@ -60,6 +61,9 @@ def _make(
 
 def user_name() -> str:
     """Return who makes a change, for the logs of rule entries and uploads."""
+    # On a server, all administrators work as one user, by sudo.
+    if caller := os.environ.get("SUDO_USER"):
+        return caller
     try:
         return getpass.getuser()
     except (OSError, KeyError):

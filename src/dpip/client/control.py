@@ -416,6 +416,15 @@ def needs_port(home: Path) -> bool:
         return False
 
 
+def become_server(settings: Settings) -> None:
+    """Prepare for an invitation or a trust rule. Raises the errors of `ensure_running`."""
+    node = read_record(settings.home)
+    if node is not None and node.variables is not None:
+        # An install has started the node. Its variables must not become the team's settings, and
+        # once it serves others, the node is no longer restarted for other ones.
+        ensure_running(settings)
+
+
 def serves_others(home: Path) -> bool:
     """Return whether a home is set up for other machines: by its address, or by an invitation."""
     if not is_loopback(saved(home).host):

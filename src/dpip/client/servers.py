@@ -1,4 +1,4 @@
-"""What a command says on a team with several servers, if its effect is not the same on all."""
+"""What a command says if its effect is not the same on all servers and members of a team."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import DpipError
+from dpip.base.invitation import Invitation
 from dpip.ipc.admin import Admin
 from dpip.store.state.postgres.servers import ListedServer
 from dpip.store.state.roles import Role, role_of
@@ -16,6 +17,8 @@ from dpip.store.state.state import State
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+    from dpip.settings import Settings
 
 
 def listed_servers(home: Path) -> list[ListedServer]:
@@ -53,4 +56,17 @@ def note_only_here(home: Path, what: str) -> None:
     if role_of(home) is Role.SERVER:
         sys.stderr.write(
             f"note: {what} belongs to this server alone, and is lost with its data directory\n"
+        )
+
+
+def on_the_server(member: Settings) -> str:
+    """Return the hint for a command that does nothing for the team when a member runs it."""
+    return f"run this command on the team server, {Invitation.parse(member.team).url}"
+
+
+def note_on_member(loaded: Settings) -> None:
+    """On a member, say that a command of administrators was about this machine alone."""
+    if loaded.team:
+        sys.stderr.write(
+            f"note: this is only about this machine's node. For the team, {on_the_server(loaded)}\n"
         )

@@ -12,6 +12,9 @@ The last three only allow reading private packages, because they leak easily: to
 listens on a port, browsers send a cookie to every port of a host, and other users can see a link in
 the browser's command line. The owner's token also lets the node use the owner's credentials.
 
+`dpip team open` gets a ticket for a member. It has the hash of the member's token, and its session
+counts only for as long as that token is valid.
+
 The admin API, which changes things, takes a fifth one, valid for one process of the node.
 """
 
@@ -55,7 +58,7 @@ class Owner:
             self._key = os.urandom(_KEY_SIZE)
         self._clock = clock
         self._started = clock()
-        self._used: set[str] = set()
+        self._used: dict[str, float] = {}
         self._redeeming = threading.Lock()
 
     def token(self) -> str:
@@ -79,40 +82,49 @@ class Owner:
         """Return the token for the admin API of the node with this process ID and start time."""
         return "dpip-admin-" + self._sign(f"admin.{pid}.{started}")
 
-    def ticket(self) -> str:
-        """Return a new ticket."""
-        return self._issue("link", LINK_TIME)
+    def ticket(self, member: str = "") -> str:
+        """Return a new ticket: for the owner, or for the `member` whose token has this hash."""
+        return self._issue("link", LINK_TIME, member)
 
     def redeem(self, ticket: str) -> str | None:
         """Return a new session for a ticket; None if that is invalid, expired or was used."""
         expiry = self._expiry("link", ticket)
         is_valid = expiry > 0 and self._is_first_use(ticket, issued=expiry - LINK_TIME)
-        return self._issue("session", SESSION_TIME) if is_valid else None
+        return self._issue("session", SESSION_TIME, member_in(ticket)) if is_valid else None
 
     def cookie_name(self, port: int) -> str:
         """Return the name of a session's cookie. Browsers share cookies between ports."""
         return f"dpip-{port}"
 
     def is_session(self, cookie: str) -> bool:
-        """Return whether a cookie is a session that has not expired."""
+        """Return whether a cookie is a session, of the owner or a member, that has not expired."""
         return self._expiry("session", cookie) > 0
 
     def _is_first_use(self, ticket: str, issued: float) -> bool:
         # Which tickets were used is forgotten at a restart, so older ones are refused.
         with self._redeeming:
             is_new = issued >= self._started - 1 and ticket not in self._used
-            self._used.add(ticket)
+            # Any member can have tickets made, so the expired ones must not pile up.
+            oldest = self._clock() - 2 * LINK_TIME
+            self._used = {used: at for used, at in self._used.items() if at > oldest}
+            self._used[ticket] = issued
         return is_new
 
-    def _issue(self, purpose: str, seconds: float) -> str:
-        """Return `EXPIRY.NONCE.SIGNATURE`."""
+    def _issue(self, purpose: str, seconds: float, member: str) -> str:
+        """Return `EXPIRY.NONCE.SIGNATURE`, or `EXPIRY.NONCE.MEMBER.SIGNATURE`."""
         stem = f"{self._clock() + seconds:.0f}.{os.urandom(8).hex()}"
-        return f"{stem}.{self._sign_for_browser(f'{purpose}.{stem}')}"
+        stem += f".{member}" if member else ""
+        return f"{stem}.{self._signature(purpose, stem)}"
+
+    def _signature(self, purpose: str, stem: str) -> str:
+        # With another purpose, a server of an earlier release cannot take a member for the owner.
+        whose = "member " if stem.count(".") > 1 else ""
+        return self._sign_for_browser(f"{whose}{purpose}.{stem}")
 
     def _expiry(self, purpose: str, text: str) -> float:
         """Return when something issued expires, in seconds since 1970; 0 if it is not valid."""
         stem, _, signature = text.rpartition(".")
-        expected = self._sign_for_browser(f"{purpose}.{stem}")
+        expected = self._signature(purpose, stem)
         if not hmac.compare_digest(signature.encode(), expected.encode()):
             return 0.0
         expiry = float(stem.partition(".")[0])
@@ -123,6 +135,11 @@ class Owner:
 
     def _sign(self, text: str) -> str:
         return hmac.digest(self._key, text.encode(), "sha256").hex()
+
+
+def member_in(ticket_or_session: str) -> str:
+    """Return the hash of the token for which either was made; "" if it is the owner's."""
+    return "".join(ticket_or_session.split(".")[2:-1])
 
 
 def _read_or_make(path: Path) -> bytes:

@@ -59,7 +59,7 @@ class NodeCore:
         self.defaults = defaults
         self.rules = extensions.rules
         self.access = PackageAccess(
-            settings, stored, index, owner=self.owner, tokens=extensions.reader_tokens
+            settings, stored, index, owner=self.owner, tokens=extensions.tokens
         )
         self.changes = StateChanges(stored, index, self.rules)
         self.pages = Pages(

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from dpip.cache.pages.nearest import PageCopies
     from dpip.ipfs import Blockstore
     from dpip.node.access.policy import Route
+    from dpip.node.access.tokens import TokenSource
     from dpip.node.admin.application import Operations
     from dpip.node.deleted_files import FileNames
     from dpip.node.explainer import Explainer
@@ -56,8 +57,8 @@ class CacheExtensions:
 
     # Who may get what
     rules: ReleaseRules = field(default_factory=ReleaseRules)
-    reader_tokens: Sequence[Callable[[str], bool]] = ()
-    """Each returns whether a secret is a valid token for reading private packages."""
+    tokens: Sequence[TokenSource] = ()
+    """Who is asked, in order, whether a token is valid."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

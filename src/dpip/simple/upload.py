@@ -298,6 +298,15 @@ class UploadReceiver(Protocol):
         ...
 
 
+def token_digest(secret: str) -> str:
+    """Return the SHA-256 under which a token is stored. Tokens are too long to need a slow hash.
+
+    Args:
+        secret: The token as the client has sent it.
+    """
+    return hashlib.sha256(secret.encode()).hexdigest()
+
+
 def token_from_header(authorization: str) -> str | None:
     """Return the token from an Authorization header: Basic `__token__:TOKEN`, or Bearer.
 
@@ -339,7 +348,8 @@ def check(form: UploadForm, path: Path, grant: TokenPermissions) -> Upload:
     if not grant.covers(distribution.name):
         raise UploadForbidden(
             f"this token is not valid for {distribution.name!r}",
-            hint="create one with `dpip private token add NAME --project PROJECT`",
+            hint="on the server, create one with `dpip private token add NAME --project PROJECT`,"
+            " or add a trust rule for this project",
         )
     attestations = _attestations(form.first("attestations"))
     return Upload(

@@ -9,7 +9,7 @@ import pytest
 from dpip.base.errors import HomeNotWritable
 from dpip.features.private.packages import NoSuchFile, NoSuchToken, PrivatePackages
 from dpip.simple.archive_metadata import Distribution
-from dpip.simple.upload import FileExists, Upload
+from dpip.simple.upload import FileExists, Upload, token_digest
 from dpip.store.databases import Databases
 
 NOW = "2026-01-01T00:00:00Z"
@@ -29,15 +29,18 @@ def upload(filename: str = "tool-1-py3-none-any.whl", content: bytes = b"1") -> 
 def test_token_permissions(private: PrivatePackages) -> None:
     everything, secret = private.add_token("ci", None, NOW)
     limited, other = private.add_token("tool", ["Tool_One"], NOW)
-    whole, part = private.grant(secret), private.grant(other)
+    whole, part = (
+        private.permissions(token_digest(secret)),
+        private.permissions(token_digest(other)),
+    )
     assert whole is not None
     assert part is not None
     assert whole.covers("anything")
     assert (part.covers("tool-one"), part.covers("flask")) == (True, False)
-    assert private.grant("dpip-guess") is None
+    assert private.permissions(token_digest("dpip-guess")) is None
     assert {token.id for token in private.tokens()} == {everything.id, limited.id}
     private.drop_token(everything.id)
-    assert private.grant(secret) is None
+    assert private.permissions(token_digest(secret)) is None
     with pytest.raises(NoSuchToken):
         private.drop_token(everything.id)
 
@@ -45,8 +48,8 @@ def test_token_permissions(private: PrivatePackages) -> None:
 def test_token_expires(private: PrivatePackages) -> None:
     ended, old = private.add_token("ci", None, NOW, "2020-01-01T00:00:00Z")
     lasting, new = private.add_token("ci", None, NOW, "9999-01-01T00:00:00Z")
-    assert private.grant(old) is None
-    assert private.grant(new) is not None
+    assert private.permissions(token_digest(old)) is None
+    assert private.permissions(token_digest(new)) is not None
     assert {(token.id, token.expires) for token in private.tokens()} == {
         (ended.id, ended.expires),
         (lasting.id, lasting.expires),
@@ -151,7 +154,9 @@ def test_files_accepted_by_an_earlier_version(private: PrivatePackages) -> None:
 def test_yank_and_undo(private: PrivatePackages) -> None:
     private.add_file(upload(), NOW)
     for reason in ("broken", None):
-        assert private.yank(["tool-1-py3-none-any.whl"], reason, "me") == "tool"
+        assert private.yank(["tool-1-py3-none-any.whl"], reason, "me") == [
+            "tool-1-py3-none-any.whl"
+        ]
         page = private.project("tool")
         assert page is not None
         assert page.files[0].yanked == reason

@@ -24,6 +24,7 @@ from dpip.node.http.limits import Limits
 from dpip.settings import Settings
 from dpip.simple.page import PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes, add_team_routes
+from dpip.simple.upload import token_digest
 from dpip.store.databases import Databases
 
 
@@ -32,7 +33,7 @@ def test_a_token_may_upload_a_prefix_or_nothing(tmp_path: Path) -> None:
     command(tmp_path, "private", "token", "add", "reader", "--read-only")
     assert "reader  read-only  last used never\n" in command(tmp_path, "private", "token", "list")
     with Databases(tmp_path) as databases:
-        grant = PrivatePackages(databases.state).grant(prefix)
+        grant = PrivatePackages(databases.state).permissions(token_digest(prefix))
     assert grant is not None
     assert list(map(grant.covers, ["Corp.A", "corporate", "tomli"])) == [True, False, False]
     assert main(["private", "token", "add", "x", "--project", "a*b", "--home", str(tmp_path)]) == 2

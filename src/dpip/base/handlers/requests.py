@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, TypeVar, cast
 from urllib.parse import urlsplit
 
+import msgspec
 from starlette.requests import ClientDisconnect
 
 from dpip.base.errors import DpipError
@@ -15,12 +16,15 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
+T = TypeVar("T")
 GET = ("GET", "HEAD")
 POST = ("POST",)
 PUBLIC_URL = "dpip.public_url"
 """Key in the scope of a request that came through a reverse proxy: the server's URL there."""
 CROSS_SITE = "dpip.cross_site"
 """Key in a request's scope: whether the request comes from another web site."""
+TOKEN_NAME = "dpip.token_name"
+"""Key in the scope of a request with a valid token: the name of its person or pipeline."""
 _RESOURCES = "dpip.resources"
 
 
@@ -57,6 +61,12 @@ def client_address(request: Request) -> str:
     return client.host if client else ""
 
 
+def client_label(request: Request) -> str:
+    """Return the client for records: its address, after the name of its token if it has one."""
+    name, address = request.get(TOKEN_NAME), client_address(request)
+    return f"{name} at {address}" if name else address
+
+
 def base_path(request: Request) -> str:
     """Return the path below which the client sees this server, such as "/python"; mostly ""."""
     return str(urlsplit(request.scope.get(PUBLIC_URL, "")).path)
@@ -73,6 +83,14 @@ async def read_body(request: Request, limit: int) -> bytes:
     except ClientDisconnect:
         raise BadRequest("the request is incomplete") from None
     return bytes(body)
+
+
+async def read_json(request: Request, kind: type[T], limit: int) -> T:
+    """Return the JSON body of a request as a type. Raises BadRequest, also as `read_body` does."""
+    try:
+        return msgspec.json.decode(await read_body(request, limit), type=kind)
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        raise BadRequest(f"the body of the request is invalid: {error}") from None
 
 
 def resources(request: Request) -> contextlib.AsyncExitStack:

@@ -10,7 +10,12 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 
-ALARMS = (NoticeKind.MALWARE_SERVED, NoticeKind.AGE_UNKNOWN, NoticeKind.VANISHED)
+ALARMS = (
+    NoticeKind.MALWARE_SERVED,
+    NoticeKind.BLOCKED_SERVED,
+    NoticeKind.AGE_UNKNOWN,
+    NoticeKind.VANISHED,
+)
 MAX_HOLDERS = 5
 
 
@@ -20,13 +25,13 @@ def age_unknown(name: str, filename: str = "") -> Notice:
     return Notice(NoticeKind.AGE_UNKNOWN, name, version_of(name, filename), filename, message)
 
 
-def malware_served(block: Notice, holders: Sequence[str]) -> Notice:
-    """Return the alarm about a release that was served before it was known to be malware."""
+def already_served(kind: NoticeKind, block: Notice, holders: Sequence[str]) -> Notice:
+    """Return the alarm about a release that was served before it was forbidden."""
     more = f" and {len(holders) - MAX_HOLDERS} more" if len(holders) > MAX_HOLDERS else ""
     named = short_line(", ".join(holders[:MAX_HOLDERS]))
     message = f"{block.message}; but it was already {named}{more}"
     hint = f"find all copies with `dpip rules who-has {block.project}=={block.version}`"
-    return Notice(NoticeKind.MALWARE_SERVED, block.project, block.version, "", message, hint)
+    return Notice(kind, block.project, block.version, "", message, hint)
 
 
 def vanished(name: str, filename: str, *, is_stored: bool = True, is_kept: bool = False) -> Notice:

@@ -76,6 +76,7 @@ class NoticeKind(enum.StrEnum):
     ALLOWED = "allowed"
     COOLDOWN = "cooldown"
     MALWARE_SERVED = "malware-served"
+    BLOCKED_SERVED = "blocked-served"
     AGE_UNKNOWN = "age-unknown"
     VANISHED = "vanished"
 

@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from dpip.base.errors import UsageError
-from dpip.features.guard.alarms import age_unknown, malware_served
+from dpip.base.http.addresses import is_loopback
+from dpip.features.guard.alarms import age_unknown, already_served
 from dpip.features.guard.copies.environments import installations
 from dpip.features.guard.policy.quarantines import describe_quarantine
 from dpip.features.guard.policy.store import GuardHistory
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 
     from dpip.features.guard.policy.catalogs import Guards
     from dpip.features.guard.policy.policy import ClientActivity, Guard
-    from dpip.features.guard.rules import Notice
+    from dpip.features.guard.rules import Notice, RuleEntry
     from dpip.features.guard.team_downloads import TeamDownloads
     from dpip.node.page_explanation import FileOutcome, PageExplanation
     from dpip.settings import Settings
@@ -49,7 +50,7 @@ class Holding(msgspec.Struct, frozen=True):
     """A copy of a release.
 
     `kind` is "stored" (`where` is a file name), "installed" (a folder) or "downloaded" (the address
-    of a client).
+    of a client, after the name of its token).
     """
 
     node: str
@@ -58,6 +59,17 @@ class Holding(msgspec.Struct, frozen=True):
     kind: str
     where: str
     since: float
+
+    @property
+    def is_own_download(self) -> bool:
+        """Whether a program on the node's own machine has downloaded it."""
+        return self.kind == "downloaded" and is_loopback(self.where)
+
+    @property
+    def place(self) -> str:
+        """Who has a copy outside the store, as in "downloaded by alice at 10.0.0.7"."""
+        text = f"{self.kind} {'by' if self.kind == 'downloaded' else 'in'} {self.where}"
+        return f"{text} (this machine)" if self.is_own_download else text
 
 
 class Watch:
@@ -74,6 +86,7 @@ class Watch:
         self._reviewed: set[str] = set()
         self._feeds: object = None
         self._quarantines: list[Quarantine] = []
+        self._blocks: list[RuleEntry] = []
         self._arriving: dict[str, float] = {}
         """When other downloads than upstream's began, by key. The catalog has them at their end."""
         self.history = GuardHistory(settings.home)
@@ -103,8 +116,13 @@ class Watch:
             changes = set(quarantines).symmetric_difference(self._quarantines)
             due |= self.history.requested_among(each.project for each in changes)
             self._quarantines = quarantines
+        if (blocks := self._guard.policy.blocks) != self._blocks:
+            due |= self._requested_with(set(blocks).symmetric_difference(self._blocks))
+            self._blocks = blocks
+        # The block of an earlier alarm may have been lifted while no node ran.
+        due |= self._with_alarm(NoticeKind.BLOCKED_SERVED) - self._reviewed
         for name in due:
-            alarms = [*self._malware_served(name), *self._guard.alarms(name)]
+            alarms = [*self._already_served(name), *self._guard.alarms(name)]
             for alarm in self.history.set_alarms(name, alarms, time.time()):
                 log.warning("alarm: %s", alarm.message)
         if len(self._reviewed) > MAX_REVIEWED:
@@ -274,24 +292,48 @@ class Watch:
 
     def _with_malware(self) -> set[str]:
         """Return the requested projects that are, or were, known to have malware."""
-        projects = {
-            each.project for each in self.alarms() if each.kind is NoticeKind.MALWARE_SERVED
-        }
+        projects = self._with_alarm(NoticeKind.MALWARE_SERVED)
         return projects | self.history.requested_among(self._guard.policy.with_malware())
 
-    def _malware_served(self, name: str) -> Iterator[Notice]:
-        """Yield an alarm for each malicious release that a client or an environment has."""
-        holders: dict[Notice, list[str]] = {}
+    def _with_alarm(self, kind: NoticeKind) -> set[str]:
+        return {alarm.project for alarm in self.alarms() if alarm.kind is kind}
+
+    def _requested_with(self, blocks: Collection[RuleEntry]) -> set[str]:
+        """Return the requested projects that some blocks are about, by name or by hash."""
+        subjects = [block.subject for block in blocks]
+        by_hash = self._guard.catalog.projects_of([each.sha256 for each in subjects if each.sha256])
+        names = {each.name for each in subjects}.union(*by_hash.values())
+        return self.history.requested_among(map(project_of, names))
+
+    def _already_served(self, name: str) -> Iterator[Notice]:
+        """Yield an alarm for each forbidden release that a client or an environment has."""
+        holders: dict[tuple[NoticeKind, Notice], list[str]] = {}
         for guard in self._guards.all(name):
-            for copy, block in self._malicious_copies(guard, name):
-                preposition = "by" if copy.kind == "downloaded" else "in"
-                holders.setdefault(block, []).append(f"{copy.kind} {preposition} {copy.where}")
-        for block, places in holders.items():
-            yield malware_served(block, list(dict.fromkeys(places)))
+            malicious = dict(self._malicious_copies(guard, name))
+            for copy, block in (dict(self._blocked_copies(guard, name)) | malicious).items():
+                kind = NoticeKind.MALWARE_SERVED if copy in malicious else NoticeKind.BLOCKED_SERVED
+                holders.setdefault((kind, block), []).append(copy.place)
+        for (kind, block), places in holders.items():
+            yield already_served(kind, block, list(dict.fromkeys(places)))
+
+    def _blocked_copies(self, guard: Guard, name: str) -> Iterator[tuple[Holding, Notice]]:
+        """Yield this machine's copies, outside the store, of what somebody has blocked by hand.
+
+        Those of other machines raise no alarm on a server: whoever has made the block knows of it.
+        """
+        rules = replace(guard.rules(name), malicious=(), quarantine=None)
+        subjects = [entry.subject for entry in rules.rule_entries]
+        if rules.hashes:
+            hashes = (sha256 for _, sha256, _ in guard.known_files(name))
+            subjects += [Subject(sha256=sha256) for sha256 in hashes if sha256 in rules.hashes]
+        for subject in subjects:
+            for copy in self._copies(guard, subject):
+                block = rules.block(copy.release.partition("==")[2], sha256=subject.sha256)
+                if block and (copy.kind == "installed" or copy.is_own_download):
+                    yield copy, block
 
     def _malicious_copies(self, guard: Guard, name: str) -> Iterator[tuple[Holding, Notice]]:
         """Yield the copies outside the store that a feed or the guard's index calls malware."""
-        # Whoever blocks a release by hand knows of it.
         rules = replace(guard.rules(name), rule_entries=(), hashes={})
         if not rules.names_project:
             return

@@ -2,5 +2,5 @@
 
 `uploads.py` accepts a file, and `packages.py` keeps the tables. `importing.py` copies projects from
 another index, and `public_names.py` is about names that upstream has too. `recovery.py` finds the
-uploads again after `state.db` was lost.
+uploads again after `state.db` was lost. `yanks.py` says who may yank a release.
 """

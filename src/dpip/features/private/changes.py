@@ -24,11 +24,17 @@ if TYPE_CHECKING:
 
 
 def add_token(
-    databases: Databases, name: str, projects: list[str] | None, now: str, expires: str | None
+    databases: Databases,
+    name: str,
+    projects: list[str] | None,
+    now: str,
+    expires: str | None,
+    *,
+    user: str = "",
 ) -> dict[str, Any]:
     """Create an upload token; return its fields and its `secret`. Raises UsageError."""
     projects = projects and [normalize_route(each, PRIVATE)[0] for each in projects]
-    token, secret = PrivatePackages(databases.state).add_token(name, projects, now, expires)
+    token, secret = PrivatePackages(databases.state).add_token(name, projects, now, expires, user)
     return {**asdict(token), "secret": secret}
 
 
@@ -48,23 +54,6 @@ def remove_token(databases: Databases, name_or_id: str, user: str = "") -> None:
     PrivatePackages(databases.state).drop_token(ids[0], user)
 
 
-def remove_person(databases: Databases, name: str, user: str) -> dict[str, Any]:
-    """Revoke the invitations and tokens that are called `NAME` or `NAME/anything`, in any case.
-
-    Returns the fields of the `revoked` tokens, and of the `similar` ones, such as `NAME-upload`,
-    which may be somebody else's. Raises NoSuchToken.
-    """
-    private, person = PrivatePackages(databases.state), name.casefold()
-    similar = [token for token in private.tokens() if person in token.name.casefold()]
-    revoked = [token for token in similar if f"{token.name.casefold()}/".startswith(f"{person}/")]
-    if not revoked:
-        raise NoSuchToken(f"no invitation or token has the name {name!r}")
-    for token in revoked:
-        private.drop_token(token.id, user)
-        similar.remove(token)
-    return {"revoked": list(map(asdict, revoked)), "similar": list(map(asdict, similar))}
-
-
 def add_upload(databases: Databases, path: str, project: str, filename: str, sha256: str) -> str:
     """Store and list a verified file of a snapshot as private; return its page.
 
@@ -79,14 +68,6 @@ def add_upload(databases: Databases, path: str, project: str, filename: str, sha
     with storing(databases, open_uploads(databases.home.root), [upload]):
         PrivatePackages(databases.state).add_file(upload, format_time(datetime.now(UTC)))
     return uploads_of(project) if databases.routes().extends(project) else project
-
-
-def yank_uploads(databases: Databases, filenames: list[str], reason: str | None, user: str) -> str:
-    """Yank files of a project, or undo that for None; return its page, or "" without files.
-
-    Raises NoSuchFile.
-    """
-    return PrivatePackages(databases.state).yank(filenames, reason, user) if filenames else ""
 
 
 def delete_uploads(databases: Databases, filenames: list[str], user: str) -> None:

@@ -31,7 +31,7 @@ from dpip.simple.names import normalize
 from dpip.simple.page import Validators
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, Routes, project_of, uploads_of
-from dpip.simple.upload import FileExists, TokenPermissions, Upload
+from dpip.simple.upload import FileExists, TokenPermissions, Upload, token_digest
 from dpip.store.state import owner_log
 from dpip.store.state.owner_log import Step
 from dpip.store.state.route_rows import SET_ROUTE
@@ -52,7 +52,7 @@ VALUES (?,?,?,?,?, (SELECT COALESCE(MAX(number), 0) + 1 FROM upload_log WHERE fi
 """
 _ADD_UPLOAD = upsert_into(
     "uploads", "filename", "project", "version", "sha256", "size", "requires_python", "metadata",
-    "is_wheel", "uploaded", "owner", "yanked", "attestations", "deleted",
+    "is_wheel", "uploaded", "owner", "yanked", "attestations", "deleted", "is_yanked_by_token",
 )  # fmt: skip
 
 
@@ -67,6 +67,15 @@ class NoSuchFile(DpipError):
     """No private file has this name."""
 
     slug = "no-such-private-file"
+    http_status = 404
+
+
+class YankRefused(DpipError):
+    """The token may not upload this project, or the yank was made on the server (HTTP 403)."""
+
+    slug = "yank-refused"
+    http_status = 403
+    default_hint = "ask an administrator to run this command on the server"
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +107,7 @@ class LogEntry:
 
     For a `Step` of the owner, such as "give-back", `filename` is the subject of that step.
 
-    `user` is the name of a token for uploads, else a user of the node's machine. The `reason` of an
+    `user` is the name of a token, or else a user of the node's machine. The `reason` of an
     import is its source, and that of an upload a warning.
     """
 
@@ -169,7 +178,7 @@ def _insert(
     row = (
         filename, _page_of(database, made.name), made.version, upload.sha256, upload.size,
         made.requires_python, made.metadata, int(made.is_wheel), at, upload.owner, yanked,
-        upload.attestations, 0,
+        upload.attestations, 0, 0,
     )  # fmt: skip
     database.execute(_ADD_UPLOAD, row)
 
@@ -202,15 +211,22 @@ class PrivatePackages:
     # Tokens
 
     def add_token(
-        self, name: str, projects: Iterable[str] | None, now: str, expires: str | None = None
+        self,
+        name: str,
+        projects: Iterable[str] | None,
+        now: str,
+        expires: str | None = None,
+        user: str = "",
     ) -> tuple[Token, str]:
-        """Create a token; return it and its secret, which is not stored."""
+        """Create a token, and log that; return it and its secret, which is not stored."""
         secret = TOKEN_PREFIX + secrets.token_urlsafe(32)
         covered = None if projects is None else tuple(sorted(map(normalize, projects)))
         token = Token(secrets.token_hex(4), name, covered, now, expires)
         listed = None if covered is None else json.dumps(covered)
-        row = (token.id, name, _digest(secret), listed, now, expires)
-        self._state.write(_ADD_TOKEN, *row)
+        row = (token.id, name, token_digest(secret), listed, now, expires)
+        with self._state.transaction() as database:
+            database.execute(_ADD_TOKEN, row)
+            owner_log.add(database, Step.ADD_TOKEN, token.id, user, name)
         return token, secret
 
     def tokens(self) -> list[Token]:
@@ -232,15 +248,15 @@ class PrivatePackages:
             database.execute("DELETE FROM tokens WHERE id=?", (token_id,))
             owner_log.add(database, Step.REVOKE, token_id, user, row[0])
 
-    def grant(self, secret: str) -> TokenPermissions | None:
-        """Return the permissions of a token's secret, or None if it is invalid.
+    def permissions(self, digest: str) -> TokenPermissions | None:
+        """Return the permissions of a token by its `token_digest`, or None if it is invalid.
 
         The lookup is by hash, so its time reveals nothing about similar secrets.
         """
         rows = self._state.read(
             "SELECT id, name, projects FROM tokens WHERE digest=?"
             " AND (expires IS NULL OR expires > strftime('%Y-%m-%dT%H:%M:%SZ', 'now'))",
-            _digest(secret),
+            digest,
         )
         if not rows:
             return None
@@ -263,7 +279,10 @@ class PrivatePackages:
                 filename, deleted = earlier
                 if not deleted:
                     return False
-            _insert(database, upload, filename, now)
+            # Uploading a deleted file again must not undo the yank of an administrator.
+            query = "SELECT yanked FROM uploads WHERE filename=? AND is_yanked_by_token=0"
+            [yanked] = database.execute(query, (filename,)).fetchone() or [None]
+            _insert(database, upload, filename, now, yanked)
             _log(database, LogEntry(filename, now, "upload", upload.owner, warning))
         return True
 
@@ -431,26 +450,43 @@ class PrivatePackages:
         rows = self._state.read("SELECT attestations FROM uploads WHERE filename=?", filename)
         return rows[0][0] if rows else None
 
-    def uploaders(self) -> dict[str, str]:
-        """Return the name of the token that each file was uploaded with, by file name."""
-        return dict(self._state.read("SELECT filename, owner FROM uploads"))
+    def uploaders(self, project: str | None = None) -> dict[str, str]:
+        """Return the name of the token that has uploaded each file, of all projects or of one."""
+        query = "SELECT filename, owner FROM uploads"
+        if project is None:
+            return dict(self._state.read(query))
+        return dict(self._state.read(f"{query} WHERE project IN (?,?)", *_pages(project)))
 
     def is_yanked_for(self, filename: str, reason: str | None) -> bool:
         """Return whether a file is listed, and yanked for a reason; not yanked for None."""
         query = "SELECT 1 FROM uploads WHERE filename=? AND deleted=0 AND yanked IS ?"
         return bool(self._state.read(query, filename, reason))
 
-    def yank(self, filenames: list[str], reason: str | None, user: str) -> str:
-        """Yank files of a project, all or none (PEP 592); return its page. None undoes a yank."""
-        statement = "UPDATE uploads SET yanked=? WHERE filename=? AND deleted=0"
+    def yank(
+        self, filenames: list[str], reason: str | None, user: str, *, by_token: bool = False
+    ) -> list[str]:
+        """Yank files, all or none, and return those that have changed. None undoes a yank.
+
+        Raises NoSuchFile, and YankRefused if a token would undo a yank of the server (`yanks.py`).
+        """
+        query = "SELECT yanked, is_yanked_by_token FROM uploads WHERE filename=? AND deleted=0"
+        statement = "UPDATE uploads SET yanked=?, is_yanked_by_token=? WHERE filename=?"
+        wanted = (reason, int(by_token and reason is not None))
         action = "unyank" if reason is None else "yank"
-        now = format_time(datetime.now(UTC))
+        now, changed = format_time(datetime.now(UTC)), []
         with self._state.transaction() as database:
             for filename in filenames:
-                entry = LogEntry(filename, now, action, user, reason or "")
-                _change_file(database, statement, entry, reason)
-            query = "SELECT project FROM uploads WHERE filename=?"
-            return str(database.execute(query, (filenames[0],)).fetchone()[0])
+                if (row := database.execute(query, (filename,)).fetchone()) is None:
+                    raise NoSuchFile(f"private file {filename!r} not found")
+                earlier_reason, was_by_token = row
+                is_protected = by_token and earlier_reason is not None and not was_by_token
+                if is_protected and reason is None:
+                    raise YankRefused(f"{filename} was yanked on the server")
+                if not is_protected and row != wanted:
+                    database.execute(statement, (*wanted, filename))
+                    _log(database, LogEntry(filename, now, action, user, reason or ""))
+                    changed.append(filename)
+        return changed
 
     def delete(self, filenames: list[str], user: str) -> None:
         """Remove files from the index permanently, all or none. Raises NoSuchFile."""
@@ -458,15 +494,9 @@ class PrivatePackages:
         now = format_time(datetime.now(UTC))
         with self._state.transaction() as database:
             for filename in filenames:
-                _change_file(database, statement, LogEntry(filename, now, "delete", user, ""))
-
-
-def _change_file(
-    database: SqlConnection, statement: str, entry: LogEntry, *values: str | None
-) -> None:
-    if not database.execute(statement, (*values, entry.filename)).rowcount:
-        raise NoSuchFile(f"private file {entry.filename!r} not found")
-    _log(database, entry)
+                if not database.execute(statement, (filename,)).rowcount:
+                    raise NoSuchFile(f"private file {filename!r} not found")
+                _log(database, LogEntry(filename, now, "delete", user, ""))
 
 
 def _concerns(entry: owner_log.LoggedStep, project: str) -> bool:
@@ -501,10 +531,6 @@ class PrivatePages:
         """Stream the private project names."""
         for name in await asyncio.to_thread(self._private.projects):
             yield ProjectEntry(name)
-
-
-def _digest(secret: str) -> str:
-    return hashlib.sha256(secret.encode()).hexdigest()
 
 
 def _file(row: Sequence[Any]) -> File:

@@ -8,22 +8,29 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from dpip.base.handlers.requests import GET
+from dpip.base.handlers.requests import GET, POST, header, read_json
+from dpip.base.handlers.responses import uncached_json
 from dpip.cache.pages.freshness import FreshnessPolicy
-from dpip.features.private import changes
+from dpip.features.private import changes, yanks
 from dpip.features.private.packages import ImportedFile, PrivatePackages, PrivatePages
 from dpip.features.private.public_names import has_project, listed_by
 from dpip.features.private.recovery import reserve_unlisted_names
 from dpip.features.private.uploads import PrivateUploads
 from dpip.node.access.policy import Access, Route
+from dpip.node.access.tokens import TokenSource
 from dpip.node.index import NamedSource
 from dpip.node.routing import AND_BELOW
 from dpip.node.service import Service
+from dpip.simple.repository import CredentialsRequired
 from dpip.simple.routing import PRIVATE
 from dpip.simple.server import UploadServer, provenance_of_upload
+from dpip.simple.upload import TokenPermissions, token_from_header
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
+
+    from starlette.requests import Request
+    from starlette.responses import Response
 
     from dpip.node.access.policy import Endpoint, View
     from dpip.node.admin.application import Operations
@@ -39,8 +46,8 @@ POLICY = FreshnessPolicy(
 """The pages are made in the home, so they are cheap to read again."""
 
 
-class PrivateSource:
-    """The uploads as a source of pages, and the tokens that may read them."""
+class PrivateSource(TokenSource):
+    """The uploads as a source of pages, and the tokens that the owner has created."""
 
     def __init__(self, foundation: Foundation) -> None:
         stored = foundation.stored
@@ -49,9 +56,9 @@ class PrivateSource:
         self.packages = PrivatePackages(stored.state)
         self.named = NamedSource(PRIVATE, PrivatePages(self.packages), POLICY)
 
-    def is_token(self, secret: str) -> bool:
-        """Return whether a secret is that of a valid token. Every token may read."""
-        return self.packages.grant(secret) is not None
+    def permissions(self, digest: str) -> TokenPermissions | None:
+        """Return what a token may do; None if it is not valid."""
+        return self.packages.permissions(digest)
 
 
 class PrivateService(Service):
@@ -65,6 +72,7 @@ class PrivateService(Service):
         self.routes = [
             Route("/integrity/{filename}", GET, Access.PROJECTS, self._attestations),
             Route(f"/legacy{AND_BELOW}", None, Access.OWN_CREDENTIALS, self._upload_server),
+            Route(yanks.PATH, POST, Access.OWN_CREDENTIALS, lambda _: self._yank),
         ]
         operation = core.changes.operation
         self.queries: Operations = {"token_uses": self._token_uses}
@@ -74,11 +82,10 @@ class PrivateService(Service):
             "upstream_has": self.upstream_has,
             **operation(changes.add_token),
             **operation(changes.remove_token),
-            **operation(changes.remove_person),
+            **operation(yanks.yank_uploads, then=lambda _: self.reload()),
             **operation(changes.delete_uploads, then=lambda _: self.reload()),
             # These return the name of the page that they have changed.
             **operation(changes.add_upload, then=self.uploads.refresh),
-            **operation(changes.yank_uploads, then=self.uploads.refresh),
             **operation(changes.extend_project, then=self.uploads.refresh),
             **operation(changes.undo_extension, then=self.uploads.refresh),
             **operation(changes.give_back_project, then=self.uploads.refresh),
@@ -135,7 +142,25 @@ class PrivateService(Service):
     def _upload_server(self, _: View) -> Endpoint:
         self._core.stored.home.require_primary("an upload")
         scratch, limit = self._core.stored.contents.files.scratch, self._core.settings.max_file_size
-        return UploadServer(self.packages, self.uploads, scratch, max_file_size=limit).answer
+        tokens = self._core.access.tokens
+        return UploadServer(tokens, self.uploads, scratch, max_file_size=limit).answer
+
+    async def _yank(self, request: Request) -> Response:
+        stored = self._core.stored
+        secret = token_from_header(header(request, b"authorization") or "")
+        wanted = await read_json(request, yanks.YankRequest, yanks.MAX_REQUEST)
+        if not secret or (token := self._core.access.tokens.grant(secret)) is None:
+            raise CredentialsRequired("yanking needs a token that may upload the project")
+        stored.home.require_primary("a yank")
+
+        async def yank() -> yanks.YankResult:
+            change = partial(yanks.yank, self.packages, wanted, token.owner, token)
+            result = await asyncio.to_thread(stored.state.even_if_full, change)
+            await self.reload()
+            return result
+
+        # If the client hangs up, what was stored must still be applied.
+        return uncached_json(msgspec.to_builtins(await asyncio.shield(yank())))
 
     def _attestations(self, view: View) -> Endpoint:
         of_uploads = self.packages.attestations if view.is_reader else lambda _: None

@@ -12,5 +12,6 @@ The team only adds inputs to what exists (decision 36):
    them takes it back from a member, and waits for its owner (`recovery.py`, decision 52).
 
 `shared_members.py` is for a team with several servers. `projects.py` checks that a project names
-the team's index safely.
+the team's index safely. A member who has signed in has an ordinary invitation, whose token
+`features/identity/` issues and renews.
 """

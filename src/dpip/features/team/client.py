@@ -22,6 +22,8 @@ from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.credentials import FixedCredentials
 from dpip.base.http.pip_config import connection_settings
+from dpip.features.identity.client.renewal import AccessRenewal
+from dpip.features.identity.protocol import is_from_sign_in, sign_in_hint
 from dpip.features.team import protocol
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.simple.client import IndexClient, ask, body
@@ -90,6 +92,7 @@ class TeamClient:
     ) -> None:
         self.invitation = invitation
         self.settings = settings
+        self.renewal = AccessRenewal(settings, invitation)
         self._pool = AsyncPool()
         self._connection = connection
         self._credentials = {"Authorization": f"Bearer {invitation.token}"}
@@ -139,11 +142,11 @@ class TeamClient:
                 # Without the token. Whoever cannot sign the answer gets nothing more.
                 await self._exchange(protocol.AskKey())
             answer = await self._exchange(query)
+            is_refused = isinstance(answer, protocol.TokenRefused)
+            if is_refused and await self.renewal.renew_after_refusal():
+                answer = await self._exchange(query)
             if isinstance(answer, protocol.TokenRefused):
-                raise InvitationRefused(
-                    f"the team server {url} refuses the invitation: it is wrong, has expired or"
-                    " was revoked"
-                )
+                raise self._refusal()
         except TeamError as error:
             self.problem = error
             raise
@@ -188,6 +191,21 @@ class TeamClient:
     async def aclose(self) -> None:
         """Close all connections."""
         await self._pool.aclose()
+
+    def _refusal(self) -> InvitationRefused:
+        url = self.invitation.url
+        if not is_from_sign_in(self.invitation):
+            return InvitationRefused(
+                f"the team server {url} refuses the invitation: it is wrong, has expired or"
+                " was revoked"
+            )
+        # pip and uv show only the message, so it says what to do.
+        hint = sign_in_hint(self.invitation)
+        failure = self.renewal.failure
+        return InvitationRefused(
+            "your access to the team has ended; sign in again with `dpip join`",
+            hint=f"{hint}. It was not renewed, because {failure.message}" if failure else hint,
+        )
 
     async def _exchange(self, query: protocol.Query) -> protocol.Answer:
         """Send a query, and once more if it fails at once."""

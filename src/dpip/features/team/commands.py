@@ -1,7 +1,8 @@
 """`dpip invite` on a team server; `dpip join` and `dpip leave` on its members.
 
 To be a member is to have the setting `team`. `join` tests the invitation before it sets that, and
-also does what `dpip setup` does, so that the rules hold for plain pip and uv.
+also does what `dpip setup` does, so that the rules hold for plain pip and uv. Given only a URL, it
+first gets an invitation by signing in (`features/identity/`).
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from dpip.base.http.addresses import is_loopback
 from dpip.base.http.pip_config import PipMissing, public_index_url
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, without_credentials
-from dpip.base.invitation import Invitation
+from dpip.base.invitation import Invitation, is_server_url
 from dpip.base.units import format_days
 from dpip.cache.upstream_index import upstream_of
 from dpip.cli.additions import DoctorReport
@@ -32,9 +33,13 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
 from dpip.client import changes, control
+from dpip.client.servers import note_on_member
 from dpip.client.setup.setup import SHELLS, current_uv_way, plain_tools, read, write
 from dpip.features.guard.guarantees import GAPS_HINT
 from dpip.features.guard.rules import Action, short_line
+from dpip.features.identity.client import sign_in
+from dpip.features.identity.client.stored import SignInFile
+from dpip.features.identity.protocol import is_from_sign_in
 from dpip.features.private.commands import add_token, period
 from dpip.features.team.client import TeamClient, TeamError, TeamRestored, TeamUnreachable
 from dpip.features.team.membership import ask_for_rules, keep_rules
@@ -65,8 +70,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         add("--expires", type=period, metavar="DURATION", help=text)
         add("--url", help="URL at which members reach this node (default: from its settings)")
     elif command == "join":
-        text = f"The line that `dpip invite` has printed (default: ${VARIABLE})"
-        add("invitation", nargs="?", help=text)
+        text = (
+            f"The server's URL, to sign in; or the line from `dpip invite` (default: ${VARIABLE})"
+        )
+        add("invitation", nargs="?", metavar="URL|INVITATION", help=text)
+        add("--no-browser", action="store_true", help="Sign in by typing a code on another device")
+        add("--provider", metavar="URL", help="The identity provider, if the team has several")
         add("--no-setup", action="store_true", help="Do not make plain pip and uv use the node")
         add("--no-service", action="store_true", help=setup.NO_SERVICE_HELP)
     add_json(parser)
@@ -81,20 +90,15 @@ def run(args: argparse.Namespace) -> int:
 
 def _invite(args: argparse.Namespace) -> Result:
     loaded = settings.load()
-    if control.running(loaded.home).variables is not None:
-        # An install has started the node. Its variables must not become the team's settings, and
-        # with an invitation the node is no longer restarted for other ones.
-        control.ensure_running(loaded)
+    control.become_server(loaded)
     admin = control.admin(loaded.home)
     # A service may have DPIP_PUBLIC_URL, which the administrator's shell lacks.
     public_url = loaded.public_url or admin.get("settings")["public_url"]
     url = (args.url or public_url or own_url(loaded, admin.node.url)).rstrip("/")
     key = admin.get("key")
-    try:
-        Invitation.parse(Invitation(url, key, f"dpip-{'x' * 43}").text)
-    except UsageError:
+    if not is_server_url(url):
         hint = "use --url with one such as https://packages.example"
-        raise UsageError("the URL of this node is not valid", hint=hint) from None
+        raise UsageError("the URL of this node is not valid", hint=hint)
     token = add_token(loaded.home, args.name, [], args.expires)
     notes = [
         f"Run `dpip join` with this secret line on each machine, or set {VARIABLE} to it.",
@@ -105,6 +109,7 @@ def _invite(args: argparse.Namespace) -> Result:
     elif url.startswith("http:"):
         notes.append("warning: without HTTPS, the network can read the token and private packages")
     sys.stderr.writelines(f"{note}\n" for note in notes)
+    note_on_member(loaded)
     text = Invitation(url, key, token["secret"]).text
     return {"invitation": text, "id": token["id"], "expires": token["expires"]}, [text]
 
@@ -122,14 +127,26 @@ def own_url(loaded: Settings, listening: str) -> str:
 
 
 def _join(args: argparse.Namespace) -> Result:
-    if not (given := args.invitation or os.environ.get(VARIABLE)):
-        hint = "ask for one: `dpip invite NAME` prints it on the team server"
-        raise UsageError(f"no invitation was given, and {VARIABLE} is empty", hint=hint)
-    invitation = Invitation.parse(given)
     # The node that is started below must not take it from here: `leave` could not undo that.
-    os.environ.pop(VARIABLE, None)
+    from_variable = os.environ.pop(VARIABLE, None)
     loaded = settings.load()
-    _check_new_member(loaded, invitation)
+    signed_in = None
+    if url := _url_for_sign_in(args.invitation, from_variable, loaded):
+        options = sign_in.options_of(url)
+        _check_new_member(loaded, options.key)
+        signed_in = sign_in.sign_in(
+            url, options, provider=args.provider, no_browser=args.no_browser
+        )
+        invitation = signed_in.invitation
+    elif given := args.invitation or from_variable:
+        invitation = Invitation.parse(given)
+        _check_new_member(loaded, invitation.key)
+    else:
+        raise UsageError(
+            f"no invitation was given, and {VARIABLE} is empty",
+            hint="sign in with `dpip join URL`, or ask for an invitation: `dpip invite NAME` prints"
+            " it on the team server",
+        )
     answer, confirmed_at = _current_or_stored_rules(invitation, loaded)
     record = setup.SetupRecord.of(loaded.home)
     wants_setup = not (args.no_setup or (record.port and "user" in record.files.values()))
@@ -149,10 +166,15 @@ def _join(args: argparse.Namespace) -> Result:
         with record.saved():
             setup.change_settings(loaded.home, {"index_url": team_index}, record)
     config.apply(loaded.home, "team", before)
+    if invitation.text != loaded.team:
+        SignInFile(loaded.home).replace(signed_in.to_store if signed_in else None)
     lines = [
         f"joined:  {short_line(rules.name)} at {invitation.url}",
         f"rules:   {_summary(rules)}; {GAPS_HINT}",
     ]
+    if signed_in:
+        lasts = "renewed automatically" if signed_in.to_store else "for one hour"
+        lines.insert(1, f"as:      {signed_in.name}, {lasts}")
     if hosts := [entry for entry in rules.public_hosts if entry not in loaded.public_hosts]:
         lines.append(f"public:  {', '.join(hosts)} (files from there are shared with peers too)")
     done = None
@@ -172,10 +194,25 @@ def _join(args: argparse.Namespace) -> Result:
     return {
         "url": invitation.url,
         "name": rules.name,
+        "signed_in_as": signed_in and signed_in.name,
         "setup": done,
         "overridden": overridden,
         "has_other_index": has_other_index and not switches_index,
     }, lines
+
+
+def _url_for_sign_in(given: str | None, from_variable: str | None, loaded: Settings) -> str | None:
+    """Return the server at which `dpip join` signs in; None if it has, or needs, an invitation."""
+    if given:
+        # A damaged invitation must not pass for a URL, which messages would repeat.
+        return given.strip().rstrip("/") if is_server_url(given.strip()) else None
+    if (
+        loaded.team
+        and not from_variable
+        and is_from_sign_in(joined := Invitation.parse(loaded.team))
+    ):
+        return joined.url
+    return None
 
 
 def examine_index(loaded: Settings) -> DoctorReport:
@@ -247,13 +284,13 @@ def _about_tools(done: dict[str, Any]) -> list[str]:
     return [line, *setup.describe_problems(done)]
 
 
-def _check_new_member(loaded: Settings, invitation: Invitation) -> None:
+def _check_new_member(loaded: Settings, key: str) -> None:
     """Raise UsageError if a home has another team, or is the team server itself."""
-    if loaded.team and (joined := Invitation.parse(loaded.team)).key != invitation.key:
+    if loaded.team and (joined := Invitation.parse(loaded.team)).key != key:
         message = f"this node is a member of another team, at {joined.url}"
         raise UsageError(message, hint="run `dpip leave` first")
     with suppress(OSError):
-        if invitation.key in Home(loaded.home).koi_identity.read_text("utf-8"):
+        if key in Home(loaded.home).koi_identity.read_text("utf-8"):
             raise UsageError("this node is the team server itself", hint="join on another machine")
 
 
@@ -333,11 +370,14 @@ def _leave(_: argparse.Namespace) -> Result:
         raise UsageError(f"{VARIABLE} makes this node a member", hint="unset it first")
     # The settings are not loaded, so that an invalid invitation can be removed.
     text = settings.from_file(Home(home).config).get("team")
+    SignInFile(home).replace(None)
     if not (text or _has_rules_of_team(home)):
         return {"url": None, "restored": []}, ["This node is not a member of a team"]
     url = "the team"
     with suppress(DpipError):
-        url = Invitation.parse(str(text)).url
+        invitation = Invitation.parse(str(text))
+        url = invitation.url
+        sign_in.sign_out(invitation)
     record = setup.SetupRecord.of(home)
     restored = [name for name, scope in record.files.items() if scope == "user"]
     has_own_setup = bool(restored) and not record.is_for_team

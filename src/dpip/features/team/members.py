@@ -35,6 +35,10 @@ MAX_AGE = 30 * DAY
 SAVE_INTERVAL = 60.0
 PATIENCE = INTERVAL + 10
 """Seconds in which a member that is connected asks for the rules."""
+ALL_JOBS = "CI jobs"
+"""Stands in the place of a machine, for all jobs of one invitation or trust rule."""
+JOB_PATIENCE = 1.5
+"""Seconds in which a running job answers a query. Which jobs are still running is not known."""
 CHECK_INTERVAL = 0.1
 """Seconds between comparisons of the rules, which have many sources, while members wait."""
 
@@ -58,6 +62,8 @@ class CopiesQuery:
     id: str = field(default_factory=lambda: secrets.token_hex(8))
     is_own: bool = True
     """False if another server of the team has asked it."""
+    may_reach_jobs: bool = False
+    """Whether a CI job was connected a moment ago."""
 
     def add_answer(self, member: str, copies: list[Holding]) -> None:
         """Take the copies that a member has."""
@@ -149,36 +155,52 @@ class Members:
         self._is_saved = False
         return False
 
-    def wanted_from(self, member: str) -> list[str]:
+    def wanted_from(self, member: str, listed_as: str | None = None) -> list[str]:
         """Note that a member is connected; return the subjects that it has to report on."""
-        last = self._seen.get(member, Contact())
-        self._seen[member] = msgspec.structs.replace(last, at=time.time())
+        label = listed_as or member
+        last = self._seen.get(label, Contact())
+        self._seen[label] = msgspec.structs.replace(last, at=time.time())
         self._is_saved = False
         return [each.subject for each in self._queries if member not in each.answers]
 
     def report(self, member: str, subject: str, copies: list[Holding]) -> None:
         """Take the answer of a member that is listed."""
         for query in self._queries:
-            if query.subject == subject:
+            # Jobs are not listed one by one, so only this limits their made-up names.
+            has_room = member in self._seen or len(query.answers) < len(self._seen) + MAX_MACHINES
+            if query.subject == subject and has_room:
                 query.add_answer(member, copies)
 
     async def who_has(self, subject: str) -> dict[str, list[Holding] | str]:
         """Return each member's copies of a subject, or a string that says why it did not answer."""
         await self.refresh()
         recent = time.time() - PATIENCE
-        query = CopiesQuery(subject, {name for name, c in self._seen.items() if c.at > recent})
+        connected = {name for name, contact in self._seen.items() if contact.at > recent}
+        jobs = set(filter(_is_for_jobs, connected))
+        query = CopiesQuery(subject, connected - jobs, may_reach_jobs=bool(jobs))
         self._queries.append(query)
         try:
-            if query.waiting:
+            if connected:
                 await self._ask(query)
         finally:
             self._queries.remove(query)
-        unanswered = {name: f"last seen {moment(c.at)}" for name, c in self._seen.items()}
+        unanswered = {
+            name: f"last seen {moment(c.at)}"
+            for name, c in self._seen.items()
+            if not _is_for_jobs(name)
+        }
         return {**unanswered, **query.answers}
 
     async def _ask(self, query: CopiesQuery) -> None:
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(query.is_answered.wait(), PATIENCE)
+        if query.may_reach_jobs:
+            await asyncio.sleep(JOB_PATIENCE)
+        if query.waiting:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(query.is_answered.wait(), PATIENCE)
+
+
+def _is_for_jobs(label: str) -> bool:
+    return label.endswith(f", {ALL_JOBS}")
 
 
 def _recent(contacts: dict[str, Contact]) -> dict[str, Contact]:

@@ -26,10 +26,12 @@ import msgspec
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, UsageError
 from dpip.base.http.public_hosts import PublicHosts
+from dpip.base.system.ci import is_ci_job
 from dpip.features.guard.rules import Subject, short_line
 from dpip.features.guard.team_rules import TeamRules, decode_rules
 from dpip.features.team.client import InvitationRefused, TeamError
 from dpip.features.team.protocol import (
+    JOB_PREFIX,
     MAX_COPIES,
     AskRules,
     AwaitEvents,
@@ -307,4 +309,5 @@ class Membership:
 
 def _machine(settings: Settings) -> str:
     """Return by what a member is known to its team. Several homes may be on one machine."""
-    return f"{socket.gethostname()} #{sha256(os.fsencode(settings.home)).hexdigest()[:4]}"
+    name = f"{socket.gethostname()} #{sha256(os.fsencode(settings.home)).hexdigest()[:4]}"
+    return JOB_PREFIX + name if is_ci_job() else name

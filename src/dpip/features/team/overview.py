@@ -14,6 +14,8 @@ import msgspec
 from dpip import __version__
 from dpip.base.units import counted, format_size
 from dpip.features.guard.policy.summary import RuleSummary  # noqa: TC001 - msgspec reads the type
+from dpip.features.identity.rules import VerifiedIdentity  # noqa: TC001 - msgspec reads the type
+from dpip.features.team.members import ALL_JOBS
 from dpip.features.team.protocol import MemberReport
 from dpip.features.team.recovery import Recovery  # noqa: TC001 - msgspec reads the type
 from dpip.store.state.postgres.servers import ListedServer  # noqa: TC001 - msgspec reads the type
@@ -28,8 +30,9 @@ class Member(msgspec.Struct, frozen=True):
     """A machine as the team server knows it. All but the first three fields are its own word.
 
     `last_contact` is in seconds since the epoch. `is_invited` is false once its invitation has
-    expired or was revoked. `has_current_rules` is None while the node issues no rules after a
-    restore. The bytes are those of this month.
+    expired or was revoked. For a sign-in, `invitation` is the name of the person or the trust rule.
+    `has_current_rules` is None while the node issues no rules after a restore. The bytes are those
+    of this month.
     """
 
     invitation: str
@@ -40,6 +43,11 @@ class Member(msgspec.Struct, frozen=True):
     has_current_rules: bool | None
     saved_bytes: int
     upstream_bytes: int
+
+    @property
+    def is_ci(self) -> bool:
+        """Whether this stands for all CI jobs of an invitation or a trust rule."""
+        return self.machine == ALL_JOBS
 
     @property
     def state(self) -> str:
@@ -78,6 +86,8 @@ class TeamOverview(msgspec.Struct, frozen=True):
     recovery: Recovery | None = None
     servers: list[ListedServer] = []
     """Empty unless the team has its state in PostgreSQL."""
+    removed: list[VerifiedIdentity] = []
+    """The people who may not sign in."""
 
 
 def own_report(counters: Mapping[str, int]) -> MemberReport:
@@ -96,15 +106,18 @@ def members_of(
         report = contact.report
         # Its counters are those of the month in which it has reported them.
         is_of_this_month = time.gmtime(contact.at)[:2] == time.gmtime(now)[:2]
+        # Each job gets the rules when it starts, and counts its bytes from zero.
+        is_ci = machine == ALL_JOBS
+        has_counters = is_of_this_month and not is_ci
         member = Member(
             invitation=invitation,
             is_invited=any(label.startswith(f"{name}, ") for name in invitations),
             last_contact=contact.at,
             machine=machine,
             version=report.version,
-            has_current_rules=None if serial is None else contact.serial == serial,
-            saved_bytes=report.saved_bytes if is_of_this_month else 0,
-            upstream_bytes=report.upstream_bytes if is_of_this_month else 0,
+            has_current_rules=None if serial is None else is_ci or contact.serial == serial,
+            saved_bytes=report.saved_bytes if has_counters else 0,
+            upstream_bytes=report.upstream_bytes if has_counters else 0,
         )
         members.append(member)
     members.sort(key=lambda each: (each.invitation, each.machine))
@@ -122,8 +135,10 @@ def savings_of(counters: Mapping[str, int], members: Sequence[Member]) -> TeamSa
 
 def about_members(members: Sequence[Member]) -> str:
     """Return how many members have the rules, as in "3 machines, 1 without the current rules"."""
-    invited = [each for each in members if each.is_invited]
+    invited = [each for each in members if each.is_invited and not each.is_ci]
     if not invited:
+        if any(each.is_invited for each in members):
+            return "only CI jobs"
         return "none" if not members else "none with a valid invitation"
     if invited[0].has_current_rules is None:
         return f"{counted(len(invited), 'machine')}, waiting for this node"

@@ -31,6 +31,8 @@ HOLD = 15.0
 """Seconds for which `AwaitEvents` is held. Proxies and NAT drop idle connections in the end."""
 MAX_UNPACKED = 2**28
 """Bytes of an answer after decompression."""
+JOB_PREFIX = "CI job on "
+"""How the name of a `machine` begins that will soon be gone for good."""
 _PURPOSE = b"dpip-team\n"
 
 
@@ -97,6 +99,16 @@ class AskPage(msgspec.Struct, tag=True):
     etag: str | None = None
 
 
+class AskTicket(msgspec.Struct, tag=True):
+    """Gets a `TicketAnswer`."""
+
+
+class TicketAnswer(msgspec.Struct, tag=True):
+    """What starts a session on the node's web page, once: see `ipc/owner.py`."""
+
+    ticket: str
+
+
 class Nothing(msgspec.Struct, tag=True):
     """There is nothing, or nothing new."""
 
@@ -141,9 +153,16 @@ class CannotAnswer(msgspec.Struct, tag=True):
     is_restored: bool = False
 
 
-Query = AskKey | AskRules | AwaitEvents | AskPage | CopiesReport | ReturnReceipt
+Query = AskKey | AskRules | AwaitEvents | AskPage | CopiesReport | ReturnReceipt | AskTicket
 Answer = (
-    Nothing | RulesAnswer | ReceiptWanted | CopiesWanted | PageAnswer | TokenRefused | CannotAnswer
+    Nothing
+    | RulesAnswer
+    | ReceiptWanted
+    | CopiesWanted
+    | PageAnswer
+    | TicketAnswer
+    | TokenRefused
+    | CannotAnswer
 )
 
 

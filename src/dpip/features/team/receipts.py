@@ -60,7 +60,7 @@ class Receipt(msgspec.Struct, frozen=True):
     rule_entries: list[RuleEntry] = msgspec.field(default_factory=list, name="rulings")
     """The latest of each issuer about each subject, including those that lift a block."""
     revoked: dict[str, float] = {}
-    """When each token was revoked, by its ID."""
+    """When each token, trust rule or person was removed, by the ID in the owner's log."""
     cooldown: float = 0.0
     feed_count: int = 0
     quarantines: list[Quarantine] = []

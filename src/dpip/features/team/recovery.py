@@ -18,7 +18,7 @@ from dpip.features.guard.rules import Action
 from dpip.features.team import receipts
 from dpip.features.team.stored_rules import Teams
 from dpip.simple.routing import TEAM
-from dpip.store.state import lost_changes, owner_log
+from dpip.store.state import lost_changes, owner_log, revocations
 from dpip.store.state.owner_log import LoggedStep, Step
 from dpip.store.state.restores import RESUME_HINT, WAITING
 
@@ -142,17 +142,15 @@ def _take_quarantines(state: State, policy: GuardPolicy, returned: Receipt) -> N
 
 
 def _take_revocations(state: State, returned: Receipt, own: Receipt) -> None:
-    names = dict(state.read("SELECT id, name FROM tokens"))
-    for token_id in returned.revoked.keys() - own.revoked.keys():
-        if name := names.get(token_id, ""):
-            _note(state, f"the revocation of the token {name} ({token_id})", is_taken_back=True)
+    for revoked_id in returned.revoked.keys() - own.revoked.keys():
         with state.transaction() as database:
-            database.execute("DELETE FROM tokens WHERE id=?", (token_id,))
-            at = returned.revoked[token_id]
-            owner_log.add_entry(
-                database,
-                LoggedStep(at=at, step=Step.REVOKE, subject=token_id, author=_AUTHOR, detail=name),
-            )
+            kind, name = revocations.find(database, revoked_id) or ("", "")
+            if name:
+                text = f"the revocation of {kind} {name} ({revoked_id})"
+                lost_changes.note(database, text, is_taken_back=True)
+            revocations.delete(database, revoked_id)
+            entry = LoggedStep(returned.revoked[revoked_id], Step.REVOKE, revoked_id, _AUTHOR, name)
+            owner_log.add_entry(database, entry)
 
 
 def _note_settings(state: State, returned: Receipt, own: Receipt) -> None:

@@ -15,6 +15,7 @@ from dpip.base.handlers.responses import uncached
 from dpip.base.http.urls import without_urls
 from dpip.features.guard.rules import short_line
 from dpip.features.team import protocol, receipts
+from dpip.features.team.members import ALL_JOBS
 from dpip.features.team.protocol import (
     Answer,
     AskPage,
@@ -31,7 +32,7 @@ from dpip.simple.names import normalize
 from dpip.simple.page import PARTIAL_WARNING, Freshness, Page, PageRequest, PageResponse, Purpose
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import project_of
-from dpip.simple.upload import token_from_header
+from dpip.simple.upload import token_digest, token_from_header
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.features.private.packages import PrivatePackages
+    from dpip.features.identity.server.tokens import IdentityTokens
     from dpip.features.team.issuer import RulesIssuer
     from dpip.features.team.members import Members
     from dpip.node.core import NodeCore
@@ -56,13 +57,14 @@ class TeamServer:
     def __init__(
         self,
         core: NodeCore,
-        tokens: PrivatePackages,
+        identity_tokens: IdentityTokens,
         issuer: RulesIssuer,
         members: Members,
         key: Callable[[], Awaitable[PrivateKey]],
     ) -> None:
         self._core = core
-        self._tokens = tokens
+        self._tokens = core.access.tokens
+        self._identity_tokens = identity_tokens
         self._issuer = issuer
         self._members = members
         self._key = key
@@ -106,6 +108,8 @@ class TeamServer:
             return TokenRefused()
         if isinstance(query, AskPage):
             return await self._page(query)
+        if isinstance(query, protocol.AskTicket):
+            return protocol.TicketAnswer(self._core.owner.ticket(member=token_digest(secret)))
         return await self._about_rules(query, grant.owner, secret, key)
 
     async def _about_rules(
@@ -117,8 +121,13 @@ class TeamServer:
     ) -> Answer:
         members = self._members
         member = f"{invitation}, {short_line(query.machine)}"
+        pipeline = self._identity_tokens.pipeline_of(secret)
+        is_job = pipeline is not None or query.machine.startswith(protocol.JOB_PREFIX)
+        invitation = pipeline or invitation
+        # A hundred jobs a day would bury the one laptop that lacks the rules.
+        listed_as = f"{invitation}, {ALL_JOBS}" if is_job else member
         # A machine that is not listed gets the rules all the same.
-        is_listed = bool(query.machine) and members.admit(invitation, member)
+        is_listed = bool(query.machine) and members.admit(invitation, listed_as)
         if isinstance(query, protocol.CopiesReport):
             # The query may be one that another server has only just passed on.
             await members.exchange()
@@ -126,10 +135,10 @@ class TeamServer:
                 members.report(member, query.subject, query.copies)
             return Nothing()
         version = self._issuer.version()
-        wanted = members.wanted_from(member) if is_listed else []
+        wanted = members.wanted_from(member, listed_as) if is_listed else []
         update = await self._rules_update(query, key)
         report = query.report if isinstance(query, protocol.AskRules) else None
-        members.note(member, query.known, report)
+        members.note(listed_as, query.known, report)
         if isinstance(query, protocol.AskRules):
             has_rules = isinstance(update, RulesAnswer)
             return protocol.CopiesWanted(wanted) if wanted and not has_rules else update

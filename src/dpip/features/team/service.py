@@ -7,6 +7,7 @@ import contextlib
 import time
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -17,8 +18,11 @@ from dpip.base.invitation import Invitation
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.guard.policy.summary import RuleSummary
 from dpip.features.guard.rules import Subject, short_line
+from dpip.features.identity.client.renewal import CHECK_INTERVAL, AccessRenewal
+from dpip.features.identity.protocol import is_from_sign_in
+from dpip.features.identity.server.trust import People
 from dpip.features.private.packages import PrivatePackages, file_row, format_time
-from dpip.features.team import protocol, recovery
+from dpip.features.team import protocol, recovery, removals
 from dpip.features.team.client import TeamClient
 from dpip.features.team.issuer import RulesIssuer
 from dpip.features.team.members import SAVE_INTERVAL, Members
@@ -55,6 +59,8 @@ if TYPE_CHECKING:
 
     from dpip.features.guard.service import GuardService
     from dpip.features.guard.watch import Holding
+    from dpip.features.identity.rules import VerifiedIdentity
+    from dpip.features.identity.server.tokens import IdentityTokens
     from dpip.node.access.policy import Endpoint, View
     from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
@@ -129,12 +135,13 @@ class TeamService(Service, Explainer):
         core: NodeCore,
         source: TeamSource,
         guard: GuardService,
-        tokens: PrivatePackages,
+        identity_tokens: IdentityTokens,
         key: Callable[[], Awaitable[PrivateKey]],
     ) -> None:
         self._core = core
         self._guard = guard
         self._state = core.stored.state
+        self._identity_tokens = identity_tokens
         self._node_key = key
         self._team_key: PrivateKey | None = None
         self.members = (
@@ -143,7 +150,7 @@ class TeamService(Service, Explainer):
             else Members(core.stored.catalog, core.stop)
         )
         self._issuer = RulesIssuer(core, guard)
-        self._server = TeamServer(core, tokens, self._issuer, self.members, self._key)
+        self._server = TeamServer(core, identity_tokens, self._issuer, self.members, self._key)
         # Members believe only what the team server has signed, so it signs refusals too.
         self.routes = [
             Route(
@@ -155,7 +162,7 @@ class TeamService(Service, Explainer):
             )
         ]
         self.queries: Operations = {
-            "key": self._key_id,
+            "key": self.key_id,
             "team": self.status,
             "who_has": self.who_has,
             "members": self.about_members,
@@ -168,6 +175,8 @@ class TeamService(Service, Explainer):
             **core.changes.operation(log_joining),
             **core.changes.operation(leave_team),
             **core.changes.operation(forget_server),
+            **core.changes.operation(removals.remove_person),
+            **core.changes.operation(removals.readmit_person),
         }
         self.index = source.index
         self.membership: Membership | None = None
@@ -200,7 +209,8 @@ class TeamService(Service, Explainer):
                 raise WrongDatabase(str(error), hint="see `dpip status` on the server") from None
         return self._team_key
 
-    async def _key_id(self) -> str:
+    async def key_id(self) -> str:
+        """Return the hash of the team's key, as invitations have it."""
         return key_id((await self._key()).public_text)
 
     async def _work_with_other_servers(self) -> None:
@@ -246,6 +256,13 @@ class TeamService(Service, Explainer):
             )
         if self.membership is not None:
             supervisor.start("rules of the team", self.membership.follow)
+        if self.index is not None and is_from_sign_in(self.index.client.invitation):
+            renew = partial(self._renew_access, self.index.client.renewal)
+            supervisor.start("renewal of access", renew, every=CHECK_INTERVAL)
+
+    async def _renew_access(self, renewal: AccessRenewal) -> None:
+        await renewal.renew_if_due()
+        self._core.problems.note("renewal of access", renewal.problem())
 
     async def aclose(self) -> None:
         """Save who was seen, and close the connection to the team server."""
@@ -300,11 +317,19 @@ class TeamService(Service, Explainer):
 
     async def _member_of(self) -> dict[str, Any] | None:
         """Return what commands say about the team (`status.py`); None if this is no member."""
-        if self.membership is None:
+        if self.membership is None or self.index is None:
             return None
         overridden = await asyncio.to_thread(self._core.stored.state.overridden)
         name = short_line(self._guard.policy.team.name)
-        return self.membership.describe() | {"name": name, "overridden": overridden}
+        signed_in = await asyncio.to_thread(self.index.client.renewal.describe)
+        facts = {"name": name, "overridden": overridden, "signed_in": signed_in}
+        return self.membership.describe() | facts
+
+    def _removed_people(self) -> list[VerifiedIdentity]:
+        people = People(self._state)
+        with contextlib.suppress(DatabaseUnavailable):  # That is a known problem.
+            return [person for person in people.known() if people.removals(person).in_force]
+        return []
 
     async def listed_members(self) -> list[Member]:
         """Return the machines that have asked this node for the rules."""
@@ -316,6 +341,7 @@ class TeamService(Service, Explainer):
         tokens = await asyncio.to_thread(PrivatePackages(self._core.stored.state).tokens)
         now = format_time(datetime.now(UTC))
         valid = {token.name for token in tokens if token.expires is None or token.expires > now}
+        valid |= await self._identity_tokens.names_with_access()
         return members_of(contacts, await self._issuer.serial(), valid, time.time())
 
     async def about_members(self) -> str | None:
@@ -329,6 +355,7 @@ class TeamService(Service, Explainer):
         return TeamOverview(
             member_of=await self._member_of(),
             members=members,
+            removed=await asyncio.to_thread(self._removed_people),
             servers=await self._listed_servers(),
             recovery=await asyncio.to_thread(recovery.pending, core.stored.state),
             savings=savings_of(core.traffic.this_month(time.time()), members),

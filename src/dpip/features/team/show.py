@@ -6,6 +6,7 @@ servers also lists those, and `dpip team forget` takes one that has crashed off 
 
 from __future__ import annotations
 
+import shlex
 import sys
 from typing import TYPE_CHECKING
 
@@ -18,10 +19,11 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands import config
 from dpip.cli.output import Table, print_result
 from dpip.client import changes, control
-from dpip.features.private.changes import remove_person
+from dpip.client.servers import note_on_member
 from dpip.features.private.commands import pointing_to_server
 from dpip.features.team.overview import TeamOverview, about_members
 from dpip.features.team.recovery import pending, resume_team
+from dpip.features.team.removals import readmit_person, remove_person
 from dpip.features.team.status import attention_lines, team_lines
 from dpip.features.team.stored_rules import forget_server
 from dpip.home import Home
@@ -46,8 +48,12 @@ _STYLES = {
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
     actions = parser.add_subparsers(dest="action", metavar="COMMAND")
-    remove = actions.add_parser("remove", help="Revoke all invitations and tokens of a person")
-    remove.add_argument("name", help="Such as alice, which includes a token named alice/laptop")
+    remove = actions.add_parser("remove", help="End a person's sign-in, invitations and tokens")
+    text = "Such as alice@acme.example; or alice, which includes a token named alice/laptop"
+    remove.add_argument("name", help=text)
+    text = "Take the name for the claim sub of this issuer, even if it has never signed in"
+    remove.add_argument("--issuer", default="", metavar="URL", help=text)
+    remove.add_argument("--undo", action="store_true", help="Let the person sign in again")
     resume = actions.add_parser(
         "resume", help="After a restore: show what was lost, and send rules to members again"
     )
@@ -59,9 +65,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Ask the node, which is started if necessary; returns the exit code."""
     loaded = settings.load()
+    if args.action in {"resume", "forget"} or (args.action == "remove" and args.undo):
+        note_on_member(loaded)
     if args.action == "remove":
         with pointing_to_server(loaded):
-            _remove(loaded.home, args.name, as_json=args.json)
+            _remove(loaded.home, args)
         return 0
     if args.action == "resume":
         _resume(loaded, as_json=args.json)
@@ -85,6 +93,8 @@ def run(args: argparse.Namespace) -> int:
         lines.append(f"members: {about_members(team.members)}")
     elif not team.member_of:
         lines.append("members: none; `dpip invite` prints an invitation")
+    if team.removed:
+        lines.append(f"removed: {', '.join(person.name for person in team.removed)}")
     lines.append(f"savings{'' if team.members else ' of this machine'}: {team.savings.text}")
     print_result(None, *lines, "", as_json=False, is_prose=True)
     if team.servers:
@@ -105,10 +115,22 @@ def run(args: argparse.Namespace) -> int:
     return 0
 
 
-def _remove(home: Path, name: str, *, as_json: bool) -> None:
-    removed = changes.change(home, remove_person, name=name, user=changes.user_name())
-    lines = [f"Revoked {token['name']} ({token['id']})" for token in removed["revoked"]]
-    print_result(removed, *lines, as_json=as_json)
+def _remove(home: Path, args: argparse.Namespace) -> None:
+    arguments = {"name": args.name, "issuer": args.issuer, "user": changes.user_name()}
+    if args.undo:
+        result = changes.change(home, readmit_person, **arguments)
+        lines = [f"{person['name']} may sign in again" for person in result["readmitted"]]
+        print_result(result, *lines, as_json=args.json)
+        return
+    removed = changes.change(home, remove_person, **arguments)
+    lines = [f"Removed {person['name']} of {person['issuer']}" for person in removed["removed"]]
+    lines += [f"Revoked {token['name']} ({token['id']})" for token in removed["revoked"]]
+    print_result(removed, *lines, as_json=args.json)
+    for person in removed["similar_people"]:
+        sys.stderr.write(
+            f"warning: {person['name']} can still sign in. If that is the same person, run"
+            f" `dpip team remove {shlex.quote(person['name'])}`\n"
+        )
     for token in removed["similar"]:
         sys.stderr.write(
             f"warning: the token {token['name']} is still valid. If it is theirs too, run"

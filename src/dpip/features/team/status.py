@@ -12,6 +12,7 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
+from dpip.base.units import moment
 from dpip.cli.additions import DoctorReport
 from dpip.client import control
 from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
@@ -120,7 +121,12 @@ def attention_lines(facts: dict[str, Any], resume_hint: str = RESUME_HINT) -> li
 def team_lines(team: dict[str, Any]) -> list[str]:
     """Return the team server, the age of its rules and any problem, for `status` and `doctor`."""
     lines = [f"team: {team['url']} ({rules_age(team)})"]
-    if problem := team["problem"]:
+    problem = team["problem"]
+    is_refused = problem and problem["error"] == "invitation-refused"
+    if (person := team.get("signed_in")) and not is_refused:
+        until = moment(person["expires"])
+        lines.append(f"  signed in as {person['name']}; without a renewal, until {until}")
+    if problem:
         lines += [f"  {problem['message']}", f"    hint: {problem['hint']}"]
     return lines + [f"  {line}" for line in overridden_lines(team["overridden"])]
 

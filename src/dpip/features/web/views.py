@@ -157,6 +157,7 @@ class Views:
         )
         # A lock file must have the address of the team server, not that of a member's own.
         team_index = self._core.defaults.team_index_of(name)
+        private = PrivatePackages(self._core.stored.state)
         return "project", {
             "readme": readme,
             "required_by": await self.run(self._search.required_by, visitor, name, MAX_ROWS + 1),
@@ -168,6 +169,7 @@ class Views:
             "notices": [notice for notice in notices if visitor.may_see_notice(notice.kind)],
             "withheld": {one.version: one.kind for one in notices if one.kind in WITHHELD},
             "uploads": await self.run(self._uploads, name) if visitor.is_reader else [],
+            "uploaders": await self.run(private.uploaders, name) if visitor.is_reader else {},
             "publishers": await self.run(self._releases.publishers, release),
             "known": await self.run(self._visible, visitor, needs),
             **_address(url),
@@ -228,13 +230,12 @@ class Views:
         failing = queue.SyncQueue(self._catalog).failing(PAGE_SIZE)
         return {"coverage": self._coverage[1], "failing": failing}
 
-    def _uploads(self, name: str) -> list[tuple[File, str]]:
-        """Return the files that stand beside upstream's, each with its uploader, if known."""
+    def _uploads(self, name: str) -> list[File]:
+        """Return the files that stand beside upstream's."""
         if not self._core.index.routes().extends(name):
             return []
         page = self._catalog.project(uploads_of(name))
-        uploaders = PrivatePackages(self._core.stored.state).uploaders()
-        return [(file, uploaders.get(file.filename, "")) for file in (page.files if page else ())]
+        return list(page.files) if page else []
 
     def _visible(self, visitor: Visitor, names: Iterable[str]) -> list[str]:
         """Return those of the names that have a page which the visitor may see."""

@@ -25,7 +25,8 @@ class SignInRequired(DpipError):
     slug = "sign-in-required"
     http_status = 403
     default_hint = (
-        "run `dpip node open` on the node's machine, or sign in as `__token__` with a token"
+        "run `dpip team open` on a member of the team, or `dpip node open` on the node's machine;"
+        " or sign in as `__token__` with a token"
     )
 
 

@@ -8,7 +8,7 @@ too. Three checks, in this order:
 2. Origin. Browsers say which web site a request comes from. Another site than the node's own may
    read what is public, and change nothing.
 3. Caller. Private packages are for readers: clients with an address in `private_readers`, a token
-   or the owner's session. For all others such packages do not exist.
+   or a session. For all others such packages do not exist.
    Handlers ask `Readers` about it. Credentials that are not valid are refused (`policy.py`).
 
 Nothing here grants the right to change anything: uploads need a token, and settings, routes and
@@ -129,8 +129,8 @@ class AccessControl:
 class Readers:
     """Decides who may read private packages: clients in `networks`, and those with a credential.
 
-    `grants` returns whether a token is valid; `has_session` whether a request has the cookie of the
-    owner's session.
+    `grants` returns whether a token is valid; `has_session` whether a request has the cookie of a
+    valid session.
     """
 
     def __init__(

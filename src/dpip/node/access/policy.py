@@ -129,7 +129,6 @@ class Policy:
         Taken for anonymous, it would get 404 for a private name. uv would then go on to its next
         index, where a stranger may own the name, and pip would not ask its keyring.
         """
-        readers = self._access.readers
         exempt = {
             (m, each.path)
             for each in routes
@@ -140,9 +139,9 @@ class Policy:
         async def checked(request: Request) -> Response:
             has_credentials = header(request, b"authorization") is not None
             is_exempt = (request.method, request["path"]) in exempt
-            if has_credentials and not (
-                is_exempt or self._is_admin(request) or readers.has_valid_token(request)
-            ):
+            is_admin = has_credentials and self._is_admin(request)
+            is_valid = is_admin or await self._access.identify(request)
+            if has_credentials and not (is_exempt or is_valid):
                 raise InvalidCredentials(
                     "the credentials are not `__token__` with a valid token of this node"
                 )

@@ -10,21 +10,22 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
-from functools import partial
 from typing import TYPE_CHECKING
 
 from starlette.responses import Response
 
-from dpip.base.handlers.requests import CROSS_SITE, header
+from dpip.base.handlers.requests import CROSS_SITE, TOKEN_NAME, header
 from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, ReaderBlocks
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.ipfs import CID, RAW, inline
 from dpip.ipfs.errors import InvalidCid
 from dpip.node.access.access_control import Readers
 from dpip.node.access.decoys import decoy_for, renamed_page, renaming_errors
-from dpip.node.access.sessions import has_session, has_token
+from dpip.node.access.sessions import has_session, has_token, member_of_session
+from dpip.node.access.tokens import NodeTokens, TokenSource
 from dpip.simple.repository import FileNotFound
 from dpip.simple.server import RequestedFile
+from dpip.simple.upload import token_digest, token_from_header
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Sequence
@@ -51,15 +52,13 @@ class PackageAccess:
         index: Index,
         *,
         owner: Owner,
-        tokens: Sequence[Callable[[str], bool]],
+        tokens: Sequence[TokenSource],
     ) -> None:
         """Raises UsageError for an invalid network in `private_readers`."""
         self.index = index
-        self._tokens = tokens
-        """Who knows valid tokens besides the owner's."""
-        self.readers = Readers(
-            settings.private_readers, self._is_token, partial(has_session, owner)
-        )
+        self.tokens = NodeTokens(tokens)
+        """The valid tokens besides the owner's."""
+        self.readers = Readers(settings.private_readers, self._is_token, self._has_session)
         self._private_files = private_files = index.private_files
         self._copies = PublicCopies(private_files, index.files_of, settings)
         self.public_blocks = PublicBlocks(stored.contents, private_files)
@@ -67,7 +66,25 @@ class PackageAccess:
         self._owner = owner
 
     def _is_token(self, secret: str) -> bool:
-        return self._owner.may_read(secret) or any(is_valid(secret) for is_valid in self._tokens)
+        return self._owner.may_read(secret) or self.tokens.grant(secret) is not None
+
+    def _has_session(self, request: Request) -> bool:
+        member = member_of_session(self._owner, request)
+        return has_session(self._owner, request) or bool(member and self.tokens.permissions(member))
+
+    async def identify(self, request: Request) -> bool:
+        """Note the name of a request's token or session; return whether it has a valid token.
+
+        This comes before any other question about the request. Raises the errors of `State`.
+        """
+        secret = token_from_header(header(request, b"authorization") or "")
+        if secret and self._owner.may_read(secret):
+            return True
+        digest = token_digest(secret) if secret else member_of_session(self._owner, request)
+        if digest is None or (permissions := await self.tokens.check(digest)) is None:
+            return False
+        request.scope[TOKEN_NAME] = permissions.owner
+        return secret is not None
 
     def is_admitted(self, request: Request) -> bool:
         """Return whether a request may have any package at all; see `cache/sharing.py`."""

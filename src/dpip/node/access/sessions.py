@@ -1,4 +1,4 @@
-"""Recognising the owner in a request: by a token, or by a session from `dpip node open`."""
+"""Recognising the owner in a request, and the sessions of `dpip node open` and `team open`."""
 
 from __future__ import annotations
 
@@ -9,14 +9,16 @@ from typing import TYPE_CHECKING
 
 from starlette.responses import PlainTextResponse, Response
 
-from dpip.base.handlers.requests import header
+from dpip.base.handlers.requests import PUBLIC_URL, header
 from dpip.base.http.node_proof import PROOF, proof
 from dpip.base.system.sockets import is_other_user
-from dpip.ipc.owner import SESSION_TIME
+from dpip.ipc.owner import SESSION_TIME, member_in
 from dpip.ipc.process import this_process
 from dpip.simple.upload import token_from_header
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from starlette.requests import Request
 
     from dpip.ipc.owner import Owner
@@ -31,17 +33,23 @@ async def answer_proof(owner: Owner, request: Request) -> Response:
 
 async def open_page(owner: Owner, request: Request) -> Response:
     """`GET /open?TICKET`: start a session and redirect to the node's web page."""
-    # Another user may see the link in the browser's command line, and open it first.
-    client, server = request.get("client"), request.get("server")
-    is_ours = not (client and server and await asyncio.to_thread(is_other_user, client, server))
     ticket = request["query_string"].decode("latin-1")
+    # Another user may see the link in the browser's command line, and open it first. But for a
+    # member, another user on this machine is the reverse proxy.
+    client, server = request.get("client"), request.get("server")
+    is_ours = bool(member_in(ticket)) or not (
+        client and server and await asyncio.to_thread(is_other_user, client, server)
+    )
     cookie = await asyncio.to_thread(owner.redeem, ticket) if is_ours else None
     headers = {"cache-control": "no-store", "referrer-policy": "no-referrer"}
     if cookie is None:
-        text = "This link has expired or was already used. Run `dpip node open` again.\n"
+        command = "dpip team open" if member_in(ticket) else "dpip node open"
+        text = f"This link has expired or was already used. Run `{command}` again.\n"
         return PlainTextResponse(text, 403, headers)
     name = _cookie_name(owner, request)
     value = f"{name}={cookie}; Path=/; HttpOnly; SameSite=Strict; Max-Age={SESSION_TIME:.0f}"
+    if request.get("scheme") == "https" or request.get(PUBLIC_URL, "").startswith("https:"):
+        value += "; Secure"
     return Response(None, 303, headers | {"set-cookie": value, "location": "/"})
 
 
@@ -51,15 +59,23 @@ def _cookie_name(owner: Owner, request: Request) -> str:
 
 
 def has_session(owner: Owner, request: Request) -> bool:
-    """Return whether a request has the cookie of a session that has not expired."""
+    """Return whether a request has the cookie of an owner's session that has not expired."""
+    return "" in map(member_in, _sessions(owner, request))
+
+
+def member_of_session(owner: Owner, request: Request) -> str | None:
+    """Return the hash of the token with which a member's session was started, if there is one."""
+    return next(filter(None, map(member_in, _sessions(owner, request))), None)
+
+
+def _sessions(owner: Owner, request: Request) -> Iterator[str]:
     name = _cookie_name(owner, request).encode()
     for key, value in request["headers"]:
         if key == b"cookie":
             for part in value.split(b";"):
                 given, _, cookie = part.strip().partition(b"=")
                 if given == name and owner.is_session(cookie.decode("latin-1")):
-                    return True
-    return False
+                    yield cookie.decode("latin-1")
 
 
 def is_owner(owner: Owner, request: Request) -> bool:

@@ -58,6 +58,8 @@ class Restored:
     """They are valid, even if they were revoked after the backup."""
     team_waits: bool = False
     """Whether this is a team's server, which now waits for its owner: see `note_restore`."""
+    trust_rules: list[str] = field(default_factory=list)
+    """Their names. Like the tokens, they apply even if they were removed after the backup."""
 
 
 def restore(source: Path, home: Path, progress: ShowProgress = lambda *_: None) -> Restored:
@@ -190,7 +192,8 @@ def _check(source: Path, manifest: Manifest, staging: Home) -> Restored:
             return Restored(manifest)
         with closing(State(staging.root, without_database=True)) as state:
             _check_uploads(source, manifest, staging, state)
-            return Restored(manifest, state.valid_tokens(), note_restore(state, manifest.created))
+            team_waits = note_restore(state, manifest.created)
+            return Restored(manifest, state.valid_tokens(), team_waits, state.trust_rule_names())
     except HomeTooOld:
         # This release cannot look into it, but the one that made it can still use it.
         return Restored(manifest)

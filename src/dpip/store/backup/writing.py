@@ -70,6 +70,7 @@ LEFT_OUT = (
     Home.staging,
     Home.manifest,
     Home.cache_mark,
+    Home.sign_in,
 )
 PACKAGES = (Home.catalog, Home.archives, Home.blocks, Home.uploads, Home.state, Home.state_mark)
 """The parts of a home with packages, and the state that says which are private or blocked.

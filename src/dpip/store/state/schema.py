@@ -112,6 +112,17 @@ CREATE TABLE findings (
 );
 """
 
+_FORMAT_7 = """
+CREATE TABLE trust_rules (
+  id TEXT PRIMARY KEY, name TEXT NOT NULL, issuer TEXT NOT NULL, client_id TEXT NOT NULL,
+  claims TEXT NOT NULL, projects TEXT NOT NULL
+);
+CREATE TABLE identity_tokens (
+  digest TEXT PRIMARY KEY, holder TEXT NOT NULL, expires BIGINT NOT NULL, body TEXT NOT NULL
+);
+ALTER TABLE uploads ADD COLUMN is_yanked_by_token INTEGER NOT NULL DEFAULT 0;
+"""
+
 
 def _carry_over_from_cache(state: sqlite3.Connection, folder: Path) -> None:
     from dpip.store.state.from_cache import carry_over  # noqa: PLC0415 - slow, rarely needed
@@ -130,6 +141,7 @@ MIGRATIONS = {
     4: Migration(_FORMAT_4, then=(_carry_over_from_cache,)),
     5: Migration(_FORMAT_5),
     6: Migration(_FORMAT_6),
+    7: Migration(_FORMAT_7),
 }
 """By the format that each leads to."""
 

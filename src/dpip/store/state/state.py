@@ -359,7 +359,7 @@ class State:
                 yield database
 
     def transaction_for_notes(self) -> contextlib.AbstractContextManager[SqlConnection]:
-        """Return a transaction for the table `notes`: see `notes.py`."""
+        """Return a transaction for the tables that are `OnServers.UNCACHED`: see `notes.py`."""
         if self.is_in_postgres:
             return self._configured_database().for_notes()
         return self.local_transaction()
@@ -510,8 +510,13 @@ class State:
         return [TokenName(*row) for row in self.read(query, now)]
 
     def has_invitations(self) -> bool:
-        """Return whether there is a token that can only read, as that of an invitation."""
-        return bool(self.read("SELECT 1 FROM tokens WHERE projects='[]' LIMIT 1"))
+        """Return whether anybody can join: by a token that only reads, or by a trust rule."""
+        query = "SELECT 1 FROM tokens WHERE projects='[]' UNION ALL SELECT 1 FROM trust_rules"
+        return bool(self.read(f"{query} LIMIT 1"))
+
+    def trust_rule_names(self) -> list[str]:
+        """Return the names of the rules under which CI jobs and people sign in, sorted."""
+        return [name for (name,) in self.read("SELECT name FROM trust_rules ORDER BY name")]
 
     def has_decisions(self) -> bool:
         """Return whether there is anything that people have made: tokens, uploads or rules."""

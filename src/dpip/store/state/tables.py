@@ -94,10 +94,30 @@ TABLES = (
             "the token",
             # Before format 4, a token or a route was removed without an entry in the log.
             in_backup="SELECT id, name FROM tokens, pragma_user_version WHERE user_version>3",
-            in_home="SELECT id FROM tokens UNION SELECT subject FROM owner_log",
+            in_home="SELECT id FROM tokens UNION SELECT subject FROM owner_log WHERE step='revoke'",
         ),
         has_secrets=True,
         has_decisions=True,
+    ),
+    StateTable(
+        "trust_rules",
+        key=("id",),
+        needed_in_backup=NeededRows(
+            "the trust rule",
+            in_backup="SELECT id, name FROM trust_rules",
+            in_home="SELECT id FROM trust_rules"
+            " UNION SELECT subject FROM owner_log WHERE step='revoke'",
+        ),
+        # A rule is no secret, but a copy of the packages must let nobody in.
+        has_secrets=True,
+        has_decisions=True,
+    ),
+    StateTable(
+        "identity_tokens",
+        key=("digest",),
+        on_servers=OnServers.UNCACHED,
+        on_secondaries=OnSecondaries.OWN,
+        has_secrets=True,
     ),
     # Rules.
     StateTable(

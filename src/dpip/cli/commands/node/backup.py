@@ -52,6 +52,7 @@ def run_restore(home: Path, args: argparse.Namespace) -> int:
     facts = {
         **_facts(manifest),
         "tokens": [token._asdict() for token in restored.tokens],
+        "trust_rules": restored.trust_rules,
         "team_waits": restored.team_waits,
     }
     print_result(
@@ -59,6 +60,7 @@ def run_restore(home: Path, args: argparse.Namespace) -> int:
         f"Restored {home}: {_amount(manifest)}",
         f"The backup was made on {manifest.created:%Y-%m-%d at %H:%M} UTC.",
         *_token_lines(restored.tokens),
+        *_trust_lines(restored.trust_rules),
         as_json=args.json,
     )
     _warn_of_losses(manifest)
@@ -83,6 +85,15 @@ def _token_lines(tokens: list[TokenName]) -> list[str]:
         "These tokens are valid again, even if you have revoked them since:",
         *(f"  {token.id}  {token.name}" for token in tokens),
         "Revoke one with `dpip private token remove NAME`, before you start the node.",
+    ]
+
+
+def _trust_lines(names: list[str]) -> list[str]:
+    if not names:
+        return []
+    return [
+        f"These trust rules apply again, even if you have removed them since: {', '.join(names)}",
+        "Repeat each later `dpip private trust remove` and `dpip team remove`.",
     ]
 
 

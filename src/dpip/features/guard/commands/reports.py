@@ -6,6 +6,7 @@ They start the node if necessary.
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +17,7 @@ from dpip.cache.upstream_index import is_upstream
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
-from dpip.client.servers import note_only_here
+from dpip.client.servers import note_on_member, note_only_here
 from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.rules import Subject, short_line, version_of
 from dpip.installer.places import cache as launcher_cache
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
 
 Result = tuple[Any, list[str]]
 """What `--json` prints, and the lines for people."""
+_ADVISORY_ID = re.compile(r"(?i)(CVE|PYSEC|MAL|OSV|PSF)-\d{4}-\d+|GHSA(-\w{4}){3}")
 NOT_SEEN = (
     "environments that only plain pip, uv or other tools have used, those of scripts in uv's cache,"
     " and containers; `dpip doctor` in a project adds its environment"
@@ -102,6 +104,12 @@ def _release_or_subject(text: str) -> Subject:
 
 def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
     """Find the copies of a package. The node asks the members of its team."""
+    if _ADVISORY_ID.fullmatch(args.subject.strip()):
+        # It is a valid name of a project too, and "found nowhere" would be a false comfort.
+        raise UsageError(
+            f"{args.subject} is the ID of an advisory, not a package",
+            hint="name the releases that it affects, as in `dpip rules who-has 'jinja2<3.1.3'`",
+        )
     subject = Subject.parse(args.subject)
     admin = Admin(loaded.home, control.ensure_running(loaded))
     packed = Path(launcher_cache()).glob("packs/*")
@@ -122,6 +130,7 @@ def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
         short_line(f"No answer from {at}: {why}") for at, why in holdings["unanswered"].items()
     ]
     lines.append(f"Not seen: {NOT_SEEN}.")
+    note_on_member(loaded)
     return holdings | {"not_seen": NOT_SEEN}, lines
 
 

@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING
 from starlette.responses import StreamingResponse
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import client_address
+from dpip.base.handlers.requests import client_address, client_label
 from dpip.base.handlers.responses import begun, checked_throughout, holding_back_last
 from dpip.features.guard.policy.policy import MAX_REMEMBERED
 from dpip.features.guard.rules import ContentBlocked, NoticeKind, version_of
@@ -84,9 +84,9 @@ class GuardedFiles:
         # for `dpip rules who-has`. Neither does HEAD.
         if response.status_code in {200, 206} and not file.is_metadata:
             if request.method == "GET" and key.startswith(DIGEST_KEY):
-                self._record_at_end(response, client_address(request), key, warning)
+                self._record_at_end(response, request, key, warning)
             elif request.method == "GET":
-                self._record(client_address(request), key, warning)
+                self._record(request, key, warning)
             if warning is not None:
                 text = warning.message.encode("ascii", "replace").decode()
                 response.headers.append("warning", f'299 dpip "{text}"')
@@ -112,23 +112,23 @@ class GuardedFiles:
         return response
 
     def _record_at_end(
-        self, response: Response, client: str, key: str, warning: Notice | None
+        self, response: Response, request: Request, key: str, warning: Notice | None
     ) -> None:
         """Record a file that is known by the digest in its URL, once it has a SHA-256."""
 
         async def record() -> None:
-            self._record(client, self._guard.catalog.sha256_of(key) or key, warning)
+            self._record(request, self._guard.catalog.sha256_of(key) or key, warning)
 
         # Any other response is a small range, which is how tools read metadata.
         if isinstance(response, StreamingResponse):
             response.body_iterator = holding_back_last(response.body_iterator, record)
 
-    def _record(self, client: str, key: str, warning: Notice | None) -> None:
-        guard = self._main
+    def _record(self, request: Request, key: str, warning: Notice | None) -> None:
+        guard, client = self._main, client_label(request)
         if len(guard.activity.downloads) < MAX_REMEMBERED:
             guard.activity.downloads.setdefault((key, client), time.time())
         if warning is not None:
-            guard.warnings.append((time.monotonic(), client, warning))
+            guard.warnings.append((time.monotonic(), client_address(request), warning))
             log.warning("served by its hash to %s: %s", client, warning.message)
 
 

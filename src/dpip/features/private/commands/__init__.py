@@ -4,7 +4,6 @@
     dpip private token list | remove NAME|ID
     dpip private list | log [PROJECT]
     dpip private import URL
-    dpip private yank NAME==VERSION|FILE --reason "…" | unyank NAME==VERSION|FILE
     dpip private delete FILE|PROJECT|PATTERN [--version RANGE] [--older-than 90d] [--dry-run]
     dpip private extend [--undo] PROJECT | give-back PROJECT
 
@@ -22,17 +21,16 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import DpipError
-from dpip.base.invitation import Invitation
 from dpip.base.units import format_size
 from dpip.cli.arguments import add_json, duration
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client import changes, control
+from dpip.client.servers import note_on_member, on_the_server
 from dpip.features.private import changes as private_changes
 from dpip.features.private.commands import delete
 from dpip.features.private.packages import NoSuchFile, NoSuchToken, PrivatePackages, file_row
-from dpip.features.private.selection import of_release
 from dpip.ipc.admin import Admin
 from dpip.simple.names import normalize
 from dpip.store.databases import Databases
@@ -51,19 +49,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     actions = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
     _tokens(actions.add_parser("token", help="Manage tokens for uploading and reading"))
     listing = actions.add_parser("list", help="List private packages")
-    log = actions.add_parser("log", help="Show who changed files and routes, and revoked tokens")
+    log = actions.add_parser("log", help="Show who changed files, routes, tokens and trust rules")
     log.add_argument("project", nargs="?", help="Show only this project")
     add_json(listing, log)
     _import(actions.add_parser("import", help="Copy packages from another index"))
-    yank = actions.add_parser("yank", help="Yank a release: installers skip it unless pinned")
-    yank.add_argument(
-        "--reason", default="", help="Reason, shown when the file is installed all the same"
-    )
-    unyank = actions.add_parser("unyank", help="Undo a yank")
     _delete(actions.add_parser("delete", help="Delete files by name, pattern, version or age"))
-    for action in (yank, unyank):
-        text = "A release with all its files, or a single file"
-        action.add_argument("subject", metavar="NAME==VERSION|FILE", help=text)
     extend = actions.add_parser(
         "extend", help="Let uploads of a public project stand beside upstream's files"
     )
@@ -156,17 +146,13 @@ def _age(text: str) -> timedelta:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises NoSuchToken and NoSuchFile."""
-    if args.action == "import":
-        from dpip.features.private.commands import import_packages  # noqa: PLC0415 - slow
-
-        return import_packages.run(settings.load(), args)
-    if args.action == "extend":
-        from dpip.features.private.commands import extend  # noqa: PLC0415 - slow
-
-        return extend.run(settings.load(), args)
     loaded = settings.load()
     with pointing_to_server(loaded):
-        return _run_action(loaded.home, args)
+        exit_code = _run_action(loaded, args)
+    # The list has the team's packages too.
+    if args.action != "list":
+        note_on_member(loaded)
+    return exit_code
 
 
 @contextmanager
@@ -180,15 +166,20 @@ def pointing_to_server(loaded: settings.Settings) -> Iterator[None]:
     except DpipError as error:
         # An error from the running node has the slug, but not the class.
         if loaded.team and error.as_dict()["error"] in {NoSuchFile.slug, NoSuchToken.slug}:
-            error.hint = (
-                "this machine is a member. To change the team's packages or tokens, run this"
-                f" command on its server, {Invitation.parse(loaded.team).url}"
-            )
+            error.hint = f"to change the team's packages or tokens, {on_the_server(loaded)}"
         raise
 
 
-def _run_action(home: Path, args: argparse.Namespace) -> int:
-    user = changes.user_name()
+def _run_action(loaded: settings.Settings, args: argparse.Namespace) -> int:
+    if args.action == "import":
+        from dpip.features.private.commands import import_packages  # noqa: PLC0415 - slow
+
+        return import_packages.run(loaded, args)
+    if args.action == "extend":
+        from dpip.features.private.commands import extend  # noqa: PLC0415 - slow
+
+        return extend.run(loaded, args)
+    home, user = loaded.home, changes.user_name()
     action = f"token {args.token_action}" if args.action == "token" else args.action
     if show := {"list": _list, "token list": _list_tokens, "log": _log}.get(action):
         with Databases(home) as databases:
@@ -200,42 +191,11 @@ def _run_action(home: Path, args: argparse.Namespace) -> int:
         print_summary(f"Revoked the token {args.token}")
     elif action == "delete":
         return delete.run(home, args)
-    elif action == "give-back":
+    else:
         give_back = private_changes.give_back_project
         changes.change(home, give_back, project=args.project, user=user, delete=args.delete)
         print_summary(f"Gave {args.project} back: it comes from upstream alone")
-    else:
-        _yank(home, args.subject, args.reason if action == "yank" else None, user)
     return 0
-
-
-def _yank(home: Path, subject: str, reason: str | None, user: str) -> None:
-    """Yank a release or a file, or undo that if `reason` is None. Raises NoSuchFile."""
-    with Databases(home) as databases:
-        private = PrivatePackages(databases.state)
-        files = private.files()
-        if "==" in subject:
-            kind, chosen = "release", of_release(subject, files)
-        else:
-            kind, chosen = "file", [file for file in files if file.filename == subject]
-        if not chosen:
-            hint = "name a release as NAME==VERSION, or a file; see `dpip private list`"
-            raise NoSuchFile(f"private {kind} {subject!r} not found", hint=hint)
-        names = [f.filename for f in chosen if not private.is_yanked_for(f.filename, reason)]
-        release = f"{chosen[0].project}=={chosen[0].version}"
-        others = (file.filename for file in of_release(release, files) if file not in chosen)
-        not_yanked = [name for name in others if private.is_yanked_for(name, None)]
-    changes.change(home, private_changes.yank_uploads, filenames=names, reason=reason, user=user)
-    if names:
-        print_summary(f"{'Unyanked' if reason is None else 'Yanked'} {', '.join(names)}")
-    else:
-        state = "not yanked" if reason is None else "already yanked"
-        sys.stderr.write(f"Nothing has changed: {subject} is {state}\n")
-    if reason is not None and not_yanked:
-        sys.stderr.write(
-            f"warning: installers can still choose {release}, from {', '.join(not_yanked)}\n"
-            f"hint: to yank the whole release, run `dpip private yank {release}`\n"
-        )
 
 
 def add_token(home: Path, name: str, projects: list[str] | None, lasts: timedelta | None) -> Any:
@@ -248,6 +208,7 @@ def add_token(home: Path, name: str, projects: list[str] | None, lasts: timedelt
         projects=projects,
         now=f"{now:{_TIME}}",
         expires=None if lasts is None else f"{now + lasts:{_TIME}}",
+        user=changes.user_name(),
     )
 
 

@@ -14,6 +14,7 @@ from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import changes
+from dpip.client.servers import note_on_member
 from dpip.simple.routing import PRIVATE, TEAM, Routes, shown_routes
 from dpip.store.databases import Databases
 from dpip.store.route_changes import remove_route, set_route
@@ -39,8 +40,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises UsageError."""
-    home = settings.load().home
-    user = changes.user_name()
+    loaded = settings.load()
+    home, user = loaded.home, changes.user_name()
     if args.action == "set":
         source = without_credentials(args.source)
         if changes.change(home, set_route, pattern=args.pattern, source=args.source, user=user):
@@ -63,6 +64,8 @@ def run(args: argparse.Namespace) -> int:
         print_result(shown, *table.lines(), as_json=args.json, table=table)
         if not shown:
             print_summary("No routes: all projects come from upstream")
+    if args.action != "list":
+        note_on_member(loaded)
     return 0
 
 

@@ -30,7 +30,7 @@ from dpip.base.units import moment
 from dpip.ipfs.archive import RemoteStoreError
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, project_of
 from dpip.store.quarantine import Quarantine
-from dpip.store.state import lost_changes, owner_log
+from dpip.store.state import lost_changes, owner_log, revocations
 from dpip.store.state.lost_names import lost_routes
 from dpip.store.state.owner_log import MAKING_PUBLIC, Step
 from dpip.store.state.postgres.checks import count_rows
@@ -59,7 +59,7 @@ class Testimony(msgspec.Struct, frozen=True):
     rules: dict[str, float] = {}
     """The time of the last rule entry for each topic."""
     revoked: list[str] = []
-    """The IDs of tokens."""
+    """The IDs of tokens, trust rules and removals of people."""
     followed: list[str] = []
     """The followed indexes and snapshots, without their gateways, which may have passwords."""
     pins: dict[str, float] = {}
@@ -290,8 +290,8 @@ def _record_loss(
             lost_changes.note(
                 database, f"the change of the pin {pin.partition(' ')[0]} of {moment(at)}"
             )
-    names = dict(database.execute("SELECT id, name FROM tokens").fetchall())
-    for token_id in names.keys() & testimony.revoked:
-        lost_changes.note(database, f"revoking the token {names[token_id]} ({token_id})")
+    for revoked_id in set(testimony.revoked) - set(own.revoked):
+        if found := revocations.find(database, revoked_id):
+            lost_changes.note(database, f"revoking {' '.join(found)} ({revoked_id})")
     detail = f"changes until {moment(testimony.issued_at)} were lost"
     owner_log.add(database, Step.RESTORE, change_id, who, detail)

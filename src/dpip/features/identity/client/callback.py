@@ -1,0 +1,89 @@
+"""The port on this machine to which the browser returns after a sign-in (RFC 8252, 7.3)."""
+
+from __future__ import annotations
+
+import hmac
+import queue
+import threading
+from http.server import BaseHTTPRequestHandler
+from socketserver import ThreadingTCPServer
+from typing import Any
+from urllib.parse import parse_qsl
+
+from dpip.cli.text import printable
+from dpip.features.identity.protocol import SignInFailed
+
+PATH = "/callback"
+
+
+class CallbackServer(ThreadingTCPServer):
+    """Listens at `url` for the end of the sign-in with this `state`. A context manager."""
+
+    # Browsers open connections that they never use, and nothing may wait for those.
+    daemon_threads = True
+
+    def __init__(self, state: str, issuer: str) -> None:
+        super().__init__(("127.0.0.1", 0), _Handler)
+        self.url = f"http://127.0.0.1:{self.server_address[1]}{PATH}"
+        self.results: queue.Queue[str | SignInFailed] = queue.Queue()
+        self._state = state
+        self._issuer = issuer
+
+    def wait_for_code(self, seconds: float) -> str:
+        """Return the authorization code. Raises SignInFailed."""
+        threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
+        try:
+            result = self.results.get(timeout=seconds)
+        except queue.Empty:
+            hint = "run the command again; if the browser is on another machine, add --no-browser"
+            raise SignInFailed("the browser has not returned in time", hint=hint) from None
+        finally:
+            self.shutdown()
+        if isinstance(result, SignInFailed):
+            raise result
+        return result
+
+    def code_in(self, fields: dict[str, str]) -> str | SignInFailed:
+        """Return the code in the query with which a browser has returned, or why there is none."""
+        # Any web page can send a browser here, with the code for its author's account.
+        if not hmac.compare_digest(fields.get("state", "").encode(), self._state.encode()):
+            hint = "run the command again, and use the new link"
+            return SignInFailed("the answer is for another sign-in: its state is wrong", hint=hint)
+        # RFC 9207: a code must not be sent to another provider than the one that has made it.
+        if fields.get("iss", self._issuer) != self._issuer:
+            return SignInFailed(f"the answer is from another issuer than {self._issuer}")
+        if "code" not in fields:
+            reason = fields.get("error_description") or fields.get("error", "no reason given")
+            return SignInFailed(f"the provider has refused the sign-in: {printable(reason[:600])}")
+        return fields["code"]
+
+    def handle_error(self, *_: Any) -> None:
+        """Ignore a browser that hangs up."""
+
+
+class _Handler(BaseHTTPRequestHandler):
+    server: CallbackServer
+
+    def do_GET(self) -> None:
+        path, _, query = self.path.partition("?")
+        if path != PATH:
+            self._answer(404, "There is nothing here.")
+            return
+        result = self.server.code_in(dict(parse_qsl(query)))
+        try:
+            if isinstance(result, SignInFailed):
+                self._answer(400, f"dpip could not sign you in: {result.message}.")
+            else:
+                self._answer(200, "You can close this tab, and return to dpip in your terminal.")
+        finally:
+            self.server.results.put(result)
+
+    def _answer(self, status: int, text: str) -> None:
+        self.send_response(status)
+        self.send_header("Content-Type", "text/plain; charset=utf-8")
+        self.send_header("Cache-Control", "no-store")
+        self.end_headers()
+        self.wfile.write(f"{text}\n".encode())
+
+    def log_message(self, *_: Any) -> None:
+        """Log nothing, because the URL has the code."""

@@ -1,0 +1,169 @@
+"""How a person gets an ID token from the identity provider. Everything here blocks.
+
+dpip is a *public client*: it runs on laptops, and so has no secret. With a browser, it uses the
+authorization code flow, which returns to a port on this machine (RFC 8252). Three random values tie
+that together: `state` the browser's return to this command, the PKCE verifier the code to this
+command (RFC 7636), and `nonce` the ID token to this sign-in. Without a browser, the person types a
+short code on another device (RFC 8628). Many companies turn that off, so it is not the default.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import os
+import secrets
+import sys
+import threading
+import time
+import webbrowser
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlencode
+
+import jwt
+import msgspec
+
+from dpip.base.timeouts import Timeouts
+from dpip.cli.text import printable
+from dpip.features.identity.client.callback import CallbackServer
+from dpip.features.identity.json_client import JsonClient
+from dpip.features.identity.protocol import SignInFailed
+from dpip.features.identity.provider import discover
+
+if TYPE_CHECKING:
+    from dpip.features.identity.json_client import JsonResponse
+    from dpip.features.identity.protocol import ProviderChoice
+
+_DEVICE_GRANT = "urn:ietf:params:oauth:grant-type:device_code"
+_SLOW_DOWN = 5
+"""Seconds that are added between requests if the provider asks for that (RFC 8628, 3.5)."""
+
+
+class ProviderTokens(msgspec.Struct, frozen=True):
+    """The tokens of a provider. Either may be missing."""
+
+    id_token: str = ""
+    refresh_token: str = ""
+
+
+class _DeviceCode(msgspec.Struct):
+    device_code: str
+    user_code: str
+    verification_uri: str
+    interval: float = 5
+
+
+class ProviderClient:
+    """dpip as a client of a provider. Raises SignInFailed and SignInUnavailable, as methods do."""
+
+    def __init__(self, choice: ProviderChoice) -> None:
+        self._choice = choice
+        self._metadata = discover(choice.issuer)
+        self._http = JsonClient(choice.issuer)
+        if not (self._metadata.authorization_endpoint and self._metadata.token_endpoint):
+            hint = "if its trust rule is for CI jobs, add that rule without --client-id"
+            raise SignInFailed(f"people cannot sign in at {choice.issuer}", hint=hint)
+
+    def sign_in(self, *, use_browser: bool) -> ProviderTokens:
+        """Have the person sign in, with instructions on standard error."""
+        verifier = secrets.token_urlsafe(48)
+        challenge = base64.urlsafe_b64encode(hashlib.sha256(verifier.encode()).digest())
+        # Keycloak can require PKCE in the device flow too. Other providers ignore it there.
+        request = {
+            "client_id": self._choice.client_id,
+            "scope": " ".join(self._scopes()),
+            "code_challenge": challenge.decode().rstrip("="),
+            "code_challenge_method": "S256",
+        }
+        if not use_browser and self._metadata.device_authorization_endpoint:
+            return self._device_flow(request, verifier)
+        return self._code_flow(request, verifier, opens_browser=use_browser)
+
+    def refresh(self, refresh_token: str) -> ProviderTokens:
+        """Return new tokens. If they have a refresh token, the old one may no longer work."""
+        response = self._request_tokens("refresh_token", refresh_token=refresh_token)
+        if response.status != 200:
+            # Some providers repeat the token in their error, which goes into the node's log.
+            masked = response.content.replace(refresh_token.encode(), b"****")
+            response = response._replace(content=masked)
+        return response.decode(ProviderTokens)
+
+    def _scopes(self) -> list[str]:
+        # Without offline_access, a refresh token would not last for a weekend.
+        wanted = ["email", "profile", "offline_access"]
+        if (supported := self._metadata.scopes_supported) is not None:
+            # Some providers send groups only for this scope, and others refuse an unknown one.
+            wanted += ["groups"] if self._choice.needs_groups else []
+            wanted = [scope for scope in wanted if scope in supported]
+        return ["openid", *wanted]
+
+    def _code_flow(
+        self, request: dict[str, str], verifier: str, *, opens_browser: bool
+    ) -> ProviderTokens:
+        state, nonce = secrets.token_urlsafe(24), secrets.token_urlsafe(24)
+        endpoint = self._metadata.authorization_endpoint
+        with CallbackServer(state, self._choice.issuer) as callback:
+            fields = {"redirect_uri": callback.url, "state": state, "nonce": nonce}
+            query = urlencode({"response_type": "code", **request, **fields})
+            link = endpoint + ("&" if "?" in endpoint else "?") + query
+            if opens_browser:
+                _say(f"If no browser opens, use this link, or add --no-browser:\n{link}")
+                # Some browsers return only when they are closed.
+                threading.Thread(target=webbrowser.open, args=[link], daemon=True).start()
+            else:
+                _say(f"The provider has no device flow. Open this link on this machine:\n{link}")
+            code = callback.wait_for_code(Timeouts.from_environment().sign_in)
+        tokens = self._request_tokens(
+            "authorization_code", code=code, code_verifier=verifier, redirect_uri=callback.url
+        ).decode(ProviderTokens)
+        if unverified_claims(tokens.id_token).get("nonce") != nonce:
+            raise SignInFailed("the ID token is from another sign-in: its nonce is wrong")
+        return tokens
+
+    def _device_flow(self, request: dict[str, str], verifier: str) -> ProviderTokens:
+        try:
+            response = self._http.post_form(self._metadata.device_authorization_endpoint, request)
+            device = response.decode(_DeviceCode)
+        except SignInFailed as error:
+            error.hint = "if your company allows no device flow, ask for an invitation instead"
+            raise
+        _say(printable(f"Open {device.verification_uri} and enter the code {device.user_code}"))
+        deadline = time.monotonic() + Timeouts.from_environment().sign_in
+        interval = max(device.interval, 0.1)
+        while time.monotonic() + interval < deadline:
+            time.sleep(interval)
+            response = self._request_tokens(
+                _DEVICE_GRANT, device_code=device.device_code, code_verifier=verifier
+            )
+            if response.error_code == "slow_down":
+                interval += _SLOW_DOWN
+            elif response.error_code != "authorization_pending":
+                return response.decode(ProviderTokens)
+        raise SignInFailed("the code was not entered in time", hint="run the command again")
+
+    def _request_tokens(self, grant_type: str, **fields: str) -> JsonResponse:
+        form = {"grant_type": grant_type, "client_id": self._choice.client_id, **fields}
+        return self._http.post_form(self._metadata.token_endpoint, form)
+
+
+def has_browser() -> bool:
+    """Return whether a browser can open in front of the person who runs this command."""
+    if os.environ.get("BROWSER"):
+        return True
+    # Without a display, `webbrowser` would start one for terminals, which login pages refuse.
+    has_display = bool(os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"))
+    has_desktop = has_display or sys.platform in {"darwin", "win32"}
+    return has_desktop and not os.environ.get("SSH_CONNECTION")
+
+
+def unverified_claims(id_token: str) -> dict[str, Any]:
+    """Return what an ID token says. Only the server checks its signature. Raises SignInFailed."""
+    try:
+        return jwt.decode(id_token, options={"verify_signature": False})
+    except (jwt.PyJWTError, ValueError):
+        raise SignInFailed("the ID token is missing, or is not a JSON Web Token") from None
+
+
+def _say(text: str) -> None:
+    sys.stderr.write(f"{text}\n")
+    sys.stderr.flush()

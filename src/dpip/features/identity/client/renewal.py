@@ -1,0 +1,93 @@
+"""How the node of a person who has signed in keeps its access.
+
+It renews every hour, by the wall clock, so a laptop does so as soon as it wakes up. Its network may
+not be back by then. So it also renews when the team server refuses the token, which shows both that
+the server can be reached, and that the renewal is urgent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.errors import DpipError
+from dpip.features.identity.client.stored import SignInFile
+from dpip.features.identity.protocol import SignInUnavailable, sign_in_hint
+from dpip.store.checks.problems import Problem
+
+if TYPE_CHECKING:
+    from dpip.base.invitation import Invitation
+    from dpip.settings import Settings
+
+log = logging.getLogger(__name__)
+CHECK_INTERVAL = 5.0
+"""Seconds between looks at the clock."""
+
+
+class AccessRenewal:
+    """Renews the token in an invitation. Without a stored sign-in, it does nothing."""
+
+    def __init__(self, settings: Settings, invitation: Invitation) -> None:
+        self._settings = settings
+        self._invitation = invitation
+        self._file = SignInFile(settings.home)
+        self._renewing = asyncio.Lock()
+        self._tried_at = self._refused_at = 0.0
+        self.failure: DpipError | None = None
+        """Why the last renewal has failed."""
+
+    async def renew_if_due(self) -> None:
+        """Renew if the last renewal was an hour ago. An error is kept as `failure`."""
+        timeouts = self._settings.timeouts
+        async with self._renewing:
+            stored = await asyncio.to_thread(self._file.read, self._invitation)
+            if stored is None or self._settings.offline:
+                return
+            is_due = self.failure is not None or _has_passed(timeouts.renewal, stored.renewed_at)
+            if is_due and _has_passed(timeouts.renewal_retry, self._tried_at):
+                await self._renew()
+
+    async def renew_after_refusal(self) -> bool:
+        """Renew, unless that was just tried; return whether the token is worth sending again."""
+        async with self._renewing:
+            if await asyncio.to_thread(self._file.read, self._invitation) is None:
+                return False
+            if _has_passed(self._settings.timeouts.renewal_after_refusal, self._refused_at):
+                await self._renew()
+                self._refused_at = time.time()
+            return self.failure is None
+
+    def describe(self) -> dict[str, Any] | None:
+        """Return the person's `name`, `issuer`, and when access `expires` (epoch). Blocks."""
+        if (stored := self._file.read(self._invitation)) is None:
+            return None
+        return {"name": stored.name, "issuer": stored.provider.issuer, "expires": stored.expires}
+
+    def problem(self) -> Problem | None:
+        """Return a failure that needs the person. A laptop without a network has none."""
+        if self.failure is None or isinstance(self.failure, SignInUnavailable):
+            return None
+        message = "Your access to the team cannot be renewed."
+        # Everybody may see a problem's hint, and that of the failure may name the person.
+        detail = f"({self.failure.message})"
+        return Problem("sign-in", message, sign_in_hint(self._invitation), detail, is_degraded=True)
+
+    async def _renew(self) -> None:
+        from dpip.features.identity.client.sign_in import renew  # noqa: PLC0415 - slow
+
+        self._tried_at = time.time()
+        try:
+            await asyncio.to_thread(renew, self._settings.home, self._invitation)
+        except DpipError as error:
+            if self.failure is None or self.failure.slug != error.slug:
+                log.warning("cannot renew the access to the team: %s", error.message)
+            self.failure = error
+        else:
+            self.failure = None
+
+
+def _has_passed(seconds: float, since: float) -> bool:
+    # The age is negative if the clock was set back, and then it says nothing.
+    return not 0 <= time.time() - since < seconds

@@ -1,0 +1,162 @@
+"""Signing in, in a running node: the routes of the exchange. `../protocol.py` describes them."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import (
+    GET,
+    POST,
+    client_address,
+    read_json,
+)
+from dpip.base.handlers.responses import ErrorResponse, uncached_json
+from dpip.features.identity import protocol
+from dpip.features.identity.protocol import (
+    IdentityRefused,
+    ProviderChoice,
+    SignInOptions,
+    TokenRequest,
+)
+from dpip.features.identity.rules import identity_of, matching_rules
+from dpip.features.identity.server.trust import add_trust_rule, remove_trust_rule, trust_rules
+from dpip.node.access.error_answers import error_response
+from dpip.node.access.policy import Access, Route, nothing_at
+from dpip.node.service import Service
+from dpip.store.checks.problems import Problem
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Sequence
+
+    from starlette.requests import Request
+    from starlette.responses import Response
+
+    from dpip.base.handlers.responses import Handler
+    from dpip.features.identity.server.tokens import IdentityTokens
+    from dpip.features.identity.server.verifier import IdTokenVerifier
+    from dpip.node.admin.application import Operations
+    from dpip.node.core import NodeCore
+
+log = logging.getLogger(__name__)
+MAX_REQUEST = 2**16
+"""Bytes of a request. An ID token with some hundred groups has a quarter of that."""
+MAINTENANCE_INTERVAL = 15.0
+
+
+class IdentityService(Service):
+    """The exchange. `team_key_id` returns the hash of the key by which members know the team."""
+
+    def __init__(
+        self, core: NodeCore, tokens: IdentityTokens, team_key_id: Callable[[], Awaitable[str]]
+    ) -> None:
+        self._core = core
+        self._state = core.stored.state
+        self._tokens = tokens
+        self._team_key_id = team_key_id
+        # Never the request's Host, or a token for another service could be replayed here.
+        self._audience = protocol.audience_of(core.settings.public_url)
+        self._verifier: IdTokenVerifier | None = None
+        self.routes = [
+            self._route(protocol.AUDIENCE_PATH, GET, self._answer_audience),
+            self._route(protocol.MINT_PATH, POST, partial(self._exchange, may_upload=True)),
+            self._route(protocol.BURN_PATH, POST, self._burn),
+            self._route(protocol.OPTIONS_PATH, GET, self._answer_options),
+            self._route(protocol.JOIN_PATH, POST, partial(self._exchange, may_upload=False)),
+        ]
+        self.commands: Operations = {
+            **core.changes.operation(add_trust_rule),
+            **core.changes.operation(remove_trust_rule),
+        }
+
+    def start(self, url: str) -> None:
+        """Start the background tasks."""
+        start = partial(self._core.supervisor.start, every=MAINTENANCE_INTERVAL)
+        start("short-lived tokens", self._tokens.maintain)
+        start("keys of issuers", self._check_issuers)
+
+    def _route(self, path: str, methods: Sequence[str], handler: Handler) -> Route:
+        async def answer(request: Request) -> Response:
+            # By a 404, uv knows that an index has no trusted publishing.
+            if not trust_rules(self._state):
+                raise nothing_at(request)
+            try:
+                return await handler(request)
+            except DpipError as error:
+                return _as_pypi_refuses(error)
+
+        # A tool may still send the expired token that it is about to replace.
+        return Route(
+            path, methods, Access.OWN_CREDENTIALS, lambda _: answer, refuses_credentials=True
+        )
+
+    async def _answer_audience(self, _: Request) -> Response:
+        if not self._audience:
+            hint = "run `dpip config set public_url URL` on the server"
+            raise IdentityRefused("this server does not know its own host name", hint=hint)
+        return uncached_json({"audience": self._audience})
+
+    async def _answer_options(self, _: Request) -> Response:
+        rules = [rule for rule in trust_rules(self._state) if rule.client_id]
+        clients = sorted({(rule.issuer, rule.client_id) for rule in rules})
+        with_groups = {(rule.issuer, rule.client_id) for rule in rules if "groups" in rule.claims}
+        providers = [ProviderChoice(*each, needs_groups=each in with_groups) for each in clients]
+        options = SignInOptions(await self._team_key_id(), providers)
+        return uncached_json(msgspec.to_builtins(options))
+
+    async def _exchange(self, request: Request, *, may_upload: bool) -> Response:
+        self._core.stored.home.require_primary("signing in")
+        wanted = await read_json(request, TokenRequest, MAX_REQUEST)
+        client = client_address(request)
+        try:
+            claims = await self._load_verifier().verify(wanted.token.strip(), self._issuers())
+            of_issuer = [rule for rule in trust_rules(self._state) if rule.issuer == claims["iss"]]
+            rules = matching_rules(of_issuer, claims, self._audience)
+            issued = await self._tokens.issue(
+                identity_of(claims, rules), rules, may_upload=may_upload, secret=wanted.renew
+            )
+        except IdentityRefused as error:
+            # With one cause for each address, nobody can flood the log.
+            cause = {"cause": f"{error.slug} {client}"}
+            log.warning("refused a sign-in from %s: %s", client, error.message, extra=cause)
+            raise
+        if wanted.renew is None:
+            rights = f"may upload {', '.join(issued.projects)}" if issued.projects else "only reads"
+            log.info("%s at %s has got a token that %s", issued.name, client, rights)
+        return uncached_json(msgspec.to_builtins(issued))
+
+    async def _burn(self, request: Request) -> Response:
+        await self._tokens.burn((await read_json(request, TokenRequest, MAX_REQUEST)).token)
+        return uncached_json({}, 202)
+
+    def _issuers(self) -> set[str]:
+        return {rule.issuer for rule in trust_rules(self._state)}
+
+    def _load_verifier(self) -> IdTokenVerifier:
+        # Most nodes have no trust rule, and need not wait for PyJWT when they start.
+        from dpip.features.identity.server.verifier import IdTokenVerifier  # noqa: PLC0415
+
+        self._verifier = self._verifier or IdTokenVerifier(self._core.settings.timeouts)
+        return self._verifier
+
+    async def _check_issuers(self) -> None:
+        problem = None
+        if self._verifier and (failures := await self._verifier.failures(self._issuers())):
+            message = "The keys of an identity provider cannot be fetched, so signing in may fail."
+            detail = f"({'; '.join(failure.message for failure in failures)})"
+            problem = Problem("sign-in", message, failures[0].hint, detail, is_degraded=True)
+        self._core.problems.note("keys of issuers", problem)
+
+
+def _as_pypi_refuses(error: DpipError) -> ErrorResponse:
+    """Return the usual response for an error, and the list `errors` that publishing tools read."""
+    response = error_response(error, for_owner=False)
+    fields = msgspec.json.decode(response.body)
+    errors = [{"code": fields["error"], "description": fields["message"]}]
+    response.body = msgspec.json.encode(fields | {"errors": errors})
+    response.headers["content-length"] = str(len(response.body))
+    return response

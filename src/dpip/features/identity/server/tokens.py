@@ -1,0 +1,235 @@
+"""The short-lived tokens that a server issues for identities.
+
+There may be a thousand a day, so they are kept like notes, and not like the owner's tokens: issuing
+or ending one takes no lock, is not logged for ever, and changes none of the team's rules.
+
+A token stores no rights, only the rules that its identity has matched. Each use looks these up, and
+whether the person was removed. Those are decisions of the owner, which apply on all servers at
+once, and also while the database is down.
+
+With PostgreSQL, a server looks a token up when it is used, and relies on that for `LEASE` seconds.
+It also copies all tokens now and then, so that it can go on accepting them during an outage.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+import time
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+
+from dpip.features.identity.protocol import (
+    TOKEN_LETTERS,
+    TOKEN_PREFIX,
+    IdentityRefused,
+    TokenResponse,
+)
+from dpip.features.identity.rules import VerifiedIdentity, pipeline_name, shown
+from dpip.features.identity.server.trust import People, trust_rules
+from dpip.node.access.tokens import TokenSource
+from dpip.simple.upload import TokenPermissions, token_digest
+from dpip.store.state.postgres.model import LEASE, DatabaseUnavailable
+from dpip.store.state.sql import upsert_into
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from dpip.features.identity.rules import TrustRule
+    from dpip.store.state.state import State
+
+LIFETIME = 3600
+"""Seconds for which the token of a job is valid, and any token that may upload."""
+MEMBER_LIFETIME = 24 * 3600
+"""The same for the token with which a person has joined, from its last renewal."""
+MAX_TOKENS = 5000
+"""Tokens of one identity at a time. All jobs on one branch of a repository are one identity."""
+_STORE = upsert_into("identity_tokens", "digest", "holder", "expires", "body")
+
+
+class _Token(msgspec.Struct, frozen=True):
+    holder: VerifiedIdentity
+    rule_ids: list[str]
+    may_upload: bool
+    expires: int
+    lifted_removals: frozenset[str]
+    """Any other removal of the holder has ended this token, even if that is lifted too."""
+
+
+class _Copy(NamedTuple):
+    token: _Token
+    read_at: float
+    """A time of `time.monotonic` before the database was asked."""
+
+
+class IdentityTokens(TokenSource):
+    """The tokens of a home, by their SHA-256. Methods raise the errors of `State`."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._people = People(state)
+        self._copies: dict[str, _Copy] = {}
+        # Anybody can make up a token. That must neither occupy all threads, nor delay known tokens.
+        self._checking_known, self._checking_unknown = asyncio.Lock(), asyncio.Lock()
+
+    # Issuing
+
+    async def issue(
+        self,
+        holder: VerifiedIdentity,
+        rules: Sequence[TrustRule],
+        *,
+        may_upload: bool,
+        secret: str | None = None,
+    ) -> TokenResponse:
+        """Return a new token, or renew the one with `secret`. Raises IdentityRefused.
+
+        A renewed token need not exist any more: it may have expired, or been lost in a restore.
+        """
+        removals = self._people.removals(holder)
+        if removals.in_force:
+            raise IdentityRefused(
+                f"{holder.name} was removed from the team",
+                hint="an administrator can lift that with `dpip team remove --undo`; your subject"
+                f" is {shown(holder.subject)!r}",
+            )
+        is_for_member = holder.is_person and not may_upload
+        if secret and not is_for_member:
+            raise IdentityRefused("only a person's read-only token can be renewed", hint="")
+        secret = secret or TOKEN_PREFIX + secrets.token_urlsafe(TOKEN_LETTERS)[:TOKEN_LETTERS]
+        expires = int(time.time()) + (MEMBER_LIFETIME if is_for_member else LIFETIME)
+        token = _Token(holder, [rule.id for rule in rules], may_upload, expires, removals.ever)
+        digest, began = token_digest(secret), time.monotonic()
+        await asyncio.to_thread(self._state.even_if_full, lambda: self._store(digest, token))
+        self._keep_copy(digest, token, began)
+        return TokenResponse(secret, expires, holder.name, sorted(_projects(token, rules)))
+
+    def _store(self, digest: str, token: _Token) -> None:
+        holder = token.holder
+        if holder.is_person:
+            self._people.remember(holder)
+        with self._state.transaction_for_notes() as database:
+            query = "SELECT 1 FROM identity_tokens WHERE digest=? AND holder!=?"
+            if database.execute(query, (digest, holder.key)).fetchone():
+                raise IdentityRefused("the token to renew is somebody else's", hint="sign in again")
+            query = "SELECT count(*) FROM identity_tokens WHERE holder=? AND expires>?"
+            if database.execute(query, (holder.key, time.time())).fetchone()[0] >= MAX_TOKENS:
+                hint = "reuse a token, or wait until some have expired"
+                raise IdentityRefused(f"{holder.name} has {MAX_TOKENS:,} tokens already", hint=hint)
+            body = msgspec.json.encode(token).decode()
+            database.execute(_STORE, (digest, holder.key, token.expires, body))
+
+    async def burn(self, secret: str) -> None:
+        """End a token on all servers. Any other secret is ignored."""
+        digest = token_digest(secret)
+        await self.refresh(digest)
+        if self._find(digest) is None:
+            return
+        await asyncio.to_thread(self._delete, "digest=?", digest)
+        self._copies.pop(digest, None)
+        if self._state.is_in_postgres:
+            await asyncio.sleep(LEASE)
+
+    # Checking
+
+    def permissions(self, digest: str) -> TokenPermissions | None:
+        """Return what a token may do; None if it is not valid."""
+        token = self._find(digest)
+        if token is None or not (rules := self._rules_in_force(token)):
+            return None
+        return TokenPermissions(token.holder.name, _projects(token, rules))
+
+    def pipeline_of(self, secret: str) -> str | None:
+        """Return the name of a CI job's rule; None for any other token."""
+        token = self._find(token_digest(secret))
+        if token is None or token.holder.is_person or not (rules := self._rules_in_force(token)):
+            return None
+        return pipeline_name(rules)
+
+    async def names_with_access(self) -> set[str]:
+        """Return the names of the people with a valid token, and of the rules for CI jobs."""
+        try:
+            tokens = list((await asyncio.to_thread(self._read, "expires>?", time.time())).values())
+        except DatabaseUnavailable:
+            tokens = [copy.token for copy in self._copies.values()]
+        people = {t.holder.name for t in tokens if t.holder.is_person and self._rules_in_force(t)}
+        return people | {rule.name for rule in trust_rules(self._state) if not rule.client_id}
+
+    def _rules_in_force(self, token: _Token) -> list[TrustRule]:
+        """Return the rules that still give a token its rights; none if it has ended."""
+        removals = self._people.removals(token.holder)
+        is_removed = removals.in_force or removals.ever - token.lifted_removals
+        if is_removed or token.expires <= time.time():
+            return []
+        return [rule for rule in trust_rules(self._state) if rule.id in token.rule_ids]
+
+    def _find(self, digest: str) -> _Token | None:
+        if self._state.is_in_postgres:
+            return copy.token if (copy := self._copies.get(digest)) else None
+        return self._read("digest=?", digest).get(digest)
+
+    # Keeping up with the database
+
+    async def refresh(self, digest: str) -> None:
+        """Learn what other servers have done to a token.
+
+        Raises DatabaseUnavailable during an outage, if this server has no copy of the token.
+        """
+        database = self._state.database
+        if database is None or not trust_rules(self._state):
+            return
+        oldest = time.monotonic() - LEASE
+        async with self._checking_known if digest in self._copies else self._checking_unknown:
+            copy, began = self._copies.get(digest), time.monotonic()
+            # A token that has ended is always looked up, because it may just have been renewed.
+            is_current = copy and copy.read_at > oldest and self._rules_in_force(copy.token)
+            if is_current or (copy and database.failure):
+                return
+            try:
+                found = await asyncio.to_thread(self._read, "digest=?", digest)
+            except DatabaseUnavailable:
+                if copy is None:
+                    message = "this token cannot be checked while the team's database is down"
+                    raise DatabaseUnavailable(message, retry_after=1) from None
+            else:
+                self._keep_copy(digest, found.get(digest), began)
+
+    async def maintain(self) -> None:
+        """Copy all tokens for an outage, and delete those that have expired."""
+        with contextlib.suppress(DatabaseUnavailable):  # That is a known problem already.
+            began, now = time.monotonic(), time.time()
+            tokens = await asyncio.to_thread(self._read, "expires>?", 0)
+            for digest in tokens.keys() | self._copies.keys():
+                self._keep_copy(digest, tokens.get(digest), began)
+            if any(token.expires <= now for token in tokens.values()):
+                await asyncio.to_thread(self._delete, "expires<=?", now)
+
+    def _keep_copy(self, digest: str, token: _Token | None, read_at: float) -> None:
+        earlier = self._copies.get(digest)
+        # A slow query must not undo what a later one has found.
+        if not self._state.is_in_postgres or (earlier and earlier.read_at > read_at):
+            return
+        if token is None:
+            self._copies.pop(digest, None)
+        else:
+            self._copies[digest] = _Copy(token, read_at)
+
+    def _read(self, condition: str, value: object) -> dict[str, _Token]:
+        query = f"SELECT digest, body FROM identity_tokens WHERE {condition}"
+        if self._state.is_in_postgres:
+            with self._state.transaction_for_notes() as database:
+                rows = database.execute(query, (value,)).fetchall()
+        else:
+            rows = self._state.read(query, value)
+        return {digest: msgspec.json.decode(body, type=_Token) for digest, body in rows}
+
+    def _delete(self, condition: str, value: object) -> None:
+        with self._state.transaction_for_notes() as database:
+            database.execute(f"DELETE FROM identity_tokens WHERE {condition}", (value,))
+
+
+def _projects(token: _Token, rules: Sequence[TrustRule]) -> frozenset[str]:
+    """Return what a token may upload: all that any of its rules allows."""
+    return frozenset(name for rule in rules for name in rule.projects if token.may_upload)

@@ -1,0 +1,125 @@
+"""What the owner has decided about signing in: the trust rules, and the people who were removed.
+
+Removing a rule or a person is logged as a revocation, so it outlasts a restore as that of a token
+does (`store/state/revocations.py`). Each removal of a person has an ID of its own, and lifting it
+names that ID. So the result depends neither on clocks, nor on the order in which members return
+lost entries.
+
+Functions raise the errors of `State`. Those that take `databases` are changes for commands: see
+`client/changes.py`.
+"""
+
+from __future__ import annotations
+
+import json
+import secrets
+import time
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
+
+from dpip.base.errors import DpipError, UsageError
+from dpip.features.identity.rules import TrustRule, VerifiedIdentity, check_rule
+from dpip.simple.routing import PRIVATE, normalize_route
+from dpip.store.state import owner_log
+from dpip.store.state.notes import Note, Notes
+from dpip.store.state.owner_log import Step
+from dpip.store.state.revocations import PERSON_NOTES, PERSON_PREFIX
+from dpip.store.state.sql import insert_into
+
+if TYPE_CHECKING:
+    from dpip.store.databases import Databases
+    from dpip.store.state.state import State
+
+_COLUMNS = ("id", "name", "issuer", "client_id", "claims", "projects")
+
+
+class NoSuchTrustRule(DpipError):
+    """No trust rule has this name."""
+
+    slug = "no-such-trust-rule"
+    default_hint = "see `dpip private trust list`"
+
+
+class Removals(NamedTuple):
+    """The IDs of all removals of one person, and of those that nobody has lifted."""
+
+    ever: frozenset[str]
+    in_force: frozenset[str]
+
+
+def trust_rules(state: State) -> list[TrustRule]:
+    """Return all rules, sorted by name. It never waits for the network."""
+    rows = state.read(f"SELECT {', '.join(_COLUMNS)} FROM trust_rules ORDER BY name")
+    return [
+        TrustRule(id_, name, issuer, client_id, json.loads(claims), tuple(json.loads(projects)))
+        for id_, name, issuer, client_id, claims, projects in rows
+    ]
+
+
+def add_trust_rule(databases: Databases, fields: dict[str, Any], user: str) -> dict[str, Any]:
+    """Store a `TrustRule`, given its fields without the ID; return it. Raises UsageError."""
+    projects = sorted({normalize_route(each, PRIVATE)[0] for each in fields["projects"]})
+    # A new ID for the same name keeps the tokens of an earlier rule from coming back.
+    fields = {"id": f"rule-{secrets.token_hex(4)}", **fields, "projects": projects}
+    rule = msgspec.convert(fields, TrustRule)
+    check_rule(rule)
+    claims = json.dumps(rule.claims)
+    row = (rule.id, rule.name, rule.issuer, rule.client_id, claims, json.dumps(projects))
+    with databases.state.transaction() as database:
+        if database.execute("SELECT 1 FROM trust_rules WHERE name=?", (rule.name,)).fetchone():
+            hint = f"to change it, run `dpip private trust remove {rule.name}` first"
+            raise UsageError(f"there is already a trust rule {rule.name!r}", hint=hint)
+        database.execute(insert_into("trust_rules", _COLUMNS), row)
+        detail = f"{rule.name}, for {claims} of {rule.issuer}"
+        owner_log.add(database, Step.TRUST, rule.id, user, detail)
+    return fields
+
+
+def remove_trust_rule(databases: Databases, name: str, user: str) -> None:
+    """Remove a rule, which ends the rights that tokens have by it. Raises NoSuchTrustRule."""
+    with databases.state.transaction() as database:
+        row = database.execute("SELECT id FROM trust_rules WHERE name=?", (name,)).fetchone()
+        if row is None:
+            raise NoSuchTrustRule(f"there is no trust rule {name!r}")
+        database.execute("DELETE FROM trust_rules WHERE id=?", row)
+        owner_log.add(database, Step.REVOKE, row[0], user, name)
+
+
+class People:
+    """The people who have signed in, so that the owner can remove them by name."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        # These are never forgotten: a laptop in a drawer may still have a refresh token.
+        self._notes = Notes(state, PERSON_NOTES)
+
+    def remember(self, person: VerifiedIdentity) -> None:
+        """Store the name that a person has now."""
+        self._notes.write([Note(person.key, time.time(), msgspec.json.encode(person).decode())])
+
+    def known(self) -> list[VerifiedIdentity]:
+        """Return everybody who has signed in or was removed, sorted by name."""
+        people = (msgspec.json.decode(n.body, type=VerifiedIdentity) for n in self._notes.read())
+        return sorted(people, key=lambda person: person.name)
+
+    def removals(self, person: VerifiedIdentity) -> Removals:
+        """Return the removals of a person. It never waits for the network."""
+        query = "SELECT step, subject FROM owner_log WHERE step IN (?,?) AND subject GLOB ?"
+        rows = self._state.read(query, Step.REVOKE, Step.READMIT, f"{PERSON_PREFIX}{person.key}-*")
+        ever = frozenset(removal for step, removal in rows if step == Step.REVOKE)
+        return Removals(ever, ever - {removal for step, removal in rows if step == Step.READMIT})
+
+    def remove(self, person: VerifiedIdentity, user: str) -> None:
+        """End a person's tokens, and refuse new ones."""
+        self.remember(person)
+        removal = f"{PERSON_PREFIX}{person.key}-{secrets.token_hex(4)}"
+        with self._state.transaction() as database:
+            owner_log.add(database, Step.REVOKE, removal, user, person.name)
+
+    def readmit(self, person: VerifiedIdentity, user: str) -> None:
+        """Let a person sign in again."""
+        removals = self.removals(person).in_force
+        with self._state.transaction() as database:
+            for removal in removals:
+                owner_log.add(database, Step.READMIT, removal, user, person.name)

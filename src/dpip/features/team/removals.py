@@ -1,0 +1,94 @@
+"""The changes of `dpip team remove`, for people who were invited or have signed in.
+
+See `client/changes.py`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.base.errors import UsageError
+from dpip.features.identity.rules import VerifiedIdentity, shown
+from dpip.features.identity.server.trust import People, trust_rules
+from dpip.features.private.packages import NoSuchToken, PrivatePackages
+
+if TYPE_CHECKING:
+    from dpip.store.databases import Databases
+    from dpip.store.state.state import State
+
+
+def remove_person(databases: Databases, name: str, user: str, issuer: str = "") -> dict[str, Any]:
+    """End the sign-in of `NAME`, and revoke the tokens called `NAME` or `NAME/anything`.
+
+    Returns the fields of the `removed` people and the `revoked` tokens. `similar_people` and the
+    `similar` tokens, such as `NAME-upload`, may be somebody else, and stay valid. Raises
+    NoSuchToken and UsageError.
+    """
+    state, wanted = databases.state, name.casefold()
+    private, people = PrivatePackages(state), People(state)
+    removed = _people_named(state, name, issuer)
+    # Alice may have had an invitation as "alice" before she signed in as "alice@acme.example".
+    stem = wanted.partition("@")[0] or wanted
+    similar = [token for token in private.tokens() if stem in token.name.casefold()]
+    revoked = [token for token in similar if f"{token.name.casefold()}/".startswith(f"{wanted}/")]
+    for person in removed:
+        people.remove(person, user)
+    for token in revoked:
+        private.drop_token(token.id, user)
+        similar.remove(token)
+    similar_people = [
+        person
+        for person in people.known()
+        if stem in person.name.casefold() and not people.removals(person).in_force
+    ]
+    if not (removed or revoked):
+        names = " or ".join(person.name for person in similar_people[:5])
+        raise NoSuchToken(
+            f"no person, invitation or token has the name {name!r}",
+            hint=f"did you mean {names}?"
+            if names
+            else "see `dpip team` and `dpip private token list`",
+        )
+    return {
+        "removed": msgspec.to_builtins(removed),
+        "revoked": list(map(asdict, revoked)),
+        "similar": list(map(asdict, similar)),
+        "similar_people": msgspec.to_builtins(similar_people),
+    }
+
+
+def readmit_person(databases: Databases, name: str, user: str, issuer: str = "") -> dict[str, Any]:
+    """Let `NAME` sign in again; return the fields of the `readmitted`. Raises UsageError."""
+    people = People(databases.state)
+    named = _people_named(databases.state, name, issuer)
+    removed = [person for person in named if people.removals(person).in_force]
+    if not removed:
+        hint = "`dpip team` lists who was. A revoked invitation cannot be restored: make a new one"
+        raise UsageError(f"nobody with the name {name!r} was removed after signing in", hint=hint)
+    if len(removed) > 1:
+        # An address may have passed to somebody else, and only one of the two is meant.
+        choices = " or ".join(f"{shown(x.subject)} --issuer {x.issuer}" for x in removed)
+        raise UsageError(f"several people have the name {name!r}", hint=f"name one: {choices}")
+    people.readmit(removed[0], user)
+    return {"readmitted": msgspec.to_builtins(removed)}
+
+
+def _people_named(state: State, name: str, issuer: str) -> list[VerifiedIdentity]:
+    """Return the people with a name or a subject. With `issuer`, it is the subject of anybody."""
+    known = People(state).known()
+    if not issuer:
+        return [person for person in known if person.is_called(name)]
+    if found := [person for person in known if (person.issuer, person.subject) == (issuer, name)]:
+        return found
+    if issuer not in {rule.issuer for rule in trust_rules(state)}:
+        raise UsageError(
+            f"no trust rule has the issuer {issuer}", hint="see `dpip private trust list`"
+        )
+    if any(person.is_called(name) and person.subject != name for person in known):
+        raise UsageError(
+            f"{name} is a name, but --issuer needs a subject", hint="leave out --issuer"
+        )
+    return [VerifiedIdentity(issuer, name, shown(name))]

@@ -1,0 +1,171 @@
+"""A company in one process: an issuer, a team server with HTTPS, laptops and CI jobs."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+from tests.features.identity.issuer import CLIENT_ID, RUNNER_SECRET, Issuer
+from tests.node.nodes import AnyNode, Done, LocalNode, dpip, node
+from tests.node.uploading import upload
+from tests.ports import free_port
+from tests.programs import require
+from tests.servers.teams import get
+from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+
+from dpip import settings
+from dpip.base.invitation import Invitation
+from dpip.ipc.certificates import certificate_for, trusted
+
+HOST = "localhost"
+ALICE = "alice@acme.example"
+TOOL, LAMP = wheel("acme-tool", "1.0"), wheel("lamp", "1.0")
+
+
+def post(server: AnyNode, path: str, message: object, **headers: str) -> tuple[int, Any]:
+    request = urllib.request.Request(server.url + path, json.dumps(message).encode(), headers)
+    try:
+        response = urllib.request.urlopen(request)
+    except urllib.error.HTTPError as error:
+        response = error
+    with response:
+        return response.status, json.load(response)
+
+
+def may_read(server: AnyNode, secret: str) -> bool:
+    status, body = get(server, "/private/", secret)
+    assert status in {200, 401}, body
+    return status == 200
+
+
+def _browse(link: str) -> None:
+    """Be the browser of somebody who is signed in at the provider already."""
+    try:
+        urllib.request.urlopen(link).close()
+    except urllib.error.HTTPError as error:
+        error.close()
+
+
+class Company(contextlib.ExitStack[bool | None]):
+    """Homes have names. `of_server` are further variables for the home "server"."""
+
+    def __init__(self, folder: Path, **of_server: str) -> None:
+        super().__init__()
+        self.folder = folder
+        self.issuer = self.enter_context(Issuer())
+        self.index = self.enter_context(FixtureIndex())
+        self.index.add("lamp", LAMP)
+        certificate = certificate_for([HOST], folder / "tls")
+        self.authority = folder / "authority.pem"
+        (folder / "no-authority.pem").touch()
+        self.authority.write_bytes(trusted(str(folder / "no-authority.pem"), certificate))
+        port = free_port()
+        self.url = f"https://{HOST}:{port}"
+        self._of_server = {
+            "DPIP_TLS_FILES": str(certificate),
+            "DPIP_TLS_PORT": str(port),
+            "DPIP_PUBLIC_URL": self.url,
+            "DPIP_PRIVATE_READERS": "192.0.2.1/32",
+            **of_server,
+        }
+        self.server = self.start("server")
+
+    def variables(self, home: str) -> dict[str, str]:
+        bundles = ("PIP_CERT", "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE")
+        return {
+            "DPIP_HOME": str(self.folder / home),
+            "DPIP_INDEX_URL": self.index.url,
+            **dict.fromkeys(bundles, str(self.authority)),
+            **(self._of_server if home == "server" else {}),
+        }
+
+    def start(self, home: str, **variables: str) -> LocalNode:
+        variables = self.variables(home) | variables
+        return self.enter_context(node(self.folder / home, port=0, **variables))
+
+    def attempt(self, home: str, *argv: str, **variables: str) -> Done:
+        with patch("webbrowser.open", _browse):
+            return dpip(*argv, **self.variables(home) | {"BROWSER": "any"} | variables)
+
+    def run(self, home: str, *argv: str, **variables: str) -> str:
+        done = self.attempt(home, *argv, **variables)
+        assert done.returncode == 0, done.stderr
+        return done.stdout.strip()
+
+    def refusal(self, home: str, *argv: str, **variables: str) -> str:
+        done = self.attempt(home, *argv, **variables)
+        assert done.returncode != 0, done.stdout
+        return done.stderr
+
+    def trust(self, name: str, *options: str) -> None:
+        self.run("server", "private", "trust", "add", name, "--issuer", self.issuer.url, *options)
+
+    def trust_jobs(self) -> None:
+        self.trust("ci", "--claim=repository_owner=acme", "--read-only")
+        claims = ("--claim=repository=acme/tool", "--claim=environment=release")
+        self.trust("release", *claims, "--project=acme-tool")
+
+    def trust_people(self) -> None:
+        options = ("--client-id", CLIENT_ID, "--claim=groups=developers", "--project=acme-*")
+        self.trust("staff", *options)
+
+    def publish(self, archive: Archive = TOOL) -> None:
+        secret = self.run("server", "private", "token", "add", "by-hand")
+        assert upload(self.server, secret, archive)[0] == 200
+
+    def join(self, home: str = "laptop", *options: str, **variables: str) -> str:
+        """Sign in, and return the token that the home has got."""
+        self.run(home, "join", self.url, "--no-setup", *options, **variables)
+        return Invitation.parse(settings.saved(self.folder / home).team).token
+
+    def job_token(self, **claims: Any) -> str:
+        return self.issuer.sign(self.issuer.job | {"aud": HOST} | claims)
+
+    def mint(self, **claims: Any) -> str:
+        status, body = post(self.server, "/_/oidc/mint-token", {"token": self.job_token(**claims)})
+        assert status == 200, body
+        return str(body["token"])
+
+    def let_tokens_expire(self) -> None:
+        """Do what a day without a renewal does."""
+        with self.server.node.stored.state.transaction_for_notes() as database:
+            rows = database.execute("SELECT digest, body FROM identity_tokens").fetchall()
+            database.executemany(
+                "UPDATE identity_tokens SET expires=1, body=? WHERE digest=?",
+                [(json.dumps(json.loads(body) | {"expires": 1}), key) for key, body in rows],
+            )
+
+    def on_ci(self, system: str) -> dict[str, str]:
+        """Return the variables of a job on "github" or "gitlab"."""
+        if system == "gitlab":
+            return {"CI": "true", "GITLAB_CI": "true", "LOCALHOST_ID_TOKEN": self.job_token()}
+        return {
+            "CI": "true",
+            "GITHUB_ACTIONS": "true",
+            "ACTIONS_ID_TOKEN_REQUEST_URL": f"{self.issuer.url}/job?api-version=2.0",
+            "ACTIONS_ID_TOKEN_REQUEST_TOKEN": RUNNER_SECRET,
+        }
+
+    def shell(self, script: str, **variables: str) -> Done:
+        """Run a script with the real uv and twine, in a checkout that has `TOOL` in dist/."""
+        checkout, tools = self.folder / "checkout", require("uv", "clients/bin/uv").parent
+        (checkout / "dist").mkdir(parents=True, exist_ok=True)
+        (checkout / "dist" / TOOL.filename).write_bytes(TOOL.content)
+        own = {
+            "PATH": f"{tools}{os.pathsep}{os.environ['PATH']}",
+            "HOME": str(self.folder / "runner"),
+            "UV_PYTHON": sys.executable,
+        }
+        environ = os.environ | self.variables("job") | own | variables
+        command = [str(require("bash")), "-eo", "pipefail", "-c", script]
+        return subprocess.run(
+            command, cwd=checkout, env=environ, capture_output=True, text=True, check=False
+        )

@@ -1,0 +1,121 @@
+"""CI jobs without a stored secret, with the real uv and twine."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+from ruamel.yaml import YAML
+from tests.features.identity.company import HOST, LAMP, TOOL, Company
+from tests.node.uploading import upload
+from tests.programs import ROOT, require
+from tests.servers.teams import download, get, versions
+
+pytestmark = pytest.mark.process
+SYSTEMS = pytest.mark.parametrize("system", ["github", "gitlab"])
+PIPELINE = "release (repo:acme/tool:environment:release)"
+
+
+def for_company(text: str, company: Company) -> str:
+    text = text.replace("https://packages.example:4748", company.url)
+    return text.replace("packages.example", HOST).replace("PACKAGES_EXAMPLE", HOST.upper())
+
+
+@SYSTEMS
+def test_plain_uv_publish(company: Company, system: str) -> None:
+    company.trust_jobs()
+    done = company.shell(f"uv publish --publish-url {company.url}/legacy/", **company.on_ci(system))
+    assert done.returncode == 0, done.stderr
+    assert f"upload  {TOOL.filename}  by {PIPELINE}" in company.run("server", "private", "log")
+    assert PIPELINE.encode() in get(company.server, "/project/acme-tool/", company.mint())[1]
+
+
+def test_uv_shows_why_it_is_refused(company: Company) -> None:
+    company.trust("release", "--claim=repository=acme/other", "--project=acme-tool")
+    command = f"uv publish --trusted-publishing always --publish-url {company.url}/legacy/"
+    done = company.shell(command, **company.on_ci("github"))
+    assert done.returncode != 0
+    assert "the claim repository is acme/tool" in done.stderr
+
+
+def test_the_lines_of_the_guide_for_twine(company: Company) -> None:
+    require("curl")
+    company.trust_jobs()
+    guide = (ROOT / "docs/how-to/trusted-publishing.md").read_text("utf-8")
+    [script] = [each for each in re.findall(r"(?s)```sh\n(.*?)```", guide) if "twine" in each]
+    done = company.shell(for_company(script, company), **company.on_ci("github"))
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert PIPELINE in company.run("server", "private", "list")
+
+
+@pytest.mark.full
+@SYSTEMS
+def test_the_complete_workflows(company: Company, system: str) -> None:
+    require("curl")
+    company.trust_jobs()
+    company.trust("app", "--claim=repository=acme/tool", "--project=acme-app")
+    company.publish()
+    made = company.shell(
+        f"uv init --lib --name acme-app --vcs none; uv add --index team={company.url}/private/"
+        " acme-tool --no-sync; echo 'import acme_tool, unittest\n"
+        "class Test(unittest.TestCase):\n def test(self): pass' > test_it.py",
+        UV_INDEX_TEAM_USERNAME="__token__",
+        UV_INDEX_TEAM_PASSWORD=company.mint(),
+    )
+    assert made.returncode == 0, made.stderr
+    text = (ROOT / f"deploy/ci/{system}-team.yml").read_text("utf-8")
+    workflow = YAML(typ="safe").load(for_company(text, company))
+    for job in ("test", "publish"):
+        if system == "github":
+            steps = [step["run"] for step in workflow["jobs"][job]["steps"] if "run" in step]
+        else:
+            steps = ["\n".join(workflow["default"]["before_script"] + workflow[job]["script"])]
+        (scratch := company.folder / job).mkdir()
+        (exported := scratch / "variables").touch()
+        variables = company.on_ci(system) | (workflow.get("env") or workflow["variables"])
+        for step in steps:
+            variables |= dict(line.split("=", 1) for line in exported.read_text().splitlines())
+            of_runner = {"RUNNER_TEMP": str(scratch), "GITHUB_ENV": str(exported)}
+            done = company.shell(step, **variables, **of_runner)
+            assert done.returncode == 0, done.stderr
+    assert "acme_app-0.1.0.tar.gz" in company.run("server", "private", "list")
+
+
+@SYSTEMS
+def test_a_job_joins_with_its_identity(company: Company, system: str) -> None:
+    company.trust_jobs()
+    variables = company.on_ci(system)
+    assert upload(company.server, company.join("job", **variables), TOOL)[0] == 403
+    assert upload(company.server, company.run("job", "team", "token", **variables), TOOL)[0] == 200
+    assert versions(company.start("job", **variables), "acme-tool") == ["1.0"]
+
+
+def test_a_job_sends_no_token_for_another_audience(company: Company) -> None:
+    company.trust_jobs()
+    for audience in ("pypi", [HOST, "pypi"]):
+        token = company.job_token(aud=audience)
+        assert "not sent" in company.refusal("job", "join", company.url, LOCALHOST_ID_TOKEN=token)
+    assert "id-token: write" in company.refusal("job", "join", company.url, CI="true", BROWSER="")
+    assert company.issuer.requests == []
+
+
+def test_finished_jobs_take_one_line_and_are_not_missed(company: Company) -> None:
+    company.trust_jobs()
+    invitation = company.run("server", "invite", "nightly")
+    for number in range(2):
+        company.join(f"job-{number}", **company.on_ci("github"))
+        invited = company.start(f"invited-{number}", CI="true", DPIP_TEAM=invitation)
+        for job in (company.start(f"job-{number}"), invited):
+            assert versions(job, "lamp")
+            assert download(job, LAMP)[0] == 200
+            job.stop()
+    company.run("server", "block", "lamp", "--why", "steals keys")
+    members = json.loads(company.run("server", "team", "--json"))["members"]
+    listed = [(each["invitation"], each["machine"], each["is_invited"]) for each in members]
+    assert listed == [("nightly", "CI jobs", True), ("release", "CI jobs", True)]
+    assert "members: only CI jobs" in company.run("server", "status")
+    found = company.run("server", "rules", "who-has", "lamp")
+    assert f"downloaded by {PIPELINE} at 127.0.0.1" in found
+    assert "downloaded by nightly at 127.0.0.1" in found
+    assert "No answer" not in found

@@ -1,0 +1,261 @@
+"""People sign in, stay signed in, and lose their access."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import shutil
+import time
+from contextlib import closing
+
+import pytest
+from tests.features.identity.company import ALICE, HOST, LAMP, TOOL, Company, may_read, post
+from tests.node.uploading import upload
+from tests.servers.teams import download, get, versions
+from tests.timeouts import expiring
+
+from dpip.base.system.files import is_private
+
+pytestmark = pytest.mark.process
+EAGER = expiring(renewal=0, renewal_retry=0, renewal_after_refusal=0)
+RENEWAL = "renewal of access"
+
+
+@pytest.fixture(autouse=True)
+def with_rule_and_package(company: Company) -> None:
+    company.trust_people()
+    company.publish()
+
+
+@pytest.mark.parametrize(
+    ("options", "prompt"), [([], "code_challenge="), (["--no-browser"], "the code ABCD-EFGH")]
+)
+def test_a_person_joins_with_a_url(company: Company, options: list[str], prompt: str) -> None:
+    done = company.attempt("laptop", "join", company.url, "--no-setup", *options)
+    assert done.stderr.startswith(f"{company.url} asks you to sign in at {company.issuer.url}\n")
+    assert prompt in done.stderr
+    assert ALICE in done.stdout
+    assert versions(company.start("laptop"), "acme-tool") == ["1.0"]
+    signed_in = json.loads(company.run("laptop", "status", "--json"))["team"]["signed_in"]
+    assert signed_in["expires"] == pytest.approx(time.time() + 24 * 3600, abs=600)
+    [member] = json.loads(company.run("server", "team", "--json"))["members"]
+    assert (member["invitation"], member["is_invited"]) == (ALICE, True)
+
+
+def test_signing_in_needs_verified_https(company: Company) -> None:
+    assert "https" in company.refusal("laptop", "join", company.server.url)
+    unverified = dict.fromkeys(("PIP_CERT", "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"), "")
+    refusal = company.refusal("laptop", "join", company.url, PIP_TRUSTED_HOST=HOST, **unverified)
+    assert "cannot be trusted" in refusal
+    assert company.issuer.requests == []
+    company.issuer.metadata["token_endpoint"] = "http://login.example/token"
+    assert "without HTTPS" in company.refusal("laptop", "join", company.url)
+
+
+def test_the_answer_to_another_sign_in_is_refused(company: Company) -> None:
+    for field, reason in {"state": "its state is wrong", "iss": "another issuer"}.items():
+        company.issuer.callback_fields = {field: "forged"}
+        assert reason in company.refusal("laptop", "join", company.url)
+    assert "/acme/token" not in company.issuer.requests
+    company.issuer.callback_fields, company.issuer.person["nonce"] = {}, "replayed"
+    assert "its nonce is wrong" in company.refusal("laptop", "join", company.url)
+
+
+def test_a_weekend_needs_no_new_sign_in(company: Company) -> None:
+    secret = company.join()
+    company.let_tokens_expire()
+    company.server.run_tasks("short-lived tokens")
+    assert not may_read(company.server, secret)
+    laptop = company.start("laptop")
+    assert versions(laptop, "acme-tool") == ["1.0"]
+    assert may_read(company.server, secret), "the settings of uv and poetry stay valid"
+    laptop.run_tasks(RENEWAL)
+    assert len(company.issuer.refresh_tokens) == 2, "the next one is due in an hour"
+
+
+def test_an_outage_of_the_provider_only_delays_the_renewal(company: Company) -> None:
+    company.join()
+    laptop = company.start("laptop", **EAGER)
+    company.issuer.is_down = True
+    laptop.run_tasks(RENEWAL)
+    assert "status: ok" in company.run("laptop", "status")
+    company.issuer.is_down = False
+    laptop.run_tasks(RENEWAL)
+    assert len(company.issuer.refresh_tokens) == 2
+
+
+@pytest.mark.parametrize("why", ["is not active", "the claim groups is sales"])
+def test_whoever_has_left_is_not_renewed_but_keeps_the_rules(company: Company, why: str) -> None:
+    company.run("server", "block", "lamp", "--why", "steals keys")
+    secret = company.join()
+    laptop = company.start("laptop", **EAGER)
+    assert versions(laptop, "acme-tool")
+    assert download(laptop, TOOL)[0] == 200
+    company.issuer.is_person_disabled = why == "is not active"
+    company.issuer.person["groups"] = ["sales"]
+    laptop.run_tasks(RENEWAL)
+    assert why in company.run("laptop", "status")
+    company.let_tokens_expire()
+    status = company.run("laptop", "status")
+    assert "access to the team has ended" in status
+    assert f"`dpip join {company.url}`" in status
+    assert not may_read(company.server, secret)
+    assert versions(laptop, "acme-tool") == ["1.0"]
+    assert download(laptop, TOOL) == (200, TOOL.content)
+    assert download(laptop, LAMP)[0] == 403
+
+
+def test_a_refresh_token_is_in_no_backup_and_no_log(company: Company) -> None:
+    secret = company.join()
+    laptop = company.start("laptop", DPIP_LOG_LEVEL="debug", **EAGER)
+    company.issuer.is_person_disabled = True
+    laptop.run_tasks(RENEWAL)
+    company.run("laptop", "node", "backup", str(company.folder / "laptop.tar"))
+    laptop.stop()
+    [token] = company.issuer.refresh_tokens
+    files = (path for path in company.folder.rglob("*") if path.is_file())
+    [path] = [path for path in files if token.encode() in path.read_bytes()]
+    assert is_private(path)
+    company.run("laptop", "leave")
+    assert not path.exists()
+    assert not may_read(company.server, secret)
+
+
+def test_a_removed_person_stays_out_until_that_is_lifted(company: Company) -> None:
+    secrets = [company.join(), company.run("laptop", "team", "token")]
+    assert f"did you mean {ALICE}?" in company.refusal("server", "team", "remove", "alice")
+    company.run("server", "team", "remove", ALICE)
+    assert not any(may_read(company.server, secret) for secret in secrets)
+    assert f"removed: {ALICE}" in company.run("server", "team")
+    company.issuer.person["email"] = "new-name@acme.example"
+    assert "was removed" in company.refusal("other", "join", company.url)
+    company.run("server", "team", "remove", "--undo", ALICE)
+    assert not any(may_read(company.server, secret) for secret in secrets)
+    assert may_read(company.server, company.join("other"))
+
+
+def test_a_person_can_be_removed_before_the_first_sign_in(company: Company) -> None:
+    company.run("server", "team", "remove", "u-1", "--issuer", company.issuer.url)
+    assert "was removed" in company.refusal("laptop", "join", company.url)
+
+
+def test_members_return_removed_rules_and_people_after_a_restore(company: Company) -> None:
+    company.trust_jobs()
+    secrets = [company.join(), company.mint(environment=None)]
+    invitation, backup = company.run("server", "invite", "bob"), str(company.folder / "server.tar")
+    company.run("server", "node", "backup", backup)
+    company.run("server", "team", "remove", ALICE)
+    company.run("server", "private", "trust", "remove", "ci")
+    company.run("bob", "join", invitation, "--no-setup")
+    company.server.stop()
+    shutil.rmtree(company.server.home)
+    assert "ci, release, staff" in company.run("server", "node", "restore", backup)
+    server = company.start("server")
+    get(company.start("bob"), "/simple/lamp/")
+    assert not any(may_read(server, secret) for secret in secrets)
+    recovered = company.run("server", "team", "resume")
+    assert "recovered: the revocation of the trust rule ci" in recovered
+    assert f"recovered: the revocation of the access of {ALICE}" in recovered
+    assert "was removed" in company.refusal("laptop", "team", "token")
+
+
+def test_team_open_starts_a_session_that_ends_with_the_access(company: Company) -> None:
+    def visit(path: str, cookie: str = "") -> tuple[int, str, bytes]:
+        address = company.server.url.removeprefix("http://")
+        with closing(http.client.HTTPConnection(address)) as connection:
+            connection.request("GET", path, headers={"Cookie": cookie})
+            answer = connection.getresponse()
+            return answer.status, answer.getheader("set-cookie", "").split(";")[0], answer.read()
+
+    secret = company.join()
+    path = company.run("laptop", "team", "open", "--print").removeprefix(company.url)
+    assert secret not in path
+    _, cookie, _ = visit(path)
+    assert visit(path)[0] == 403, "a link works once"
+    assert visit("/project/acme-tool/")[0] == 404
+    assert visit("/project/acme-tool/", cookie)[0] == 200
+    assert company.index.url.encode() not in visit("/network", cookie)[2], "only for the owner"
+    expiry, nonce, _, signature = cookie.split(".")
+    assert visit("/members", f"{expiry}.{nonce}.{signature}")[0] == 403
+    company.run("server", "team", "remove", ALICE)
+    assert visit("/project/acme-tool/", cookie)[0] == 404
+
+
+def test_an_uploader_yanks_but_cannot_undo_a_yank_of_the_server(company: Company) -> None:
+    reader = company.join()
+    yank, unyank = ("private", "yank", "acme-tool==1.0"), ("private", "unyank", "acme-tool==1.0")
+
+    def is_yanked() -> bool:
+        return b"data-yanked" in get(company.server, "/simple/acme-tool/", reader)[1]
+
+    company.run("laptop", *yank, "--reason", "broken")
+    assert is_yanked()
+    assert f"yank  {TOOL.filename}  by {ALICE}: broken" in company.run("server", "private", "log")
+    company.run("laptop", *unyank)
+    assert not is_yanked()
+    company.run("laptop", *yank)
+    company.run("server", *yank)
+    company.run("laptop", *yank, "--reason", "now it is mine")
+    assert "was yanked on the server" in company.refusal("laptop", *unyank)
+    company.run("server", "private", "delete", TOOL.filename)
+    assert upload(company.server, company.run("laptop", "team", "token"), TOOL)[0] == 200
+    assert is_yanked()
+
+
+def test_a_yank_needs_a_token_for_its_project(company: Company) -> None:
+    yank, add_token = ("private", "yank", "acme-tool==1.0"), ("private", "token", "add", "bob")
+    company.run("bob", "join", company.run("server", "invite", "bob"), "--no-setup")
+    assert "--token" in company.refusal("bob", *yank)
+    for secret in (company.join(), company.run("server", *add_token, "--project=acme-other")):
+        assert "may not upload acme-tool" in company.refusal("bob", *yank, "--token", secret)
+    assert post(company.server, "/yank", {"subject": "acme-tool==1.0"})[0] == 401
+    secret = company.run("server", *add_token, "--project=acme-tool")
+    company.run("no-member", *yank, "--url", company.url, DPIP_UPLOAD_TOKEN=secret)
+    assert "yanked" in company.run("server", "private", "list")
+
+
+def test_other_administration_points_to_the_server(company: Company) -> None:
+    company.join()
+    company.start("laptop")
+    commands = (
+        "private trust list",
+        "private token add ci",
+        "private log",
+        "private delete acme-tool",
+        "rules who-has lamp",
+        "rules route set x-* private",
+        "team remove bob",
+        "invite bob",
+    )
+    for command in commands:
+        said = company.attempt("laptop", *command.split()).stderr
+        assert f"on the team server, {company.url}" in said, command
+
+
+def test_records_name_who_has_called_sudo(company: Company) -> None:
+    company.run("server", "private", "token", "add", "deploy", SUDO_USER="carol")
+    company.run("server", "block", "lamp", "--why", "steals keys", SUDO_USER="carol")
+    assert "by carol: deploy" in company.run("server", "private", "log")
+    assert "by carol" in company.run("server", "rules")
+
+
+@pytest.mark.parametrize("subject", ["lamp==1.0", "acme-tool", LAMP.sha256], ids=range(3))
+def test_a_laptop_says_that_it_has_a_blocked_release(company: Company, subject: str) -> None:
+    company.join()
+    laptop = company.start("laptop")
+    for name, archive in {"lamp": LAMP, "acme-tool": TOOL}.items():
+        assert versions(laptop, name)
+        assert download(laptop, archive)[0] == 200
+    company.run("server", "block", "lamp==2.0", "--why", "was never downloaded")
+    assert "alarms" not in company.run("laptop", "status")
+    company.run("server", "block", subject, "--why", "steals keys")
+    assert "steals keys; but it was already downloaded" in company.run("laptop", "status")
+    assert f"downloaded by {ALICE} at" in company.run("server", "rules", "who-has", subject)
+    assert "alarms" not in company.run("server", "status")
+    company.run("server", "block", "--undo", subject)
+    assert "alarms" not in company.run("laptop", "status")
+
+
+def test_who_has_refuses_the_id_of_an_advisory(company: Company) -> None:
+    for advisory in ("CVE-2024-22195", "GHSA-h5c8-rqwp-cp95", "pysec-2024-1", "MAL-2025-7"):
+        assert "ID of an advisory" in company.refusal("server", "rules", "who-has", advisory)

@@ -1,0 +1,78 @@
+"""Short-lived tokens on two servers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from tests.features.identity.company import ALICE, TOOL, Company, may_read, post
+from tests.servers.postgres import Postgres, dump, restore, sql
+from tests.servers.teams import Team, download, get, versions
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture
+def company(team: Team) -> Iterator[Company]:
+    with Company(team.folder, **team.variables("server")) as running:
+        running.trust_jobs()
+        running.trust_people()
+        yield running
+
+
+def test_a_token_begins_and_ends_at_once_on_every_server(team: Team, company: Company) -> None:
+    other = team.start("other")
+    publish = f"uv publish --publish-url {company.url}/legacy/"
+    assert (done := company.shell(publish, **company.on_ci("gitlab"))).returncode == 0, done.stderr
+    changes = sql(team.database_url, "SELECT count(*) FROM dpip_changes")
+    burnt, of_job = company.mint(), company.mint(environment=None)
+    assert download(other, TOOL, burnt) == (200, TOOL.content)
+    assert post(company.server, "/_/oidc/burn-token", {"token": burnt})[0] == 202
+    assert not may_read(other, burnt)
+    assert sql(team.database_url, "SELECT count(*) FROM dpip_changes") == changes
+
+    of_person = company.join()
+    company.run("laptop", "private", "yank", "acme-tool==1.0", "--reason", "broken")
+    assert b"broken" in get(other, "/simple/acme-tool/", of_person)[1]
+    assert may_read(other, of_job)
+    company.run("server", "private", "trust", "remove", "ci")
+    assert not may_read(other, of_job)
+    team.run("other", "team", "remove", ALICE)
+    assert not may_read(company.server, of_person)
+
+
+def test_a_renewal_reaches_every_server(team: Team, company: Company) -> None:
+    other, secret = team.start("other"), company.join()
+    company.let_tokens_expire()
+    assert not may_read(other, secret)
+    company.server.run_tasks("short-lived tokens")
+    assert versions(company.start("laptop"), "lamp")
+    assert may_read(other, secret)
+
+
+def test_tokens_outlast_an_outage_but_none_is_issued(
+    team: Team, company: Company, postgres: Postgres
+) -> None:
+    other, copied = team.start("other"), company.mint()
+    other.run_tasks("changes of other servers", "short-lived tokens")
+    too_new = company.mint()
+    with postgres.stopped():
+        assert may_read(other, copied)
+        assert may_read(company.server, too_new)
+        assert get(other, "/private/", too_new)[0] == 503
+        assert post(company.server, "/_/oidc/mint-token", {"token": company.job_token()})[0] == 503
+    assert may_read(other, too_new)
+
+
+@pytest.mark.full
+def test_an_earlier_dump_lists_the_lost_removals(team: Team, company: Company) -> None:
+    company.join()
+    earlier = dump(team.database_url, team.folder / "team.dump")
+    company.run("server", "team", "remove", ALICE)
+    company.run("server", "private", "trust", "remove", "ci")
+    company.server.stop()
+    restore(team.database_url, earlier, "--clean")
+    team.start("new")
+    lost = team.run("new", "team")
+    assert "still missing: revoking the trust rule ci" in lost
+    assert f"still missing: revoking the access of {ALICE}" in lost
