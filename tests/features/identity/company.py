@@ -156,11 +156,12 @@ class Company(contextlib.ExitStack[bool | None]):
 
     def shell(self, script: str, **variables: str) -> Done:
         """Run a script with the real uv and twine, in a checkout that has `TOOL` in dist/."""
-        checkout, tools = self.folder / "checkout", require("uv", "clients/bin/uv").parent
+        checkout = self.folder / "checkout"
+        tools = [str(require(name).parent) for name in ("uv", "twine")]
         (checkout / "dist").mkdir(parents=True, exist_ok=True)
         (checkout / "dist" / TOOL.filename).write_bytes(TOOL.content)
         own = {
-            "PATH": f"{tools}{os.pathsep}{os.environ['PATH']}",
+            "PATH": os.pathsep.join([*tools, os.environ["PATH"]]),
             "HOME": str(self.folder / "runner"),
             "UV_PYTHON": sys.executable,
         }
