@@ -145,6 +145,8 @@ class Cursors:
 
     def __init__(self, store: Store) -> None:
         self._store = store
+        self.resets = 0
+        """How often cursors were set back or deleted."""
 
     def get(self, node: KoiNetNode, types: Sequence[RIDType]) -> str:
         """Return the cursor for a node, `-` if it does not cover all the types."""
@@ -162,15 +164,33 @@ class Cursors:
                 (str(node), " ".join(sorted(_strings(types))), cursor),
             )
 
+    def advance(self, node: KoiNetNode, types: Sequence[RIDType], cursor: str, resets: int) -> bool:
+        """Store the cursor of a read that began at `resets`; return False if that is outdated."""
+        with self._store.lock:
+            if resets != self.resets:
+                return False
+            self.put(node, types, cursor)
+            return True
+
+    def rewind(self) -> None:
+        """Set all cursors to the beginning of their journals.
+
+        Unlike a comparison, a journal also shows the forgotten objects that other nodes introduced.
+        """
+        self._reset("UPDATE cursor SET cursor=substr(cursor, 1, instr(cursor, ':')) || '0'")
+
     def remove(self, node: KoiNetNode) -> None:
         """Delete the cursor for a node, so that all its objects are compared again."""
-        with self._store.change() as connection:
-            connection.execute("DELETE FROM cursor WHERE node=?", (str(node),))
+        self._reset("DELETE FROM cursor WHERE node=?", str(node))
 
     def clear(self) -> None:
         """Delete all cursors, because the types or rules of this node have changed."""
+        self._reset("DELETE FROM cursor")
+
+    def _reset(self, statement: str, *values: str) -> None:
         with self._store.change() as connection:
-            connection.execute("DELETE FROM cursor")
+            connection.execute(statement, values)
+            self.resets += 1
 
     def note_token(self, token: str) -> None:
         """Delete all cursors if the token is new: they may be past objects that were hidden.

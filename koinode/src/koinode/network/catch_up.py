@@ -75,7 +75,8 @@ class CatchUp:
             types = sorted(wanted, key=str)
             wanted.clear()
             try:
-                await self._catch_up(node, types)
+                if not await self._catch_up(node, types):
+                    wanted.update(types)
             except KoiError as error:
                 logger.info("cannot catch up with %s: %s", node, error)
                 await self._caller.back_off(node, backoff)
@@ -83,8 +84,10 @@ class CatchUp:
                 if self._caller.graph.get_node_profile(node) is not None:
                     wanted.update(types)
 
-    async def _catch_up(self, node: KoiNetNode, rid_types: Sequence[RIDType]) -> None:
+    async def _catch_up(self, node: KoiNetNode, rid_types: Sequence[RIDType]) -> bool:
+        """Synchronise once; return False if cursors were reset meanwhile, so it must start over."""
         peer = await self._caller.peer(node, None)
+        resets = self._cursors.resets
         page = await self._page(peer, self._cursors.get(node, rid_types))
         if page is None or not page.known:
             await self._compare(peer, node, rid_types)
@@ -92,11 +95,13 @@ class CatchUp:
                 page = await self._page(peer, page.first_cursor)
         for _ in range(MAX_PAGES):
             if page is None:
-                return
+                break
             await self._read(peer, node, rid_types, page)
             # The objects must be queued durably before the cursor moves past them.
-            self._cursors.put(node, rid_types, page.cursor)
+            if not self._cursors.advance(node, rid_types, page.cursor, resets):
+                return False
             page = await self._page(peer, page.cursor) if page.more else None
+        return True
 
     async def _page(self, peer: Endpoint, cursor: str) -> Page | None:
         """Return a page of a provider's journal, or None if it has no journal."""

@@ -307,6 +307,17 @@ class NetworkInterface:
         if self.upkeep is not None:
             self.upkeep.start()
 
+    def resynchronize(self) -> None:
+        """Fetch what this node has refused so far. Call it when its policy admits more than before.
+
+        A journal lists each change once, whether or not its reader accepts it.
+        """
+        self.cursors.rewind()
+        for node, profile in self.graph.profiles():
+            edge = self.graph.get_edge_profile(source=node, target=self.identity.rid)
+            if edge is not None and profile.node_type == NodeType.FULL:
+                self.catch_up(node, edge.rid_types)
+
     def _may_be_successor(self, node: KoiNetNode) -> bool:
         """Return whether a node was named as a successor, or has the URL of another node."""
         profile = self.graph.get_node_profile(node)
