@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -181,7 +182,7 @@ class KoiNode:
             # The thread cannot be cancelled, so stop the node when it has started.
             with contextlib.suppress(KoiError, DpipError, OSError):
                 node, *_ = await starting
-                await asyncio.to_thread(_close, node)
+                await asyncio.to_thread(self._leave, node)
             raise
         self._connection.node = node
         self._untrusted = importer.untrusted
@@ -199,7 +200,9 @@ class KoiNode:
             }
         finally:
             self._joined.clear()
-            await asyncio.shield(asyncio.to_thread(_close, node, self._app, self._app_for_readers))
+            await asyncio.shield(
+                asyncio.to_thread(self._leave, node, self._app, self._app_for_readers)
+            )
 
     async def key(self) -> PrivateKey:
         """Return the key of the node once it has joined. Raises NodeStarting."""
@@ -252,9 +255,9 @@ class KoiNode:
             recover_events(self._database, cache, self._catalog.epoch)
             node = self._build(url, importer, cache)
             undo.pop_all()
-            undo.callback(_close, node)
-            self._apply_terms(node)
+            undo.callback(self._leave, node)
             node.start()
+            self.blocked.watch(partial(self._apply_terms, node, importer))
             undo.pop_all()
         for contact in self._settings.first_contact[1:]:
             introduction = introduce(
@@ -299,22 +302,28 @@ class KoiNode:
         node.network.response_handler.audience = trust
         return node
 
-    def _apply_terms(self, node: NodeInterface) -> None:
-        """Exchange all events again if this node trusts, or shows, more than in its last run."""
-        terms, before = self._terms, load_terms(self._database)
+    def _apply_terms(
+        self, node: NodeInterface, importer: EventImporter, blocked: frozenset[str]
+    ) -> None:
+        """Exchange all events again if this node trusts, or shows, more than before."""
+        terms, before = replace(self._terms, blocked=blocked), load_terms(self._database)
+        if terms == before:
+            return
         if terms.widens(before):
-            node.network.cursors.clear()
+            node.network.resynchronize()
+        for peer in terms.newly_trusted(before):
+            importer.import_again(peer)
         journal = node.network.response_handler.journal
         if terms.shows_more(before) and journal is not None:
             journal.invalidate_cursors()
         save_terms(self._database, terms)
 
-
-def _close(node: NodeInterface, *applications: App) -> None:
-    for application in applications:
-        application.close()
-    with contextlib.suppress(KoiError):
-        node.close()
+    def _leave(self, node: NodeInterface, *applications: App) -> None:
+        self.blocked.watch(None)
+        for application in applications:
+            application.close()
+        with contextlib.suppress(KoiError):
+            node.close()
 
 
 def node_profile(base_url: str) -> NodeProfile:

@@ -66,6 +66,17 @@ class PeerDatabase:
             "INSERT INTO pending VALUES (?,1) ON CONFLICT (name) DO UPDATE SET stamp=stamp+1", name
         )
 
+    def add_pending_from(self, key_hash: str) -> None:
+        """Mark all projects that a peer was the last to describe."""
+        prefix = "recorded sender of "
+        self._run(
+            "INSERT INTO pending SELECT substr(key,?), 1 FROM meta WHERE key GLOB ? AND value=?"
+            " ON CONFLICT (name) DO UPDATE SET stamp=stamp+1",
+            len(prefix) + 1,
+            f"{prefix}*",
+            key_hash,
+        )
+
     def pending(self) -> list[tuple[str, int]]:
         """Return (name, stamp) of projects with events; each event increases the stamp."""
         return self._run("SELECT name, stamp FROM pending ORDER BY name LIMIT 500")

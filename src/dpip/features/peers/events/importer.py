@@ -69,6 +69,14 @@ class EventImporter:
         self._database.add_pending(name)
         self._loop.call_soon_threadsafe(self._work.set)
 
+    def import_again(self, key_hash: str) -> None:
+        """Restore the pages of a peer that is trusted again, durably. Thread-safe.
+
+        The KOI cache has kept their events, so these will not arrive a second time.
+        """
+        self._database.add_pending_from(key_hash)
+        self._loop.call_soon_threadsafe(self._work.set)
+
     def recheck(self, name: str, page: str | None, sender: KoiNetNode | None = None) -> None:
         """Report that an untrusted peer has another page, or none. Thread-safe."""
         self._loop.call_soon_threadsafe(self._add_recheck, name, page, sender)
@@ -103,6 +111,8 @@ class EventImporter:
                 except UpstreamUnavailable as error:
                     log.warning("cannot import events about %s: %s", name, error.message)
                 self._database.remove_pending(name, stamp)
+            # A project that is up to date never waits, and very many of them may be pending.
+            await asyncio.sleep(0)
         await self._expire_all()
 
     async def _import(self, name: str) -> None:

@@ -8,6 +8,7 @@ upstream. Events about names that are private to this node are ignored.
 from __future__ import annotations
 
 import enum
+import threading
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
@@ -167,13 +168,26 @@ class BlockedNodes:
     def __init__(self, state: State) -> None:
         self._state = state
         self._nodes: frozenset[str] = frozenset()
+        self._lock = threading.Lock()
+        self._watcher: Callable[[frozenset[str]], None] | None = None
         self.reload()
+
+    def watch(self, watcher: Callable[[frozenset[str]], None] | None) -> None:
+        """Call a function with the key hashes, now and after each update. None ends that."""
+        with self._lock:
+            self._watcher = watcher
+            self._update(self._nodes)
+
+    def _update(self, nodes: frozenset[str]) -> None:
+        self._nodes = nodes
+        if self._watcher is not None:
+            self._watcher(nodes)
 
     def reload(self) -> None:
         """Read what other processes have changed."""
-        self._nodes = frozenset(
-            node for (node,) in self._state.read("SELECT node FROM blocked_nodes")
-        )
+        with self._lock:
+            rows = self._state.read("SELECT node FROM blocked_nodes")
+            self._update(frozenset(node for (node,) in rows))
 
     def __contains__(self, node: object) -> bool:
         """Return whether a node is blocked, by its key."""
@@ -181,19 +195,21 @@ class BlockedNodes:
 
     def add(self, node: KoiNetNode) -> None:
         """Block a node durably."""
-        self._state.write(
-            "INSERT INTO blocked_nodes (node) VALUES (?) ON CONFLICT DO NOTHING", node.id
-        )
-        self._nodes |= {node.id}
+        with self._lock:
+            self._state.write(
+                "INSERT INTO blocked_nodes (node) VALUES (?) ON CONFLICT DO NOTHING", node.id
+            )
+            self._update(self._nodes | {node.id})
 
     def remove(self, node: KoiNetNode) -> None:
         """Unblock a node."""
-        self._state.write("DELETE FROM blocked_nodes WHERE node=?", node.id)
-        self._nodes -= {node.id}
+        with self._lock:
+            self._state.write("DELETE FROM blocked_nodes WHERE node=?", node.id)
+            self._update(self._nodes - {node.id})
 
 
 # Untrusted events are not stored, and a provider's journal does not send them twice. So after nodes
-# were added to the trusted ones, the cursors are cleared, and all events are requested again once.
+# were added to the trusted ones, or unblocked, all events are requested again once.
 
 
 KEY = "terms"
@@ -201,17 +217,24 @@ KEY = "terms"
 
 @dataclass(frozen=True, slots=True)
 class TrustTerms:
-    """The trust settings of a run, to detect changes at the next start.
+    """The trust settings in force, which are stored to detect changes.
 
-    `trusted` are key hashes; `withheld` are rows of the routing table as text.
+    `trusted` and `blocked` are key hashes; `withheld` are rows of the routing table as text.
     """
 
     trusted: frozenset[str]
     withheld: frozenset[str]
+    blocked: frozenset[str] = frozenset()
+
+    def newly_trusted(self, before: TrustTerms) -> frozenset[str]:
+        """Return the key hashes of the nodes whose pages count now, and did not before."""
+        return (self.trusted - self.blocked) - (before.trusted - before.blocked)
 
     def widens(self, before: TrustTerms) -> bool:
         """Return whether some events may be trusted now that were not before."""
-        return not (self.trusted <= before.trusted and before.withheld <= self.withheld)
+        # Even a node that is not trusted passes on signed rules and the heads of indexes.
+        unblocked = before.blocked - self.blocked
+        return bool(unblocked or self.newly_trusted(before)) or self.shows_more(before)
 
     def shows_more(self, before: TrustTerms) -> bool:
         """Return whether events may be visible now that were hidden before."""
@@ -219,7 +242,7 @@ class TrustTerms:
 
 
 def load_terms(database: PeerDatabase) -> TrustTerms:
-    """Return the terms of the last run, or empty ones."""
+    """Return the stored terms, or empty ones."""
     text = database.get_value(KEY)
     if not text:
         return TrustTerms(frozenset(), frozenset())
@@ -227,5 +250,5 @@ def load_terms(database: PeerDatabase) -> TrustTerms:
 
 
 def save_terms(database: PeerDatabase, terms: TrustTerms) -> None:
-    """Store the terms of this run."""
+    """Store the terms in force."""
     database.set_value(KEY, msgspec.json.encode(terms, order="sorted").decode())
