@@ -354,6 +354,18 @@ def test_a_snapshot_is_imported_once_for_all_servers_and_members(
 
 
 @pytest.mark.full
+def test_a_snapshot_does_not_hide_an_outage(team: Team, snapshot: Path) -> None:
+    team.run("old", "snapshot", "use", str(snapshot))
+    old = team.start("old", **ALWAYS_ASKS)
+    download_through(old, LAMP)
+    team.index.stop()
+    team.index.switches.hangs_up = True
+    for server in (old, team.start("new")):
+        assert versions(server, "lamp") == ["1.0"]
+        assert b'dpip_problem{part="upstream"} 1' in get(server, "/metrics")[1]
+
+
+@pytest.mark.full
 def test_a_closed_snapshot_hides_upstream_on_every_server(team: Team, snapshot: Path) -> None:
     team.index.add("desk", wheel("desk", "99.0"))
     two = team.start_running("two")

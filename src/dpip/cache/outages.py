@@ -60,6 +60,8 @@ class HostHealth:
         self.has_failed = asyncio.Event()
         """Set at each failure, for a task that watches the host."""
         self.has_ever_answered = False
+        self.has_answered_team = False
+        """Whether it is known to have answered any server of this one's team."""
         self.is_watched = False
         """Whether such a task asks until the host answers. Otherwise failures are forgotten."""
         self.recoveries = 0
@@ -86,8 +88,9 @@ class HostHealth:
 
     @property
     def is_absent(self) -> bool:
-        """Whether an optional host does not respond. That is no problem, unlike an error of it."""
-        return isinstance(self.failure, NoResponse) and self.is_optional()
+        """Whether an optional host has never responded. That is no problem, unlike an outage."""
+        is_connected = self.has_ever_answered or self.has_answered_team
+        return isinstance(self.failure, NoResponse) and self.is_optional() and not is_connected
 
     def is_lost(self, at: float) -> bool:
         """Return whether the host had been down for longer than a brief outage at some time."""

@@ -74,6 +74,7 @@ class BucketPages:
         entries, available = await self._read(name)
         if not entries:
             return None
+        self._index.upstream.health.has_answered_team = True
         if any(entry.has_needed_credentials for entry in entries):
             self._index.upstream.sharing.note_credentials()
         return await asyncio.to_thread(self._merged, name, entries, available)
