@@ -134,6 +134,8 @@ class Timeouts(NamedTuple):
     port counts as taken by a stranger."""
     proxy_request: float = 10.0
     """For the first request on a connection to the proxy. Then the connection is closed."""
+    snapshot_comparison: float = 5.0
+    """For the index to send anything to `dpip snapshot use`. Then files are not compared."""
     hints: float = 2.0
     """For hints after a conflict; longer if the search took longer. Then there are no more."""
     longest_hints: float = 10.0

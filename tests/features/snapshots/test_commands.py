@@ -23,6 +23,7 @@ from tests.node import installers
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
+from tests.timeouts import expiring
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
 
@@ -338,3 +339,14 @@ def test_a_snapshot_installs_from_the_node_that_made_it(
         assert dpip("snapshot", "use", f"{root}@{maker.url}", DPIP_HOME=str(other)).returncode == 0
         with node(other, "--index-url", index.url) as user:
             assert installers.install("uv", user.simple, tmp_path / "project", "demo") == "1.1"
+
+
+def test_an_import_does_not_wait_for_an_index_that_hangs(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    export(file := tmp_path / "a.car", [wheel("lamp", "1.0")])
+    index.switches.delay = 10
+    variables = {"DPIP_HOME": str(tmp_path / "home"), "DPIP_INDEX_URL": index.url}
+    done = dpip("snapshot", "use", str(file), **variables | expiring(snapshot_comparison=0.1))
+    assert done.returncode == 0
+    assert "1 file could not be compared with the index" in done.stderr

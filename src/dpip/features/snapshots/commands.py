@@ -187,7 +187,9 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
     else:
         wanted = named_snapshot(args.snapshot)
         public = _files_if_readable(config, args.snapshot, wanted.root)
-    comparison = _compare(config, public, quiet=args.quiet)
+    # A snapshot may be wanted just because the index hangs, and this comparison only warns.
+    seconds = min(config.upstream_timeout, config.timeouts.snapshot_comparison)
+    comparison = _compare(config._replace(upstream_timeout=seconds), public, quiet=args.quiet)
     order = map(Subscription.parse, following.follow(config, wanted, args))
     for earlier in takewhile(lambda one: not one.is_same(wanted), order):
         if earlier.only:
