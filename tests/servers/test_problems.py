@@ -89,7 +89,9 @@ def test_a_publication_of_all_tables_breaks_nothing(team: Team) -> None:
     assert team.json("one", "team")["rules"]["blocks"]
 
 
-def test_each_change_names_the_server_that_it_has_missed(team: Team) -> None:
+def test_each_change_names_the_server_that_it_has_missed(
+    team: Team, caplog: pytest.LogCaptureFixture
+) -> None:
     team.start_running("one", **expiring(silent_server=0.5))
     cut_off = team.start("two")
     cut_off.run_tasks("watermark")
@@ -104,6 +106,7 @@ def test_each_change_names_the_server_that_it_has_missed(team: Team) -> None:
         done = team.attempt(*argv)
         assert done.returncode == 0
         assert f"warning: the server {name} has missed this change" in done.stderr
+    assert f"the server {name} has not fetched this change" in caplog.text
     (line,) = (line for line in team.run("one", "team").splitlines() if line.startswith(name))
     assert line.endswith("outdated")
     assert f"servers: 2; not answering: {name}" in team.run("one", "status")

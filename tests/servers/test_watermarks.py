@@ -96,9 +96,9 @@ def test_a_silent_server_delays_one_change_and_counts_again_when_it_is_back(
     team: Team, postgres: Postgres
 ) -> None:
     idle = idle_server(team)
-    argv = ("block", "first", "--why", "steals keys")
+    argv = ("block", "first", "other", "--why", "steals keys")
     done = dpip_process(*argv, **team.variables("admin"), **expiring(silent_server=0.1))
-    assert (done.returncode, done.stderr.count("has not fetched this change")) == (0, 1)
+    assert (done.returncode, done.stderr.count("this change")) == (0, 1)
     with whenever_a_writer_waits(lambda: pytest.fail("the writer waits")):
         team.run("admin", "block", "second", "--why", "steals keys", **PATIENT)
     idle.run_tasks("watermark")
@@ -176,7 +176,7 @@ def test_a_change_fails_if_a_failover_loses_it_while_the_writer_waits(
 
 
 def test_a_server_that_is_busy_applying_rules_notices_that_the_database_is_back(
-    team: Team, postgres: Postgres, caplog: pytest.LogCaptureFixture
+    team: Team, postgres: Postgres
 ) -> None:
     idle = idle_server(team, **expiring(database_check=2))
     with whenever_a_writer_waits(lambda: idle.run_tasks("watermark")):
@@ -199,8 +199,8 @@ def test_a_server_that_is_busy_applying_rules_notices_that_the_database_is_back(
             idle.run_tasks("watermark")
         with whenever_a_writer_waits(lambda: idle.run_tasks("watermark")):
             argv = ("block", "second", "--why", "steals keys")
-            team.run("admin", *argv, **expiring(silent_server=0.2))
-    assert "has not fetched this change" not in caplog.text
+            done = team.attempt("admin", *argv, **expiring(silent_server=0.2))
+    assert (done.returncode, "has missed this change" in done.stderr) == (0, False)
 
 
 def test_a_server_counts_again_after_a_failover_has_lost_its_watermark(

@@ -196,9 +196,11 @@ def _is_for_pip(argv: list[str]) -> bool:
 def _run(name: str, argv: list[str], table: CommandTable) -> int:
     if name in table.RAW_COMMANDS:
         return int(table.import_command(name).run_raw(argv, table))
+    from dpip.base.once import start_command
     from dpip.cli.arguments import subcommands
     from dpip.cli.command_tree import parser_of
 
+    start_command()
     parser = parser_of(name, table, argv)
     # Like pip, allow options between arguments: `dpip resolve flask -o FILE django`.
     parse = parser.parse_args if subcommands(parser) else parser.parse_intermixed_args

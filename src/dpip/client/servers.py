@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import DpipError
+from dpip.base.once import is_first
 from dpip.ipc.admin import Admin
 from dpip.store.state.postgres.servers import ListedServer
 from dpip.store.state.roles import Role, role_of
@@ -36,6 +37,7 @@ def warn_of_missed_servers(home: Path) -> None:
     except DpipError as error:
         sys.stderr.write(f"warning: cannot tell if all servers have this change: {error.message}\n")
         return
+    missed = [server for server in missed if is_first(f"missed by {server.id}")]
     for server in missed:
         sys.stderr.write(
             f"warning: the server {server.name} has missed this change; its rules are"

@@ -206,12 +206,15 @@ class TeamDatabase:
             waited += POLL_INTERVAL
         # A lost server must not stop the team. If it comes back, it writes a new watermark.
         with self.for_notes() as transaction:
+            names = {server.id: server.name for server in servers.read(transaction)}
             for server_id, number in behind.items():
                 watermarks.remove(transaction, server_id, number)
+                if server_id in names and not self._for_node:
+                    continue  # A command names the listed servers itself (`client/servers.py`).
                 log.warning(
                     "the server %s has not fetched this change; it may have crashed, or be cut off"
                     " from the database",
-                    server_id,
+                    names.get(server_id, server_id.rpartition("/")[0]),
                 )
 
     def describe_server(self, **fields: Any) -> None:
