@@ -5,7 +5,7 @@ from __future__ import annotations
 import psycopg
 import pytest
 from tests.node.nodes import LocalNode
-from tests.servers.postgres import Postgres, sql
+from tests.servers.postgres import Postgres, dump, restore, sql
 from tests.servers.teams import Team, get, versions
 from tests.timeouts import expiring
 from tests.waiting import until
@@ -130,3 +130,32 @@ def test_a_server_that_is_gone_can_be_forgotten(team: Team, postgres: Postgres) 
     assert team.attempt("admin", *hint.split()).stderr == ""
     assert "missed" not in team.attempt("admin", "block", "--undo", "lamp==2.0").stderr
     assert versions(team.start("one"), "lamp") == ["1.0", "2.0"]
+
+
+def test_servers_are_listed_after_an_earlier_dump(team: Team) -> None:
+    earlier = dump(team.database_url, team.folder / "team.dump")
+    team.run("one", "block", "lamp==2.0", "--why", "steals keys")
+    one, two = team.start("one"), team.start("two")
+    assert versions(one, "lamp") == versions(two, "lamp")
+    restore(team.database_url, earlier, "--clean")
+    for server in (one, two):
+        server.run_tasks("watermark")
+    assert team.run("one", "team").count("ahead of the database") == 2
+    assert "not answering" not in team.run("one", "status")
+    two.stop()
+    said = team.attempt("new", "block", "lamp==1.0", "--why", "steals keys").stderr
+    assert (said.count("has missed this change; it keeps"), "team forget" in said) == (1, False)
+    one.run_tasks("watermark")
+    done = team.attempt("new", "team", "resume")
+    assert (done.returncode, "missed" in done.stderr) == (0, False)
+    one.run_tasks("watermark")
+    assert [each["is_ahead"] for each in team.json("one", "team")["servers"]] == [False]
+
+
+def test_no_server_is_blamed_for_a_read_only_database(team: Team) -> None:
+    team.start("one").run_tasks("watermark")
+    sql(team.database_url, "UPDATE notes SET at=at-60")
+    assert "not answering" in team.run("one", "team")
+    for_new_connections(team, "SET default_transaction_read_only=on")
+    assert "unknown: the database is read-only" in team.run("one", "team")
+    assert "not answering" not in team.run("one", "status")

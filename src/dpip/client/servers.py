@@ -39,14 +39,14 @@ def warn_of_missed_servers(home: Path) -> None:
         return
     missed = [server for server in missed if is_first(f"missed by {server.id}")]
     for server in missed:
-        sys.stderr.write(
-            f"warning: the server {server.name} has missed this change; its rules are"
-            f" {server.age} old\n"
-        )
-    if missed:
+        why = f"its rules are {server.age} old"
+        if server.is_ahead and server.is_answering:
+            why = "it keeps its rules from before the restore until you run `dpip team resume`"
+        sys.stderr.write(f"warning: the server {server.name} has missed this change; {why}\n")
+    if silent := [server for server in missed if server.is_silent]:
         sys.stderr.write(
             "hint: if it is running, reconnect it to the database or stop it. If it is gone, run"
-            f" `dpip team forget {missed[0].name}`\n"
+            f" `dpip team forget {silent[0].name}`\n"
         )
 
 

@@ -114,11 +114,15 @@ class DatabaseFollower:
 
     def _confirm(self) -> None:
         """Do one round of `confirm_changes`. Blocks, and raises DatabaseUnavailable."""
-        if self._applying.locked():
-            # No look can start now, so nobody else would notice that the database answers again.
-            self._state.catch_up()
-        else:
-            self._state.require_database()
+        try:
+            if self._applying.locked():
+                # No look can start now, so nobody else would notice that the database is back.
+                self._state.catch_up()
+            else:
+                self._state.require_database()
+        except DatabaseBehind:
+            self._database.report_being_ahead()
+            return
         if (position := self._database.position) != self._position_to_confirm:
             # Somebody could write, and may be waiting for this server.
             self._position_to_confirm, self._unconfirmed_rounds = position, 0

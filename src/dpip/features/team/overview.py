@@ -134,5 +134,5 @@ def about_members(members: Sequence[Member]) -> str:
 
 def about_servers(servers: Sequence[ListedServer]) -> str:
     """Return how many servers there are, as in "3; not answering: dpip-2:4747"."""
-    silent = [server.name for server in servers if not server.is_answering]
+    silent = [server.name for server in servers if server.is_silent]
     return f"{len(servers):,}" + (f"; not answering: {', '.join(silent)}" if silent else "")

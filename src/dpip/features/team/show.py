@@ -39,6 +39,7 @@ _STYLES = {
     "current": "green",
     "outdated": "bold yellow",
     "not answering": "bold yellow",
+    "ahead of the database": "bold yellow",
     "invitation ended": "dim",
 }
 

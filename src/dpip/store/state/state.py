@@ -370,7 +370,7 @@ class State:
             return []
         from dpip.store.state.postgres import servers  # noqa: PLC0415 - slow, rarely needed
 
-        with self.transaction_for_notes() as database:
+        with self._configured_database().for_notes(even_if_behind=True) as database:
             return servers.read(database)
 
     def read(self, query: str, *values: object) -> list[Any]:

@@ -127,10 +127,12 @@ class TeamDatabase:
 
     def close(self) -> None:
         """Close the connections. Writers then no longer wait for this process."""
-        if self._watermark is not None and self.failure is None:
+        is_reachable = self.failure is None or isinstance(self.failure, DatabaseBehind)
+        if self._last_listed is not None and is_reachable:
             # If this fails, the next writer removes the watermark.
             with suppress(DatabaseUnavailable), self._for_watermark() as transaction:
-                watermarks.remove(transaction, self._server_id, self._watermark.change_number)
+                if self._watermark is not None:
+                    watermarks.remove(transaction, self._server_id, self._watermark.change_number)
                 servers.remove(transaction, self._server_id)
         self._connections.close()
 
@@ -205,7 +207,7 @@ class TeamDatabase:
             time.sleep(POLL_INTERVAL)
             waited += POLL_INTERVAL
         # A lost server must not stop the team. If it comes back, it writes a new watermark.
-        with self.for_notes() as transaction:
+        with self.for_notes(even_if_behind=True) as transaction:
             names = {server.id: server.name for server in servers.read(transaction)}
             for server_id, number in behind.items():
                 watermarks.remove(transaction, server_id, number)
@@ -239,15 +241,29 @@ class TeamDatabase:
             self._listed_at = time.monotonic()
             self.read_only_tables = read_only
 
+    def report_being_ahead(self) -> None:
+        """Stay on the list of a restored database, but without a watermark: none would be true."""
+        with self._writing_watermark:
+            listed = replace(self._listed, is_ahead=True)
+            is_due = time.monotonic() - self._listed_at >= HEARTBEAT_INTERVAL
+            if is_due or listed != self._last_listed:
+                # First, so that a read-only database is not tried in every round.
+                self._last_listed, self._listed_at = listed, time.monotonic()
+                with self._for_watermark() as transaction:
+                    servers.write(transaction, listed)
+                    servers.remove_earlier_runs(transaction, listed)
+
     def _for_watermark(self) -> AbstractContextManager[Transaction]:
         # With the short limit, a server can try again before writers give up on it.
         return self._connections.transaction(self._begin_writing(), self._check_timeout)
 
-    def for_notes(self) -> AbstractContextManager[Transaction]:
+    def for_notes(self, *, even_if_behind: bool = False) -> AbstractContextManager[Transaction]:
         """Return a transaction without the lock, for the table `notes`."""
         self.require_response()
+        tolerated = (DatabaseBehind,) if even_if_behind else ()
         if self.failure is not None:
-            self.update_cache()
+            with suppress(*tolerated):
+                self.update_cache()
         return self._connections.transaction(self._begin_writing())
 
     def update_cache(self) -> None:

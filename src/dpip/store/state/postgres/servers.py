@@ -47,11 +47,21 @@ class ListedServer(msgspec.Struct, frozen=True):
     seen_at: float = 0.0
     """When it last had all changes, in seconds since the epoch."""
     has_missed_changes: bool = False
+    is_ahead: bool = False
+    """Whether it keeps a later copy than the restored database has, until `dpip team resume`."""
+    can_report: bool = True
+    """False while the database is read-only, so that no server can renew its description."""
 
     @property
     def is_answering(self) -> bool:
-        """Whether it has all changes, and has said so lately."""
-        return not self.has_missed_changes and time.time() - self.seen_at < 5 * HEARTBEAT_INTERVAL
+        """Whether it has lately said that it has all changes, or that it is ahead."""
+        is_recent = time.time() - self.seen_at < 5 * HEARTBEAT_INTERVAL
+        return is_recent and (self.is_ahead or not self.has_missed_changes)
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether it does not answer, and a read-only database does not explain that."""
+        return not self.is_answering and (self.can_report or self.has_missed_changes)
 
     @property
     def age(self) -> str:
@@ -61,13 +71,15 @@ class ListedServer(msgspec.Struct, frozen=True):
     @property
     def state(self) -> str:
         """Whether its rules are those of the team, in words."""
+        if self.is_answering:
+            return "ahead of the database" if self.is_ahead else "current"
         if self.has_missed_changes:
             return "outdated"
-        return "current" if self.is_answering else "not answering"
+        return "not answering" if self.can_report else "unknown: the database is read-only"
 
 
 def write(database: SqlConnection, server: ListedServer) -> None:
-    """Record that a server has all changes now."""
+    """Record that a server is running, and has all changes unless it is ahead."""
     database.execute(
         f"INSERT INTO notes (kind, subject, at, body) VALUES (?, ?, {_NOW}, ?)"
         + on_conflict_update(("kind", "subject"), ("at", "body")),
@@ -76,16 +88,23 @@ def write(database: SqlConnection, server: ListedServer) -> None:
 
 
 def read(database: SqlConnection) -> list[ListedServer]:
-    """Return the servers, sorted by name."""
+    """Return the servers, sorted by name. The transaction must not ask to be read-only."""
     query = f"SELECT {_NOW} - at, body FROM notes WHERE kind=? AND at>{_NOW} - ?"
     rows = database.execute(query, (_KIND, MAX_AGE)).fetchall()
     awaited = watermarks.server_ids(database)
+    is_writable, is_waiting = database.execute(
+        "SELECT current_setting('transaction_read_only')='off',"
+        " EXISTS (SELECT FROM team_recovery WHERE is_waiting=1)"
+    ).fetchone()
     listed = []
     for age, body in rows:
         at = time.time() - age
         server = msgspec.json.decode(body, type=ListedServer)
-        has_missed = server.id not in awaited
-        listed.append(msgspec.structs.replace(server, seen_at=at, has_missed_changes=has_missed))
+        server = msgspec.structs.replace(server, seen_at=at, can_report=is_writable)
+        # Just after `dpip team resume`, such a server has not written its watermark yet.
+        is_catching_up = server.is_ahead and server.is_answering and not is_waiting
+        has_missed = server.id not in awaited and not is_catching_up
+        listed.append(msgspec.structs.replace(server, has_missed_changes=has_missed))
     return sorted(listed, key=lambda server: server.name)
 
 
