@@ -120,6 +120,15 @@ def test_blocks_and_private_names_apply_to_the_bucket(team: Team) -> None:
     assert len(objects(team, "pages/acme")) == 1, "the upload has no entry"
 
 
+def test_a_block_knows_the_projects_of_other_servers(team: Team) -> None:
+    old = team.start("old")
+    download_through(old, LAMP)
+    team.publish(old)
+    old.stop()
+    said = team.attempt("new", "block", "lamp", "acme", "lmap", "--why", "steals keys").stderr
+    assert said == "warning: this node has never seen lmap; is it misspelt?\n"
+
+
 @pytest.mark.full_except("release")
 @pytest.mark.parametrize("what", ["release", "project", "quarantine"])
 def test_what_any_server_has_seen_removed_stays_away(team: Team, what: str) -> None:

@@ -153,11 +153,23 @@ def _is_known(name: str, home: Path) -> bool:
     if name in PROJECTS:
         return True
     with suppress(DpipError), Databases(home) as databases:
-        if Home(home).catalog.exists():
-            return bool(
-                databases.catalog.known_files(name) or databases.catalog.indexes_with_files(name)
-            )
+        if Home(home).catalog.exists() and (
+            databases.catalog.known_files(name) or databases.catalog.indexes_with_files(name)
+        ):
+            return True
+        if name in databases.routes().patterns():
+            return True
+        return databases.state.is_in_postgres and _may_be_in_bucket(name, databases)
     return False
+
+
+def _may_be_in_bucket(name: str, databases: Databases) -> bool:
+    """Return False if it is certain that no server of the team has stored a project."""
+    from dpip.store.page_entries import PageEntries  # noqa: PLC0415 - obstore is optional
+
+    with suppress(DpipError, OSError):
+        return bool(PageEntries(settings.load(), databases.state).names(name))
+    return True
 
 
 def _blocks(home: Path) -> list[RuleEntry]:
