@@ -24,8 +24,7 @@ from msgspec import structs
 from dpip.base.storage_threads import to_storage_thread
 from dpip.base.threads import in_parallel
 from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
-from dpip.simple.codecs import encode_json_page
-from dpip.simple.model import MEDIA_PREFIX, Project, is_valid_name, with_files
+from dpip.simple.model import Project, files_of_index, is_valid_name, with_files
 from dpip.simple.page import PARTIAL_WARNING, PageResponse
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog import deletions
@@ -107,10 +106,10 @@ class BucketPages:
         self, name: str, entries: list[PageEntry], available: set[str]
     ) -> PageResponse | None:
         root, record = self._index.upstream.root, self._record_of_upstream(name)
-        stored = self._catalog.project(name) if record else None
-        if stored is not None and stored.status == QUARANTINED:
+        stored = (self._catalog.project(name) if record else None) or Project(name)
+        if stored.status == QUARANTINED:
             return None
-        before = {file.filename: file for file in _of_upstream(stored)}
+        before = {file.filename: file for file in files_of_index(stored)}
         files = dict(before)
         # This server may have seen more than the bucket knows, if it could not write there.
         gone = {
@@ -134,13 +133,12 @@ class BucketPages:
         if record is not None and files == before:
             return None
         # Without any file, the page is still needed for pinned ones that upstream has deleted.
-        page = with_files(stored or Project(name), files.values())
+        page = with_files(stored, files.values())
         # Under upstream's serial, a yank would outlast the outage. But an empty page without the
         # stored serial would pass for an outdated one.
         page = replace(page, last_serial=record.serial if record and not files else None)
-        headers = {"content-type": f"{MEDIA_PREFIX}v1+json", "warning": PARTIAL_WARNING}
         sender = joint_sender(BUCKET_SENDER, record.sender if record else "")
-        return PageResponse(f"{root}{name}/", 200, headers, encode_json_page(page), sender=sender)
+        return structs.replace(PageResponse.of_project(root, page, PARTIAL_WARNING), sender=sender)
 
     def _record_of_upstream(self, name: str) -> PageRecord | None:
         record = self._catalog.page_record(name)
@@ -197,8 +195,8 @@ class BucketPages:
         catalog, is_private = self._catalog, self._index.private_files.is_private
         # The rules of a mirror may be the reason why the page lacks a file.
         is_filtered = any(layer.hides_files for layer in self._index.layers)
-        page = catalog.project(name)
-        listed = {file.sha256: file for file in _of_upstream(page) if file.sha256}
+        page = catalog.project(name) or Project(name)
+        listed = {file.sha256: file for file in files_of_index(page) if file.sha256}
         deleted = {
             each.record.key: each.record
             for each in deletions.deleted_files(catalog, name)
@@ -219,8 +217,3 @@ class BucketPages:
 
 def _is_news(entry: EntryName, latest: EntryName) -> bool:
     return entry.digest != latest.digest and entry.milliseconds > latest.milliseconds
-
-
-def _of_upstream(page: Project | None) -> list[File]:
-    """Return the files of a stored page, without those that a followed index has added."""
-    return [file for file in page.files if not file.url.startswith("ipfs://")] if page else []

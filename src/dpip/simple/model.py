@@ -176,6 +176,11 @@ def with_files(project: Project, files: Iterable[File]) -> Project:
     return replace(project, files=kept, versions=versions_of(kept))
 
 
+def files_of_index(page: Project) -> list[File]:
+    """Return the files of a page, without those that a snapshot or a followed index has added."""
+    return [file for file in page.files if not file.url.startswith("ipfs://")]
+
+
 def keep_yanked(page: Project, other: Project) -> Project:
     """Return `page` with those files yanked, too, that are yanked on another copy of it.
 
@@ -186,7 +191,7 @@ def keep_yanked(page: Project, other: Project) -> Project:
         other: The copy whose yanks are added, by file name.
     """
     # The serial says nothing about a file that a snapshot or a followed index has added.
-    of_index = (file for file in other.files if not file.url.startswith("ipfs://"))
+    of_index = files_of_index(other)
     reasons = {file.filename: file.yanked for file in of_index if file.yanked is not None}
     files = (
         msgspec.structs.replace(file, yanked=reasons[file.filename])

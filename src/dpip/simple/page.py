@@ -136,6 +136,20 @@ class PageResponse(msgspec.Struct, frozen=True):
     sender: str = ""
     """Who claims that the index has sent this; empty if that is certain. See `senders.py`."""
 
+    @classmethod
+    def of_project(cls, index_url: str, page: Project, warning: str = "") -> PageResponse:
+        """Return a response in JSON, as if an index had sent a page that was made here.
+
+        Args:
+            index_url: The URL of that index, which ends with a slash.
+            page: The project, with absolute URLs.
+            warning: The value of the header `Warning`, if the page is stale.
+        """
+        headers = {"content-type": f"{MEDIA_PREFIX}v1+json"}
+        if warning:
+            headers["warning"] = warning
+        return cls(f"{index_url}{page.name}/", 200, headers, json_codec.encode_json_page(page))
+
     @property
     def content_type(self) -> str:
         """The media type, without parameters."""

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from dpip.base.errors import DpipError
 from dpip.cache.pages.freshness import is_older
+from dpip.simple.model import files_of_index
 from dpip.store.catalog.file_records import BY_URL, to_records
 from dpip.store.catalog.quarantine_keys import quarantined_file, source_key
 from dpip.store.catalog.tombstones import FORMER_SOURCE, QUARANTINED, YANK_REASON
@@ -77,7 +78,7 @@ def update_quarantine(
         elif sent is None or _is_outdated(record, before):
             return before
         else:
-            files = [file for file in sent.files if not file.url.startswith("ipfs://")]
+            files = files_of_index(sent)
         # A team server puts the deleted files back that it has pinned.
         files = [file for file in files if file.yanked != YANK_REASON]
         if not files:

@@ -25,8 +25,7 @@ from dpip.features.team.protocol import (
     TokenRefused,
 )
 from dpip.node.http.limits import Limits, raise_file_limit
-from dpip.simple.codecs import encode_json_page
-from dpip.simple.model import MEDIA_PREFIX, is_valid_name, with_files
+from dpip.simple.model import MEDIA_PREFIX, files_of_index, is_valid_name, with_files
 from dpip.simple.names import normalize
 from dpip.simple.page import PARTIAL_WARNING, Freshness, Page, PageRequest, PageResponse, Purpose
 from dpip.simple.repository import ProjectNotFound
@@ -230,22 +229,16 @@ class TeamServer:
 
     async def _with_pins(self, page: Page, *, is_partial: bool = False) -> Answer:
         """Return a page with the files that upstream has deleted, and that this server keeps."""
+        index, project = self._core.index, await page.decode()
+        warning = PARTIAL_WARNING if is_partial else _STALE["warning"] if page.is_stale else ""
 
-        project = await page.decode()
-
-        def encode() -> bytes:
-            files = (file for file in project.files if not file.url.startswith("ipfs://"))
+        def encode() -> PageResponse:
             # Without upstream's serial and ETag, which do not change when a pin is made or removed.
-            return encode_json_page(replace(with_files(project, files), last_serial=None))
+            own = replace(with_files(project, files_of_index(project)), last_serial=None)
+            return PageResponse.of_project(index.upstream.root, own, warning)
 
-        headers = {"content-type": f"{MEDIA_PREFIX}v1+json"}
-        if is_partial or page.is_stale:
-            headers |= {"warning": PARTIAL_WARNING} if is_partial else _STALE
-        index, body = self._core.index, await asyncio.to_thread(encode)
-        url = f"{index.upstream.root}{page.name}/"
-        return PageAnswer(
-            PageResponse(url, 200, headers, body, has_credentials=index.is_restricted())
-        )
+        response = await asyncio.to_thread(encode)
+        return PageAnswer(msgspec.structs.replace(response, has_credentials=index.is_restricted()))
 
 
 def _is_from_earlier_dpip(query: protocol.Query) -> bool:

@@ -30,9 +30,8 @@ from msgspec import structs
 from dpip.cache.protocols import is_filtering
 from dpip.features.published.following import snapshot_rules as rules
 from dpip.features.published.following.merged import OUTAGE, upstream_etag
-from dpip.features.published.project_page import SCHEME
 from dpip.simple.client import Fetched
-from dpip.simple.model import Project, with_files
+from dpip.simple.model import Project, files_of_index, with_files
 from dpip.simple.page import PageStep, Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -224,7 +223,7 @@ class SnapshotPages:
         if record is None or record.source != DEFAULT_SOURCE or page is None:
             # The page of a former route must not pass for one of upstream.
             return Fetched(Project(name), Validators(), stale=True, is_outage=True)
-        page = with_files(page, (file for file in page.files if not file.url.startswith(SCHEME)))
+        page = with_files(page, files_of_index(page))
         page = replace(page, last_serial=record.serial)
         return Fetched(page, Validators(sender=record.sender), stale=True, is_outage=True)
 
