@@ -176,13 +176,13 @@ def test_a_subdirectory_is_not_taken_for_the_whole_archive(world: World, tool: s
 
 @pytest.mark.full
 def test_an_added_archive_without_a_name_is_known_by_its_package(world: World) -> None:
-    bench = SourceArchive("bench", "1.0", "a release")
+    bench = SourceArchive("bench", "1.0+cpu", "a release")
     world.network.hosts[FORGE] = lambda _request: Response(200, bench.content)
     connected = world.connected("connected")
     connected.write(project("pip", SOURCES["PyPI"]))
     url = f"https://{FORGE}/joiner/bench/releases/download/v1/main.tar.gz"
     connected.run(f"dpip prefetch -- uv pip install --target ../site 'bench @ {url}'; {CREATE}")
-    assert (world.folder / "house" / "bench-1.0.tar.gz").exists()
+    assert (world.folder / "house" / "bench-1.0+cpu.tar.gz").exists()
     assert "steals" in connected.run(f"dpip block bench --why steals; {CREATE}", fails=True)
     connected.run(f"{CREATE} --exclude bench")
 

@@ -12,6 +12,7 @@ from dpip.resolver.dates import pip_date as parse_pip_date
 from dpip.resolver.formats.pyproject import PROJECT_FILE, group_names, split_group
 from dpip.resolver.formats.pyproject import group as dependency_group
 from dpip.resolver.formats.requirement import parse as parse_dependency
+from dpip.resolver.locations import fragment
 from dpip.resolver.project.reader import (
     PROJECT_FILES,
     ProjectReader,
@@ -44,6 +45,7 @@ __all__ = [
     "apply_settings",
     "dependencies_of",
     "dependency_group",
+    "fragment",
     "group_names",
     "is_project",
     "is_script",

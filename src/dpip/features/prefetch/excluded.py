@@ -9,6 +9,7 @@ from msgspec import structs
 
 from dpip.base.git_sources import is_repository_archive, repository_name
 from dpip.resolver import UserRequirement
+from dpip.resolver.inputs import fragment
 from dpip.resolver.search.facts import CandidateFile, Requirement
 from dpip.simple.names import project_from_filename
 
@@ -44,7 +45,7 @@ def package_of(file: CandidateFile) -> str:
 
 def declared_release(file: CandidateFile) -> tuple[str, str] | None:
     """Return name and version of an added archive by URL, which its `#egg=NAME==VERSION` has."""
-    name, _, version = file.url.partition("#egg=")[2].partition("==")
+    name, _, version = fragment(file.url).get("egg", "").partition("==")
     return (name, version) if name and not file.index else None
 
 

@@ -23,7 +23,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import filterfalse, islice
 from typing import TYPE_CHECKING, Any, NamedTuple
-from urllib.parse import parse_qsl
 
 from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
@@ -42,7 +41,7 @@ from dpip.features.prefetch.stored_packages import (
     project_for_hash,
 )
 from dpip.resolver import ResolveRequest, Solution
-from dpip.resolver.inputs import FormatControl
+from dpip.resolver.inputs import FormatControl, fragment
 from dpip.resolver.markers.environment import matches_anywhere
 from dpip.resolver.search.facts import (
     CandidateFile,
@@ -125,7 +124,7 @@ class Planner:
         plan.doubts += filter(None, map(self._read_links, needs.link_pages))
         for package in (each for each in needs.locked if each.is_archive):
             plan.files.add(file := self._archive_at(package.url, package.hashes))
-            inside = package.subdirectory or _subdirectory_in(package.url)
+            inside = package.subdirectory or fragment(package.url).get("subdirectory", "")
             plan.packages.append(
                 PlannedPackage(package.name, package.version, frozenset([file]), inside)
             )
@@ -556,11 +555,8 @@ def _package_of(pin: Pin, task: InstallTask) -> PlannedPackage:
     files = {pin.file}
     if task.all_versions:
         files |= platforms.wheels_for_all_versions(pin.files, platforms.with_version(task.target))
-    return PlannedPackage(pin.name, pin.version, frozenset(files), _subdirectory_in(pin.url))
-
-
-def _subdirectory_in(url: str) -> str:
-    return dict(parse_qsl(url.partition("#")[2])).get("subdirectory", "")
+    inside = fragment(pin.url).get("subdirectory", "")
+    return PlannedPackage(pin.name, pin.version, frozenset(files), inside)
 
 
 def _git_requirements(pins: Iterable[Pin], target: Target) -> Iterator[Requirement]:

@@ -12,6 +12,7 @@ import sys
 import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
+from urllib.parse import quote
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import location_of, without_credentials
@@ -168,7 +169,7 @@ def _stored_for(
         read = by_url.direct(url)
         egg = ""
         if isinstance(read, DirectReference):
-            egg = f"#egg={read.name}=={read.dependencies.version}"
+            egg = f"#egg={read.name}=={quote(read.dependencies.version)}"
         return [_by_hash(direct.filename, direct.key, egg)]
     # If no page has this URL, the node has answered from a mirror in the place of the host.
     return [

@@ -14,7 +14,6 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
-from urllib.parse import parse_qsl
 
 from msgspec import structs
 
@@ -32,6 +31,7 @@ from dpip.resolver.inputs import (
     DynamicProject,
     ProjectFolder,
     dependencies_of,
+    fragment,
     sources_of_project,
 )
 from dpip.resolver.project_files import ProjectFiles
@@ -186,7 +186,7 @@ class _GitNeeds:
         """Add the project of a requirement; return its name if known, and its dependencies."""
         source = GitSource.of_requirement(wanted.url)
         label = wanted.name or source.name
-        subdirectory = dict(parse_qsl(wanted.url.partition("#")[2])).get("subdirectory", "")
+        subdirectory = fragment(wanted.url).get("subdirectory", "")
         if label in self._needs.excluded:
             return wanted.name, []
         if (project := self._add_project(label, source, subdirectory)) is None:
