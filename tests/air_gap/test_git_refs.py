@@ -166,6 +166,20 @@ def test_a_blocked_package_stays_out_even_if_it_is_from_git(world: World) -> Non
 
 
 @pytest.mark.full
+def test_a_block_of_one_release_applies_by_the_version_in_the_repository(world: World) -> None:
+    connected = world.connected("connected")
+    connected.write({"requirements.txt": f"git+{STOOL_URL}"})
+    create = "dpip snapshot create -o ../../a.car"
+    assert "blocked" not in connected.run(f"dpip block stool==2.0 --why steals; {create}")
+    assert "steals" in connected.run(f"dpip block stool==1.0 --why steals; {create}", fails=True)
+
+    text = world.forge.git("joiner/stool", "show", "HEAD:pyproject.toml")
+    text = text.replace("version = '1.0'", "dynamic = ['version']")
+    world.forge.commit("joiner/stool", {"pyproject.toml": text})
+    assert "warning: releases of stool are blocked" in connected.run(create)
+
+
+@pytest.mark.full
 def test_a_name_that_is_both_a_branch_and_a_tag_is_refused(world: World) -> None:
     world.forge.git("joiner/stool", "tag", "stable")
     world.forge.commit("joiner/stool", {"NEWS": "later"})

@@ -74,7 +74,7 @@ class PlannedPackage(NamedTuple):
 
     name: str
     version: str
-    """Empty if a lock file has only the URL of an archive."""
+    """Empty if a lock file has only the URL of an archive, or if only a build can tell it."""
     files: frozenset[CandidateFile]
     """Empty for one from git."""
     subdirectory: str = ""

@@ -106,8 +106,9 @@ class _GitNeeds:
             if locked := package.repository:
                 source = self._with_credentials(GitSource(locked.url, locked.commit))
                 self._shown.add(source.project)
-                self._add_project(package.name, source, locked.subdirectory)
-                self.packages.append(PlannedPackage(package.name, package.version, frozenset()))
+                project = self._add_project(package.name, source, locked.subdirectory)
+                version = package.version or (project.version if project else "")
+                self.packages.append(PlannedPackage(package.name, version, frozenset()))
         if of_builds:
             alone = needs.build_request((), self._task.target)
             wanted = (each for each in of_builds if self._task.target.matches(each.marker))
@@ -191,7 +192,8 @@ class _GitNeeds:
             return wanted.name, []
         if (project := self._add_project(label, source, subdirectory)) is None:
             return wanted.name, []
-        self.packages.append(PlannedPackage(wanted.name or project.name or label, "", frozenset()))
+        name = wanted.name or project.name or label
+        self.packages.append(PlannedPackage(name, project.version, frozenset()))
         try:
             name, by_extra = dependencies_of(project)
             urls = self._urls_in_sources(project)

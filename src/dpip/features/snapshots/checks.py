@@ -16,7 +16,7 @@ from dpip.base.git_sources import is_repository_archive
 from dpip.cache.configured import ConfiguredIndex
 from dpip.features.guard.policy.catalogs import Guards
 from dpip.features.guard.policy.policy import Guard, GuardPolicy
-from dpip.features.guard.rules import NoticeKind
+from dpip.features.guard.rules import Action, NoticeKind
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.private.public_names import NOT_CHECKED, check_route, is_served, listed_by
 from dpip.features.published.following.comparison import WORKERS, upstream_files
@@ -108,21 +108,26 @@ def why_blocked(
     databases: Databases,
     records: Iterable[FileRecord],
     packages: Iterable[PlannedPackage],
-) -> list[str]:
+) -> tuple[list[str], list[str]]:
     """Return the reason for each stored file that is blocked, and so must not enter a snapshot.
 
     The node applies its rules to pages and downloads, but a stored archive by URL needs neither.
     `packages` tell the projects of such archives, whose names may be like `main.zip`, and of git
-    repositories.
+    repositories. The second list names those that have blocked releases, but no known version.
     """
     policy, source_of = GuardPolicy(settings, databases.state), databases.routes().source_of
     guards = Guards(Guard(policy, databases.catalog, source_of, lambda: settings.index_url or ""))
     notices = [guards.of(x.index_url).about_file(x.sha256 or "", x.filename) for x in records]
+    undecided = set()
     for package in packages:
         if not any(file.index for file in package.files):
             rules = replace(guards.main.rules(package.name), quarantine=None)
             notices.append(rules.block(package.version))
-    return sorted({each.message for each in notices if each and each.kind is NoticeKind.BLOCKED})
+            has_blocks = any(entry.action is Action.BLOCK for entry in rules.rule_entries)
+            if not package.version and (has_blocks or rules.malicious):
+                undecided.add(package.name)
+    reasons = {each.message for each in notices if each and each.kind is NoticeKind.BLOCKED}
+    return sorted(reasons), sorted(undecided)
 
 
 async def check_private_names(

@@ -337,10 +337,16 @@ def _needed_files(
     """Return the public and the private files. Raises IncompleteSnapshot, PrivateInSnapshot."""
     with opened(config.home) as archives, Databases(config.home) as databases:
         packages = (package for plan in contents.fetched.plans for package in plan.packages)
-        if blocked := why_blocked(config, databases, contents.records, packages):
+        blocked, undecided = why_blocked(config, databases, contents.records, packages)
+        if blocked:
             raise IncompleteSnapshot(
                 f"the snapshot would be incomplete: {printable('; '.join(shortened(blocked)))}",
                 hint="--exclude NAME makes the snapshot without that package",
+            )
+        for name in undecided:
+            sys.stderr.write(
+                f"warning: releases of {printable(name)} are blocked, and dpip cannot tell without"
+                " a build whether the snapshot has one of them\n"
             )
         has_cutoff = any(task.needs.has_cutoff for task in contents.tasks)
         files = _stored_files(databases, contents.records, with_times=has_cutoff)

@@ -188,8 +188,7 @@ class DirectUrlReader:
             commit = check_out(repository, revision, directory)
             folder = directory / fragment(url).get("subdirectory", "")
             project = ProjectFolder(folder, ProjectFiles(), top=directory)
-            find = project.document.find
-            if not (find("project", "version") or find("tool", "poetry", "version")):
+            if not project.version:
                 _fetch_history(repository, commit, directory)
         except RepositoryUnusable as error:
             remark = "; --upgrade-package replaces the commit in the output file" if locked else ""

@@ -57,6 +57,12 @@ class ProjectFolder:
         return normalize(get(str, "project", "name") or get(str, "tool", "poetry", "name"))
 
     @property
+    def version(self) -> str:
+        """The version in pyproject.toml; empty if only a build can tell it."""
+        find = self.document.find
+        return str(find("project", "version") or find("tool", "poetry", "version") or "")
+
+    @property
     def is_virtual(self) -> bool:
         """Whether only its dependencies are installed."""
         return self.document.find(*UV, "package") is False
