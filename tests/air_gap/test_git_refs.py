@@ -191,6 +191,7 @@ def test_a_name_that_is_both_a_branch_and_a_tag_is_refused(world: World) -> None
 
 @pytest.mark.full
 def test_the_users_own_clone_keeps_its_branches(world: World) -> None:
+    world.forge.git("joiner/stool", "branch", "topic")
     connected = world.connected("connected")
     connected.write({"requirements.txt": "desk"})
     connected.run(f"dpip prefetch -- git clone -q {STOOL_URL} ../../clone")
@@ -199,4 +200,8 @@ def test_the_users_own_clone_keeps_its_branches(world: World) -> None:
     closed.run("dpip snapshot use ../../a.car")
     before = closed.run("git -C ../../clone branch -r")
     closed.run("cd ../../clone; dpip run -- git fetch --prune", fails=True)
+    for command in ("fetch --prune", "fetch -qp", "pull -p", "remote prune origin"):
+        closed.run(f"dpip run -- git -C ../../clone {command}", fails=True)
     assert closed.run("git -C ../../clone branch -r") == before
+    closed.run("git config --global fetch.prune true; dpip run -- git -C ../../clone fetch")
+    assert set(closed.run("git -C ../../clone branch -r").split()) >= set(before.split())

@@ -40,6 +40,8 @@ _WANTS_CREDENTIALS = re.compile(
 )
 _IN_NAMES = string.ascii_letters + string.digits + "._-~%+"
 _WITH_REQUIREMENTS = ("*pyproject.toml", "*setup.py", "*setup.cfg", "*requirements*")
+_NO_PRUNING = "no-pruning"
+"""A file beside the configuration, for users whose git prunes by default: see `wrapper.py`."""
 _WITH_SYSTEM_GIT = {
     "POETRY_SYSTEM_GIT_CLIENT": "true",
     "POETRY_EXPERIMENTAL_SYSTEM_GIT_CLIENT": "true",
@@ -83,8 +85,8 @@ class Redirects:
         self._add_all(sources)
         named = {source.location for source in self._sources}
         hidden = self._indirect_sources(indirect)
-        # In the user's own clone of such a repository, `git fetch --prune` would take the stored
-        # commits for all that the host has, and delete the other branches.
+        # In the user's own clone of such a repository, `git fetch` would set branches back to the
+        # stored commits.
         own = _remotes_of(Path.cwd()) if hidden else set()
         self._add_all([source for source in hidden if source.location not in own])
         if not (self._repositories or self._errors or self._report.is_recording):
@@ -120,6 +122,9 @@ class Redirects:
                 string.Template(source.url).safe_substitute(self._environ),
             )
         }
+        path.with_name(_NO_PRUNING).write_text(
+            '[fetch]\nprune = false\n[remote "origin"]\nprune = false\n', "utf-8"
+        )
         path.write_text(configuration(targets), "utf-8", "surrogateescape")
         return {"include.path": str(path)}
 
@@ -224,8 +229,14 @@ def configuration(targets: Mapping[str, Path]) -> str:
     longer = {url + character for url in urls for character in _IN_NAMES}
     rules += [(url, "insteadOf", url) for url in sorted(longer - urls)]
     # The value of a variable in a URL could otherwise end the line, and add a setting.
-    safe = (rule for rule in rules if not re.search(r'["\\\s]', rule[2]))
-    return "".join(f'[url "{target}"]\n{key} = "{url}"\n' for target, key, url in safe)
+    safe = [rule for rule in rules if not re.search(r'["\\\s]', rule[2])]
+    sections = [f'[url "{target}"]\n{key} = "{url}"\n' for target, key, url in safe]
+    sections += (
+        f'[includeIf "hasconfig:remote.*.url:{url}"]\npath = {_NO_PRUNING}\n'
+        for target, _, url in safe
+        if target != url
+    )
+    return "".join(sections)
 
 
 def unreachable(sources: Collection[GitSource], environ: Mapping[str, str]) -> list[GitSource]:

@@ -38,6 +38,15 @@ case "$rest" in *:"$own":*)
 esac
 """
 """The next `git` may be the shim of a version manager, which looks for git on the PATH again."""
+_IF_PRUNING = """case " $* " in *" fetch "*|*" pull "*|*" remote "*)
+  case " $* " in *" --prune "*|*" remote prune "*) {command};; esac
+  for word; do
+    case "$word" in --*) ;; -*p*) {command};; esac
+  done
+esac
+"""
+"""A stored repository lacks most branches, so pruning by it would delete them from a user's clone.
+Such a call goes to the host as it would without dpip. No package tool makes one."""
 
 
 class GitCall(NamedTuple):
@@ -63,10 +72,13 @@ class GitWrapper:
         log = shlex.quote(str(self._log))
         self._programs.mkdir()
         script = self._programs / "git"
+        count = shlex.quote(environ.get("GIT_CONFIG_COUNT", "0"))
+        unchanged = f'export GIT_CONFIG_COUNT={count}; exec {shlex.quote(program)} "$@"'
         script.write_text(
             "#!/bin/sh\n"
-            f"""printf '%s\\0' {_START} "$PWD" "$@" 2> /dev/null >> {log}\n"""
             f"own={shlex.quote(str(self._programs))}\n{_LEAVE_PATH}"
+            f"{_IF_PRUNING.format(command=unchanged)}"
+            f"""printf '%s\\0' {_START} "$PWD" "$@" 2> /dev/null >> {log}\n"""
             f'exec {shlex.join([program, *options])} "$@"\n',
             errors="surrogateescape",
         )
