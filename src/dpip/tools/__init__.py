@@ -45,7 +45,7 @@ from dpip.tools.lookup import (
     user_agent,
 )
 from dpip.tools.model import CommandLine, IndexChoice, NamedIndex, Tool, UserAgent, option_values
-from dpip.tools.programs import environment_managers_in
+from dpip.tools.programs import environment_managers_in, may_reuse_tox_environments, only_prints
 
 __all__ = [
     "TOOLS",
@@ -59,7 +59,9 @@ __all__ = [
     "format_of",
     "is_lock",
     "lock_files_of",
+    "may_reuse_tox_environments",
     "named_packages",
+    "only_prints",
     "option_values",
     "package_tool",
     "tool_of_file",

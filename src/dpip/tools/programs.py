@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from itertools import takewhile
+from itertools import dropwhile, takewhile
 from pathlib import PurePath
 from typing import TYPE_CHECKING
 
@@ -24,11 +24,44 @@ def environment_managers_in(argv: Sequence[str]) -> set[str]:
     """
     # In `pip install tox` and `uv run --with tox pytest`, it is not run.
     words = takewhile(
-        lambda word: word not in {"install", "add", "download", "wheel"},
-        re.sub(r"--with[ =]\S+", "", " ".join(argv)).split(),
+        lambda word: word not in {"install", "add", "download", "wheel"}, _words(" ".join(argv))
     )
-    names = (re.split(r"@|\.exe$", PurePath(word).name)[0].replace("_", "-") for word in words)
-    return {"tox", "nox", "hatch", "pre-commit"}.intersection(names)
+    return {"tox", "nox", "hatch", "pre-commit"}.intersection(map(_name_in, words))
+
+
+def may_reuse_tox_environments(argv: Sequence[str]) -> bool:
+    """Return whether a command runs tox without `--recreate`, which may be a part of `-re`."""
+    return not all(
+        any(re.match(r"--recreate$|-[qv]*r", word) for word in arguments)
+        for arguments in _runs_of("tox", argv)
+    )
+
+
+def only_prints(program: str, argv: Sequence[str]) -> bool:
+    """Return whether one of the `environment_managers_in` a command creates no environments.
+
+    Args:
+        program: Its name, such as "nox".
+        argv: The whole command.
+    """
+    printing = {"--version", "--help", "-h", "--list", "-l", "list"}
+    return all(printing.intersection(arguments) for arguments in _runs_of(program, argv))
+
+
+def _runs_of(program: str, argv: Sequence[str]) -> Iterator[list[str]]:
+    """Yield the arguments of each run of a program, without those that it only passes on."""
+    for command in re.split(r"[;&|\n]", " ".join(argv)):
+        if program in environment_managers_in([command]):
+            words = dropwhile(lambda word: _name_in(word) != program, _words(command))
+            yield list(takewhile(lambda word: word != "--", words))
+
+
+def _words(command: str) -> list[str]:
+    return re.sub(r"--with[ =]\S+", "", command).split()
+
+
+def _name_in(word: str) -> str:
+    return re.split(r"@|\.exe$", PurePath(word).name)[0].replace("_", "-")
 
 
 def program_of(command: Sequence[str]) -> str:

@@ -8,7 +8,7 @@ import pytest
 
 from dpip.features.prefetch import projects
 from dpip.features.prefetch.unread import unread_files
-from dpip.tools import environment_managers_in
+from dpip.tools import environment_managers_in, may_reuse_tox_environments, only_prints
 
 ENVIRONMENT = """
 name: lab
@@ -90,3 +90,26 @@ def test_such_a_file_is_not_taken_for_requirements(name: str) -> None:
 )
 def test_the_programs_that_a_command_runs(command: list[str], programs: set[str]) -> None:
     assert environment_managers_in(command) == programs
+
+
+@pytest.mark.parametrize(
+    ("command", "may_reuse"),
+    [
+        ("tox -re py311", False),
+        ("uv run --with tox -- tox run -vr", False),
+        ("tox --recreate", False),
+        ("nox", False),
+        ("tox -eruff", True),
+        ("tox -- -r a", True),
+        ("cp -r a b && tox", True),
+        ("tox -re lint; tox -e py311", True),
+    ],
+)
+def test_only_its_own_options_make_tox_start_afresh(command: str, may_reuse: bool) -> None:
+    for argv in (command.split(), ["sh", "-c", command]):
+        assert may_reuse_tox_environments(argv) == may_reuse
+
+
+def test_only_its_own_options_make_a_program_print() -> None:
+    assert only_prints("nox", ["uvx", "nox", "-l"])
+    assert not only_prints("tox", ["bash", "-l", "-c", "tox --version; tox -- -l"])

@@ -38,7 +38,7 @@ from dpip.simple.names import project_from_filename
 from dpip.store.archives.content_store import opened
 from dpip.store.catalog.file_records import BY_URL, UNVERIFIED
 from dpip.store.databases import Databases
-from dpip.tools import environment_managers_in
+from dpip.tools import environment_managers_in, may_reuse_tox_environments, only_prints
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
@@ -51,9 +51,6 @@ if TYPE_CHECKING:
 MAX_REPOSITORIES = 200
 _CACHES = ("PIP_CACHE_DIR", "UV_CACHE_DIR", "PRE_COMMIT_HOME")
 """Not poetry's: it also has the virtual environments, which the user wants to keep."""
-_RECREATE = ("-r", "--recreate")
-_ONLY_PRINT = ("--version", "--help", "-h", "--list", "-l", "list")
-"""With these arguments, tox and the like create no environments."""
 _FOR_UV = {
     # The environments outlive the cache, so they must not have symbolic links into it.
     "UV_LINK_MODE": "copy",
@@ -77,10 +74,9 @@ def record(
     # Before the command: without a node, it would run for nothing.
     node = HomeNode(settings, ensure_current(settings))
     folder, report = Path.cwd(), ProxyReport(is_recording=True)
-    programs = environment_managers_in(command)
-    words = set(" ".join(command).split())
+    programs = {x for x in environment_managers_in(command) if not only_prints(x, command)}
     # `uvx tox` fetches tox itself, and so seems to have fetched something, even if tox does not.
-    reuses = "tox" in programs and (folder / ".tox").exists() and words.isdisjoint(_RECREATE)
+    reuses = (folder / ".tox").exists() and may_reuse_tox_environments(command)
     with _empty_caches(settings.home) as variables, _output_to_stderr(as_json):
         fallback = "nothing is kept"
         code = run_through_node(command, fallback, features, variables=variables, report=report)
@@ -90,7 +86,7 @@ def record(
     of_git, failed = _store_repositories(node, report.fetched_repositories, quiet=quiet)
     files, problems = files | of_git, problems + failed
     # After a failure, the program may have stopped before it had fetched everything.
-    is_complete = files and not (code or problems or reuses) and words.isdisjoint(_ONLY_PRINT)
+    is_complete = files and not (code or problems or reuses)
     covered = [
         each
         for each in unread.unread_files([folder])
