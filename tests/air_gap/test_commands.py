@@ -199,3 +199,19 @@ def test_the_advice_for_a_project_without_a_lock_file_says_to_lock_it(world: Wor
     connected.run(f"uv lock; {advised(said)}")
     closed.write(connected.files())
     closed.run("dpip snapshot use ../../a.car; dpip run -- uv sync")
+
+
+@pytest.mark.full
+def test_the_advice_for_a_script_is_not_about_the_project_around_it(world: World) -> None:
+    files = {
+        "pyproject.toml": "[project]\nname = 'p'\nversion = '1'\ndependencies = ['desk']",
+        "script.py": "# /// script\n# dependencies = ['saw']\n# ///\nimport saw",
+    }
+    (connected := world.connected("connected")).write(files)
+    connected.run("dpip snapshot create -o ../../a.car")
+    (closed := world.closed("closed")).write(files)
+    command = "dpip snapshot use ../../a.car; dpip run -- uv run script.py"
+    said = closed.run(command, fails=True)
+    assert "uv lock" not in said
+    connected.run(advised(said))
+    closed.run(command)

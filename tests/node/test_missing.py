@@ -62,3 +62,11 @@ def test_a_missing_python_is_called_that() -> None:
     assert "Python 3.13.1 itself" in line
     assert "--with-python --python 3.13.1 --platform aarch64-apple-darwin -o FILE" in line
     assert "`uv python install 3.13.1`" in describe_missing(files, [], OWN_TAG, has_snapshots=False)
+
+
+def test_a_project_without_a_lock_file_is_to_be_locked_first() -> None:
+    for has_snapshots in (False, True):
+        line = describe_missing(
+            [RUG], [], OWN_TAG, has_snapshots=has_snapshots, missing_lock="pdm.lock"
+        )
+        assert ", after `pdm lock`: without pdm.lock" in line

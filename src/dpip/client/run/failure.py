@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+    from dpip.client.command.command_files import ToolCommand
     from dpip.tools import CommandLine
 
 MAX_COMMAND = 1000
@@ -34,23 +35,19 @@ def failure_reason(began: float, *, says_offline: bool = True) -> str:
     return _UNPRINTABLE.sub(" ", next(_reasons(began, says_offline=says_offline), "")).strip()
 
 
-def missing_offline(began: float, command: CommandLine) -> str:
+def missing_offline(began: float, command: ToolCommand) -> str:
     """Return what the command has lacked for want of a network, and how to get it; may be empty."""
     named = "\n".join(named_packages(command.argv).requirements)
     program = command_to_prefetch(command)
+    lock = command.tool.lock_name if not (named or program) and _has_to_lock(command) else ""
     try:
         admin = control.admin(settings.load().home)
         # A command line may have secrets, and the query may end up in the node's log.
-        line = admin.get("missing", since=began, named=named, program=program and "COMMAND")
+        line = admin.get(
+            "missing", since=began, named=named, program=program and "COMMAND", missing_lock=lock
+        )
     except DpipError:
         return ""
-    if "`dpip " in line and not (named or program) and _has_to_lock(command):
-        # Otherwise the advice would bring the same files again.
-        tool = command.tool
-        line += (
-            f", after `{tool.name} lock`: without {tool.lock_name}, {tool.name} needs the packages"
-            " of all platforms and Pythons. Keep that file with the project"
-        )
     return _UNPRINTABLE.sub(" ", line.replace("-- COMMAND`", f"-- {program}`"))
 
 
@@ -59,15 +56,18 @@ def _has_to_lock(command: CommandLine) -> bool:
     tool = command.tool
     if not (tool.lock_name and tool.project_file and tool.uses_project(command)):
         return False
+    if tool.lock_files(command) == [] or "--no-project" in command.argv:
+        return False
     has_project = nearest(tool.project_file, command.project) is not None
     return has_project and nearest(tool.lock_name, command.project) is None
 
 
-def command_to_prefetch(command: CommandLine) -> str:
+def command_to_prefetch(command: ToolCommand) -> str:
     """Return a command line for `dpip prefetch --`; "" if files or arguments show what it needs."""
     named = named_packages(command.argv)
     is_opaque = named.may_be_elsewhere or not (command.tool.is_known or named.requirements)
-    if not (is_opaque or environment_managers_in(command.argv)):
+    # A script with inline metadata has requirements of its own, and ignores the project.
+    if not (is_opaque or environment_managers_in(command.argv) or command.scripts()):
         return ""
     return re.sub(r"://[^/\s]*@", "://", shlex.join(command.argv))[:MAX_COMMAND]
 

@@ -8,12 +8,12 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.client.command.command_files import read_text
+from dpip.client.command.command_files import ToolCommand, read_text
 from dpip.client.proxy.environment import run
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.failure import command_to_prefetch, failure_reason, missing_offline
 from dpip.client.run.tool_environment import environment_through_node
-from dpip.tools import CommandLine, command_line, lock_files_of
+from dpip.tools import CommandLine, lock_files_of
 from dpip.tools.pip import without_cert_option
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ def run_through_node(
     `launch` runs the command with its variables, in place of `environment.run`. It gets the
     `variables` too. A `report` that is given has afterwards what the proxy has seen.
     """
-    parsed = command_line(command, Path.cwd(), os.environ)
+    parsed = ToolCommand(command, Path.cwd(), os.environ)
     marks = parsed.tool.variables
     arguments, of_options = without_cert_option(command)
     variables, report = {**(variables or {}), **of_options}, report or ProxyReport()

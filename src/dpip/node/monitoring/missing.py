@@ -6,6 +6,7 @@ import re
 import shlex
 from typing import TYPE_CHECKING
 
+from dpip.tools import TOOLS
 from dpip.tools.uv_pythons import PythonArchive
 
 if TYPE_CHECKING:
@@ -30,6 +31,7 @@ def describe_missing(
     requirements: Sequence[str] = (),
     pythons: Collection[str] = (),
     program: str = "",
+    missing_lock: str = "",
 ) -> str:
     """Return one line about missing `files`, or else about `projects` without a usable file.
 
@@ -37,6 +39,7 @@ def describe_missing(
     `requirements` are those that no file of a project has, so that the advice has to name them.
     `pythons` are the versions for which the command has installed, such as "3.12".
     `program` is its command line, if only a run of it can tell what it needs.
+    `missing_lock` is the name of the lock file that it has to write first, such as "uv.lock".
     """
     if python := next(filter(None, map(PythonArchive.parse, files)), None):
         return _about_python(python, has_snapshots=has_snapshots)
@@ -46,6 +49,7 @@ def describe_missing(
         what = f"not available offline: a suitable file of {_named(projects)}"
     else:
         return ""
+    after = _after_locking(missing_lock) if missing_lock else ""
     added = [f"--with {shlex.quote(each)}" for each in requirements]
     if program and not has_snapshots:
         return f"{what}; run `dpip prefetch -- {program}` in this project while you are connected"
@@ -53,11 +57,20 @@ def describe_missing(
         # The Python of a tool need not be that of the project in this folder.
         options = [*added, *(f"--python {each}" for each in sorted(pythons) if added)]
         command = " ".join(["dpip prefetch", *options])
-        return f"{what}; run `{command}` in this project while you are connected"
+        return f"{what}; run `{command}` in this project while you are connected{after}"
     options = [*added, *_options_for(files, own_tag, pythons)]
     command = " ".join(["dpip snapshot create", *options, "-o FILE"])
     first = f"`dpip prefetch -- {program}` and then " if program else ""
-    return f"{what}; run {first}`{command}` in this project on a connected machine"
+    return f"{what}; run {first}`{command}` in this project on a connected machine{after}"
+
+
+def _after_locking(lock_name: str) -> str:
+    """Return the end of an advice that would otherwise bring the same files again."""
+    tool = next((each.name for each in TOOLS if each.lock_name == lock_name), "")
+    return (
+        f", after `{tool} lock`: without {lock_name}, {tool} needs the packages of all platforms"
+        " and Pythons. Keep that file with the project"
+    )
 
 
 def _about_python(python: PythonArchive, *, has_snapshots: bool) -> str:

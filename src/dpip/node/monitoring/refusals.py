@@ -216,11 +216,13 @@ class Refusals:
         requests = self._requests(since, client)
         return {"refusal": await self._reason(requests), "requests": len(requests)}
 
-    async def missing(self, since: str, client: str, named: str = "", program: str = "") -> str:
+    async def missing(
+        self, since: str, client: str, named: str = "", program: str = "", missing_lock: str = ""
+    ) -> str:
         """Return what a client has lacked since a time because the node has no network, or "".
 
-        `named` has a line for each requirement on its command line. `program` is as in
-        `describe_missing`.
+        `named` has a line for each requirement on its command line. `program` and `missing_lock`
+        are as in `describe_missing`.
         """
         upstream = self._index.upstream
         if not (upstream.is_offline or upstream.health.is_doubted or upstream.health.is_down):
@@ -247,6 +249,7 @@ class Refusals:
             has_snapshots=self._index.has_snapshots(),
             requirements=[] if program else named.splitlines(),
             program=program,
+            missing_lock=missing_lock,
             pythons={x.python for x in requests if (x.page_of or x.file_of) in lacking} - {""},
         )
 
