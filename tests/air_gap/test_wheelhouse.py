@@ -61,6 +61,40 @@ def test_it_installs_with_nothing_but_python_3_9(world: World, tool: str) -> Non
 
 
 @pytest.mark.full
+@pytest.mark.parametrize(
+    "lock",
+    [
+        "printf '[packages]\\nlamp = \"*\"' > Pipfile; pipenv lock",
+        "echo lamp | uv pip compile - --python-version 3.9 -o pylock.toml",
+    ],
+    ids=["Pipfile.lock", "pylock.toml"],
+)
+def test_it_has_the_versions_of_other_lock_files(world: World, lock: str) -> None:
+    connected = world.connected("connected")
+    connected.run(lock)
+    world.pypi.wheels.append(Wheel("bulb", "3.0", "PyPI"))
+    [line] = pip_lines(connected.run(CREATE))
+    closed = world.without_dpip("closed", has_oldest_pip=True)
+    closed.run(line)
+    assert closed.installed() == {"lamp 1.0 by PyPI", "bulb 2.0 by PyPI"}
+
+
+@pytest.mark.full
+def test_no_seed_package_undoes_a_build_constraint(world: World) -> None:
+    world.pypi.wheels += (
+        Wheel(name, x, "PyPI") for name in ("pip", "setuptools", "wheel") for x in ("98", "99")
+    )
+    text = project("uv", SOURCES["PyPI"], python="3.9")["pyproject.toml"]
+    text += "[build-system]\nrequires = ['setuptools']\nbuild-backend = 'setuptools.build_meta'\n"
+    text += "[tool.uv]\nbuild-constraint-dependencies = ['setuptools<99']\n"
+    connected = world.connected("connected")
+    connected.write({"pyproject.toml": text})
+    connected.run(f"uv lock; {CREATE}")
+    wheels = {path.name.partition("-py")[0] for path in world.folder.glob("house/*.whl")}
+    assert wheels == {"desk-1.0", "pip-99", "setuptools-98", "wheel-99"}
+
+
+@pytest.mark.full
 def test_each_project_and_target_has_a_file(world: World) -> None:
     for_windows = Wheel("desk", "1.0", "Windows", tag="py3-none-win_amd64")
     world.pypi.wheels.append(for_windows)
