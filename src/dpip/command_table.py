@@ -316,7 +316,7 @@ def root_at_address(settings: Settings, archives: Archives, address: str, *, fet
     return root_at(settings, archives, address, fetch=fetch)
 
 
-def open_snapshots(settings: Settings) -> AbstractContextManager[SnapshotFiles | None]:
+def open_snapshots(settings: Settings) -> AbstractContextManager[SnapshotFiles]:
     """Open the snapshots that a home uses, for `dpip prefetch`, which cannot import them."""
     from dpip.features.snapshots import stored as stored_snapshots
 

@@ -22,7 +22,11 @@ from dpip.features.peers.discovery.koi import PeerGraph
 from dpip.features.peers.koi_node import KoiConnection
 from dpip.features.peers.service import PeerSources, PeersService
 from dpip.features.private.service import PrivateService, PrivateSource
-from dpip.features.published.following.layer import FollowedLayer, SnapshotFilter
+from dpip.features.published.following.layer import (
+    FollowedLayer,
+    RemovedIndexFilter,
+    SnapshotFilter,
+)
 from dpip.features.published.service import PublishedService
 from dpip.features.team.service import TeamService, TeamSource, choose_team
 from dpip.features.web.service import WebService
@@ -94,7 +98,11 @@ def build(
     peer_sources = PeerSources(foundation, index, defaults, rules, graph)
     extensions = CacheExtensions(
         page_copies=team_source.copies,
-        page_filters=[SnapshotFilter(followed, index, rules), rules.page_filter],
+        page_filters=[
+            RemovedIndexFilter(followed),
+            SnapshotFilter(followed, index, rules),
+            rules.page_filter,
+        ],
         file_sources=[peer_sources.exchange, *team_source.copies],
         peers=peer_sources.network,
         metadata_peers=peer_sources.exchange.metadata,

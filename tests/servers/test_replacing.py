@@ -346,6 +346,7 @@ def test_a_snapshot_is_imported_once_for_all_servers_and_members(
     with node(tmp_path / "alice", "--index-url", team.index.url, DPIP_TEAM=invitation) as alice:
         assert not has_desk(alice)
         root = team.run("one", "snapshot", "use", str(snapshot), **WAITS)
+        assert has_desk(one)
         one.stop()
         assert has_desk(two)
         until(lambda: has_desk(alice))
@@ -358,6 +359,7 @@ def test_a_snapshot_is_imported_once_for_all_servers_and_members(
     for server in (two, new, team.start("one")):
         assert get(server, "/simple/")[0] == 200
         assert server.node.index.snapshot_roots == ()
+        assert not has_desk(server)
         assert team.json(server.home.name, "snapshot", "list") == []
         assert pins_of(team, server.home.name) == []
 

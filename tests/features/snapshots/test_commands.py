@@ -21,6 +21,7 @@ from tests.features.snapshots.test_snapshot import export
 from tests.ipfs import kubo
 from tests.node import installers
 from tests.node.nodes import dpip, node
+from tests.servers.teams import download, get, versions
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 from tests.timeouts import expiring
@@ -350,3 +351,31 @@ def test_an_import_does_not_wait_for_an_index_that_hangs(
     done = dpip("snapshot", "use", str(file), **variables | expiring(snapshot_comparison=0.1))
     assert done.returncode == 0
     assert "1 file could not be compared with the index" in done.stderr
+
+
+@pytest.mark.parametrize("options", [(), ("--only",)], ids=["open", "closed"])
+def test_a_removed_snapshot_is_not_offered_during_an_outage(
+    index: FixtureIndex, tmp_path: Path, options: tuple[str, ...]
+) -> None:
+    old, new = wheel("lamp", "1.0"), wheel("lamp", "2.0")
+    export(first := tmp_path / "a.car", [old, wheel("oil", "1.0")])
+    export(second := tmp_path / "b.car", [new])
+    (wanted := tmp_path / "requirements.txt").write_text("lamp")
+    variables = {"DPIP_HOME": str(tmp_path / "home"), "DPIP_INDEX_URL": index.url}
+
+    def succeeds(*argv: str | Path) -> bool:
+        return dpip(*map(str, argv), **variables).returncode == 0
+
+    index.stop()
+    with node(tmp_path / "home", "--index-url", index.url) as running:
+        assert succeeds("snapshot", "use", first, *options)
+        assert succeeds("snapshot", "use", second)
+        assert versions(running, "oil") == ["1.0"]
+        assert download(running, old)[0] == 200
+        assert succeeds("snapshot", "remove", first)
+        assert get(running, "/simple/oil/")[0] == 504
+        assert versions(running, "lamp") == ["2.0"]
+        assert succeeds("prefetch", "--check", wanted)
+        assert succeeds("snapshot", "remove", second)
+        assert get(running, "/simple/lamp/")[0] == 504
+        assert not succeeds("prefetch", "--check", wanted)

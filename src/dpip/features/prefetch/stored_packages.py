@@ -101,6 +101,11 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
 class SnapshotFiles(Protocol):
     """The snapshots that a home uses."""
 
+    @property
+    def has_any(self) -> bool:
+        """Whether it uses any."""
+        ...
+
     def files_of(self, name: str) -> Sequence[File]:
         """Return the files that they have of a project."""
         ...
@@ -331,7 +336,7 @@ class StoredUrls(StoredIndex):
             index = next(filter(None, indexes), None)
             if index is None or (page := index.project(LINKS)) is None:
                 # The node answers with the files of its snapshots, which are on their own pages.
-                return () if self._snapshots else None
+                return () if self._snapshots and self._snapshots.has_any else None
             self._links[url] = tuple(file for file in page.files if index_root(file.url))
             self._linked_urls.update(file.url for file in self._links[url])
         return self._links[url]

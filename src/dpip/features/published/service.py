@@ -46,6 +46,8 @@ REFRESH_INTERVAL = 60.0
 HEAD_INTERVAL = 0.25
 """Seconds between checks for heads that a refresh or a peer has stored."""
 FOLLOWED_HINT = "Run `dpip index refresh --wait`, or name another gateway with `dpip index use`."
+_FOLLOWED = "followed indexes"
+"""The mark of the catalog with the indexes whose files may be on its pages."""
 
 
 class PublishedService(Service):
@@ -58,6 +60,10 @@ class PublishedService(Service):
         self.remote_blocks = [self.kubo.with_fallback] if self.kubo else []
         self.followed = followed
         self._own_settings = settings
+        if (removed := self._expire_after_removal()) and stored.state.is_in_postgres:
+            # As `_follow_team` would have done if this server had been running.
+            with contextlib.suppress(IpfsError):
+                release_ended(stored.contents, removed, (), keeps_imports=True)
         core.changes.after_reloading(self._follow_team)
         self._keeping = ReplicatorTasks(self.followed)
         self.heads = IndexHeads(
@@ -99,7 +105,24 @@ class PublishedService(Service):
         self._core.index.apply_layers()
         self._core.pages.apply_layers()
         self._core.pages.upstream.expire_all()
+        self._expire_after_removal()
         self.followed.start_search()
+
+    def _expire_after_removal(self) -> set[str]:
+        """Have all pages fetched whole if an index has been removed, even while the node was down.
+
+        The command does that only in its own home, and not on other servers or on members.
+        Returns the labels of the removed indexes.
+        """
+        catalog = self._core.stored.catalog
+        before = set((catalog.get_mark(_FOLLOWED) or "").split())
+        now = {index.label for index in self.followed.indexes}
+        if before - now:
+            self._core.pages.upstream.expire_all()
+            catalog.expire_all_pages()
+        if before != now:
+            catalog.set_mark(_FOLLOWED, " ".join(sorted(now)))
+        return before - now
 
     def prepare(self, url: str) -> None:
         """Tell IPFS clients that this node is at `url`."""

@@ -39,10 +39,16 @@ class StoredSnapshots:
 
     files_of: Callable[[str], Sequence[File]]
     is_mirror: bool
+    has_other_indexes: bool
+    """Whether the home also follows indexes by name, whose files are not known here."""
+    has_any: bool = True
 
     def offline_page(self, page: Project, catalog: Catalog) -> Project:
         """Return a stored page with the files that `SnapshotPages` adds to it during an outage."""
-        files, listed = self.files_of(page.name), [file.filename for file in page.files]
+        files = self.files_of(page.name)
+        if not self.has_other_indexes:
+            page = rules.without_removed(page, files)
+        listed = [file.filename for file in page.files]
         page = rules.with_added(page, rules.of_other_releases(page.name, files, listed))
         if self.is_mirror:
             return page  # as in `SnapshotFilter`: its rules may be why a file is not on the page
@@ -52,13 +58,16 @@ class StoredSnapshots:
 
 
 @contextmanager
-def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots | None]:
-    """Yield the snapshots that a home uses; None if there are none."""
+def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots]:
+    """Yield the snapshots that a home uses, which may be none."""
     settings = settings_in_force(settings)
     snapshots = [each for each in map(Subscription.parse, settings.followed_indexes) if each.root]
+    has_others = len(snapshots) < len(settings.followed_indexes)
     snapshots += [Subscription("", root=root) for root in team_snapshots(settings)]
     if not snapshots:
-        yield None
+        yield StoredSnapshots(
+            lambda _: (), is_mirror=False, has_other_indexes=has_others, has_any=False
+        )
         return
     with ipfs_content.opened(settings) as blocks, Databases(settings.home) as databases:
         routes = databases.routes()
@@ -83,4 +92,4 @@ def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots | None]:
                         break
             return files
 
-        yield StoredSnapshots(files_of, databases.home.mirror_config.is_file())
+        yield StoredSnapshots(files_of, databases.home.mirror_config.is_file(), has_others)

@@ -8,6 +8,7 @@ from functools import partial
 from itertools import filterfalse
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import DpipError
 from dpip.cache.files.fetchers import FilesByScheme
 from dpip.cache.sharing import UpstreamSharing
 from dpip.features.peers.peer_blocks import PeerBlockstore
@@ -16,7 +17,11 @@ from dpip.features.published.following.followed import FollowedIndex
 from dpip.features.published.following.missing_blocks import WaitOnceBlockstore
 from dpip.features.published.following.refresh_heads import refresh
 from dpip.features.published.following.snapshot_pages import SnapshotPages
-from dpip.features.published.following.snapshot_rules import for_exact_version, with_added
+from dpip.features.published.following.snapshot_rules import (
+    for_exact_version,
+    with_added,
+    without_removed,
+)
 from dpip.features.published.following.subscribed import CACHE
 from dpip.features.published.indexes import CLOSED_SINCE, Subscription, ipns_names
 from dpip.features.published.keep import Replicator
@@ -29,7 +34,7 @@ from dpip.node.explainer import Explainer, Refusal
 from dpip.node.index import UpstreamLayer
 from dpip.simple.model import is_valid_name
 from dpip.simple.page import StepReason
-from dpip.simple.repository import ProjectNotFound
+from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.simple.routing import PRIVATE, TEAM
 from dpip.store.archives.content_store import splits_archives
 from dpip.store.catalog.file_records import OWN_INDEX
@@ -48,6 +53,7 @@ if TYPE_CHECKING:
     from dpip.node.index import FallbackFiles, Index
     from dpip.node.rules import ReleaseRules
     from dpip.settings import Settings
+    from dpip.simple.model import File
     from dpip.simple.page import Page, PageRequest
     from dpip.store.catalog.file_records import FileRecord
 
@@ -263,6 +269,45 @@ class FollowedLayer(UpstreamLayer, Explainer):
                     hint = "one of the two has a wrong file; see `dpip index list`"
                     return Refusal(name, "hash-conflict", f"{filename} is refused: {reason}", hint)
         return None
+
+
+class RemovedIndexFilter:
+    """The PageFilter that leaves out the files of indexes that are no longer followed.
+
+    They are on the stored page until upstream sends the next one, which an outage prevents.
+    """
+
+    def __init__(self, followed: FollowedLayer) -> None:
+        self._followed = followed
+
+    async def apply(self, page: Page, request: PageRequest) -> Page:  # noqa: ARG002
+        """Return a page without such files. If it has no others, raise as if none were stored."""
+        if not page.is_stale or page.index_url != OWN_INDEX:
+            return page
+        project = await page.decode()
+        if not any(file.url.startswith(SCHEME) for file in project.files):
+            return page
+        offered: list[File] = []
+        for index in self._followed.indexes:
+            try:
+                async with index.timeout():
+                    listing = (await index.fetch(page.name)).project
+            except ProjectNotFound:
+                continue
+            except DpipError:
+                return page  # They may be from this index.
+            offered += listing.files if listing else ()
+        kept = without_removed(project, offered)
+        if len(kept.files) == len(project.files):
+            return page
+        why = StepReason("followed index", "its snapshot or index is no longer used")
+        if not kept.files:
+            error = ProjectNotFound if self._followed.settings.offline else UpstreamUnavailable
+            raise error(
+                f"the index cannot be asked for {page.name!r}, and {why.text}",
+                hint="see `dpip snapshot list`",
+            )
+        return page.filtered(lambda _: kept, tuple(file.url for file in kept.files), why)
 
 
 class SnapshotFilter:

@@ -24,7 +24,7 @@ from msgspec import structs
 from packaging.version import Version
 
 from dpip.simple.filenames import parse_version, release_of
-from dpip.simple.model import version_in, versions_of
+from dpip.simple.model import files_of_index, version_in, versions_of, with_files
 from dpip.simple.page import FileAction, StepReason
 
 if TYPE_CHECKING:
@@ -137,3 +137,9 @@ def with_added(page: Project, added: Sequence[File]) -> Project:
     files = (*(file for file in page.files if file.filename not in by_name), *by_name.values())
     versions = dict.fromkeys([*page.versions, *versions_of(added)])
     return replace(page, files=files, versions=tuple(versions))
+
+
+def without_removed(page: Project, offered: Iterable[File]) -> Project:
+    """Return a stored page with upstream's files, and those others that are still `offered`."""
+    kept = {(file.filename, file.sha256) for file in (*files_of_index(page), *offered)}
+    return with_files(page, (file for file in page.files if (file.filename, file.sha256) in kept))
