@@ -120,6 +120,15 @@ def test_blocks_and_private_names_apply_to_the_bucket(team: Team) -> None:
     assert len(objects(team, "pages/acme")) == 1, "the upload has no entry"
 
 
+def test_a_block_knows_the_projects_of_other_servers(team: Team) -> None:
+    old = team.start("old")
+    download_through(old, LAMP)
+    team.publish(old)
+    old.stop()
+    said = team.attempt("new", "block", "lamp", "acme", "lmap", "--why", "steals keys").stderr
+    assert said == "warning: this node has never seen lmap; is it misspelt?\n"
+
+
 @pytest.mark.full_except("release")
 @pytest.mark.parametrize("what", ["release", "project", "quarantine"])
 def test_what_any_server_has_seen_removed_stays_away(team: Team, what: str) -> None:
@@ -337,6 +346,7 @@ def test_a_snapshot_is_imported_once_for_all_servers_and_members(
     with node(tmp_path / "alice", "--index-url", team.index.url, DPIP_TEAM=invitation) as alice:
         assert not has_desk(alice)
         root = team.run("one", "snapshot", "use", str(snapshot), **WAITS)
+        assert has_desk(one)
         one.stop()
         assert has_desk(two)
         until(lambda: has_desk(alice))
@@ -349,8 +359,21 @@ def test_a_snapshot_is_imported_once_for_all_servers_and_members(
     for server in (two, new, team.start("one")):
         assert get(server, "/simple/")[0] == 200
         assert server.node.index.snapshot_roots == ()
+        assert not has_desk(server)
         assert team.json(server.home.name, "snapshot", "list") == []
         assert pins_of(team, server.home.name) == []
+
+
+@pytest.mark.full
+def test_a_snapshot_does_not_hide_an_outage(team: Team, snapshot: Path) -> None:
+    team.run("old", "snapshot", "use", str(snapshot))
+    old = team.start("old", **ALWAYS_ASKS)
+    download_through(old, LAMP)
+    team.index.stop()
+    team.index.switches.hangs_up = True
+    for server in (old, team.start("new")):
+        assert versions(server, "lamp") == ["1.0"]
+        assert b'dpip_problem{part="upstream"} 1' in get(server, "/metrics")[1]
 
 
 @pytest.mark.full

@@ -10,6 +10,7 @@ import msgspec
 
 from dpip.base.errors import DpipError
 from dpip.base.invitation import Invitation
+from dpip.base.once import is_first
 from dpip.ipc.admin import Admin
 from dpip.store.state.postgres.servers import ListedServer
 from dpip.store.state.roles import Role, role_of
@@ -39,15 +40,16 @@ def warn_of_missed_servers(home: Path) -> None:
     except DpipError as error:
         sys.stderr.write(f"warning: cannot tell if all servers have this change: {error.message}\n")
         return
+    missed = [server for server in missed if is_first(f"missed by {server.id}")]
     for server in missed:
-        sys.stderr.write(
-            f"warning: the server {server.name} has missed this change; its rules are"
-            f" {server.age} old\n"
-        )
-    if missed:
+        why = f"its rules are {server.age} old"
+        if server.is_ahead and server.is_answering:
+            why = "it keeps its rules from before the restore until you run `dpip team resume`"
+        sys.stderr.write(f"warning: the server {server.name} has missed this change; {why}\n")
+    if silent := [server for server in missed if server.is_silent]:
         sys.stderr.write(
             "hint: if it is running, reconnect it to the database or stop it. If it is gone, run"
-            f" `dpip team forget {missed[0].name}`\n"
+            f" `dpip team forget {silent[0].name}`\n"
         )
 
 

@@ -14,7 +14,6 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
-from urllib.parse import parse_qsl
 
 from msgspec import structs
 
@@ -32,6 +31,7 @@ from dpip.resolver.inputs import (
     DynamicProject,
     ProjectFolder,
     dependencies_of,
+    fragment,
     sources_of_project,
 )
 from dpip.resolver.project_files import ProjectFiles
@@ -106,8 +106,9 @@ class _GitNeeds:
             if locked := package.repository:
                 source = self._with_credentials(GitSource(locked.url, locked.commit))
                 self._shown.add(source.project)
-                self._add_project(package.name, source, locked.subdirectory)
-                self.packages.append(PlannedPackage(package.name, package.version, frozenset()))
+                project = self._add_project(package.name, source, locked.subdirectory)
+                version = package.version or (project.version if project else "")
+                self.packages.append(PlannedPackage(package.name, version, frozenset()))
         if of_builds:
             alone = needs.build_request((), self._task.target)
             wanted = (each for each in of_builds if self._task.target.matches(each.marker))
@@ -186,12 +187,13 @@ class _GitNeeds:
         """Add the project of a requirement; return its name if known, and its dependencies."""
         source = GitSource.of_requirement(wanted.url)
         label = wanted.name or source.name
-        subdirectory = dict(parse_qsl(wanted.url.partition("#")[2])).get("subdirectory", "")
+        subdirectory = fragment(wanted.url).get("subdirectory", "")
         if label in self._needs.excluded:
             return wanted.name, []
         if (project := self._add_project(label, source, subdirectory)) is None:
             return wanted.name, []
-        self.packages.append(PlannedPackage(wanted.name or project.name or label, "", frozenset()))
+        name = wanted.name or project.name or label
+        self.packages.append(PlannedPackage(name, project.version, frozenset()))
         try:
             name, by_extra = dependencies_of(project)
             urls = self._urls_in_sources(project)

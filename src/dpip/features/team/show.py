@@ -41,6 +41,7 @@ _STYLES = {
     "current": "green",
     "outdated": "bold yellow",
     "not answering": "bold yellow",
+    "ahead of the database": "bold yellow",
     "invitation ended": "dim",
 }
 
