@@ -47,7 +47,7 @@ jobs:
     if: startsWith(github.ref, 'refs/tags/v')
     needs: test
     runs-on: ubuntu-latest
-    environment: release # only jobs in this environment may upload
+    environment: release # may upload; in the repository's settings, allow it only for these tags
     steps:
       - uses: actions/checkout@v5
       - uses: astral-sh/setup-uv@v7

@@ -177,6 +177,8 @@ class Timeouts(NamedTuple):
     that were too recent to delete have aged."""
     silent_server: Delay = 3.0
     """For which a change waits until a team server has fetched it. One that crashed never does."""
+    running_jobs: Delay = 1.5
+    """For which `dpip rules who-has` takes the answers of CI jobs, if any may still be running."""
     issuer_keys: Delay = 600.0
     """For which the keys of an issuer of ID tokens are reused: it may withdraw one."""
     issuer_retry: Delay = 10.0

@@ -416,7 +416,7 @@ def needs_port(home: Path) -> bool:
         return False
 
 
-def become_server(settings: Settings) -> None:
+def prepare_to_serve(settings: Settings) -> None:
     """Prepare for an invitation or a trust rule. Raises the errors of `ensure_running`."""
     node = read_record(settings.home)
     if node is not None and node.variables is not None:
@@ -436,7 +436,7 @@ def serves_others(home: Path) -> bool:
 
     # If the state cannot be read, the node that is about to start says why.
     with contextlib.suppress(DpipError), contextlib.closing(State(home)) as state:
-        return state.has_invitations()
+        return state.admits_members()
     return False
 
 

@@ -132,3 +132,21 @@ def test_a_new_key_is_fetched_and_an_outage_is_a_known_problem(company: Company)
     company.server.run_tasks("keys of issuers")
     assert "status: ok" in company.run("server", "status")
     company.mint()
+
+
+def test_no_redirect_is_followed_for_keys(company: Company) -> None:
+    company.trust_jobs()
+    issuer, stranger = company.issuer, company.enter_context(Issuer())
+    issuer.metadata["jwks_uri"] = f"{issuer.url}/authorize?state=1&redirect_uri={stranger.url}/keys"
+    status, body = post(company.server, MINT, {"token": company.job_token()})
+    assert (status, "status 302" in body["message"], stranger.requests) == (503, True, [])
+
+
+def test_one_identity_cannot_fill_the_database(
+    company: Company, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dpip.features.identity.server.tokens.MAX_TOKENS", 1)
+    company.trust_jobs()
+    company.mint()
+    assert post(company.server, MINT, {"token": company.job_token()})[0] == 403
+    company.mint(sub="another")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 
 import pytest
 from ruamel.yaml import YAML
@@ -119,3 +120,16 @@ def test_finished_jobs_take_one_line_and_are_not_missed(company: Company) -> Non
     assert f"downloaded by {PIPELINE} at 127.0.0.1" in found
     assert "downloaded by nightly at 127.0.0.1" in found
     assert "No answer" not in found
+
+
+def test_the_rules_of_the_guide_for_gitlab(company: Company) -> None:
+    guide = (ROOT / "docs/how-to/trusted-publishing.md").read_text("utf-8").replace("\\\n", "")
+    for line in re.findall(r"(?m)^dpip (private trust add .*project_path.*)", guide):
+        company.run("server", *shlex.split(line.replace("$issuer", company.issuer.url)))
+    company.issuer.job = {
+        "sub": "project_path:acme/tool:ref_type:tag:ref:v1",
+        "project_path": "acme/tool",
+        "environment": "release",
+    }
+    assert upload(company.server, company.mint(ref_protected="false"), TOOL)[0] == 403
+    assert upload(company.server, company.mint(ref_protected="true"), TOOL)[0] == 200

@@ -16,12 +16,15 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import Page, sync_playwright
-from tests.features.identity.company import ALICE, Company
+from tests.features.identity.company import ALICE, Company, may_read
+from tests.node.nodes import dpip_process
 from tests.ports import free_port
 from tests.programs import require
 from tests.servers.teams import versions
 from tests.timeouts import expiring
 from tests.waiting import until
+
+from dpip.base.invitation import Invitation
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 ALICE_ID = "00000000-0000-4000-8000-000000000001"
@@ -175,14 +178,14 @@ def test_a_person_from_the_first_day_to_the_last(company: Company, keycloak: str
     laptop = company.start("laptop", **eager)
     install = ("install", "acme-tool", "--target")
     assert "acme-tool-1.0" in company.run("laptop", *install, str(company.folder / "monday"))
-    ticket = company.run("laptop", "team", "open", "--print")
     with browser_page() as page:
-        page.goto(ticket)
+        page.goto(dpip_process("team", "open", "--print", **company.variables("laptop")).stdout)
         page.get_by_role("link", name="Team", exact=True).click()
         page.get_by_text(ALICE).first.wait_for()
 
-    laptop.run_tasks("renewal of access")
     company.let_tokens_expire()
+    laptop.run_tasks("renewal of access")
+    assert may_read(company.server, Invitation.parse(laptop.node.core.settings.team).token)
     assert "its rules are current" in company.run("laptop", "status")
 
     disable_alice(keycloak)

@@ -73,15 +73,57 @@ def test_a_weekend_needs_no_new_sign_in(company: Company) -> None:
     assert len(company.issuer.refresh_tokens) == 2, "the next one is due in an hour"
 
 
+@pytest.mark.parametrize(("minutes", "renewals"), [(30, 0), (61, 1), (-600, 1)])
+def test_a_renewal_is_due_by_the_wall_clock(company: Company, minutes: int, renewals: int) -> None:
+    company.join()
+    laptop, path = company.start("laptop"), company.folder / "laptop/sign-in/person.json"
+    earlier = {"renewed_at": time.time() - 60 * minutes, "expires": 0}
+    path.write_text(json.dumps(json.loads(path.read_text()) | earlier))
+    laptop.run_tasks(RENEWAL)
+    assert (json.loads(path.read_text())["expires"] > time.time()) == bool(renewals)
+
+
+def test_signing_in_again_needs_no_url_and_ends_the_earlier_token(company: Company) -> None:
+    earlier = company.join()
+    over_ssh = {"BROWSER": "", "DISPLAY": ":0", "SSH_CONNECTION": "192.0.2.1 1 192.0.2.2 22"}
+    assert "enter the code" in company.attempt("laptop", "join", "--no-setup", **over_ssh).stderr
+    assert not may_read(company.server, earlier)
+    assert may_read(company.server, company.run("laptop", "team", "token"))
+
+
+def test_a_person_chooses_among_several_providers(company: Company) -> None:
+    company.trust("guests", "--client-id=guests", "--claim=groups=guests")
+    assert "--provider" in company.refusal("laptop", "join", company.url)
+    company.join("laptop", "--provider=dpip")
+
+
+def test_a_chosen_user_name_removes_nobody_else(company: Company) -> None:
+    secrets = []
+    for subject in "12":
+        company.issuer.person = {
+            "sub": subject,
+            "preferred_username": "bob",
+            "groups": "developers",
+        }
+        secrets.append(company.join(f"laptop-{subject}"))
+    company.run("server", "invite", "bob")
+    assert "can still sign in" in company.attempt("server", "team", "remove", "bob").stderr
+    assert "several people" in company.refusal("server", "team", "remove", "bob")
+    company.run("server", "team", "remove", "2")
+    assert [may_read(company.server, secret) for secret in secrets] == [True, False]
+
+
 def test_an_outage_of_the_provider_only_delays_the_renewal(company: Company) -> None:
     company.join()
     laptop = company.start("laptop", **EAGER)
     company.issuer.is_down = True
     laptop.run_tasks(RENEWAL)
     assert "status: ok" in company.run("laptop", "status")
+    company.let_tokens_expire()
+    assert "dpip tries again by itself" in company.run("laptop", "status")
     company.issuer.is_down = False
     laptop.run_tasks(RENEWAL)
-    assert len(company.issuer.refresh_tokens) == 2
+    assert "its rules are current" in company.run("laptop", "status")
 
 
 @pytest.mark.parametrize("why", ["is not active", "the claim groups is sales"])
@@ -91,8 +133,10 @@ def test_whoever_has_left_is_not_renewed_but_keeps_the_rules(company: Company, w
     laptop = company.start("laptop", **EAGER)
     assert versions(laptop, "acme-tool")
     assert download(laptop, TOOL)[0] == 200
-    company.issuer.is_person_disabled = why == "is not active"
-    company.issuer.person["groups"] = ["sales"]
+    if why == "is not active":
+        company.issuer.is_person_disabled = True
+    else:
+        company.issuer.person["groups"] = ["sales"]
     laptop.run_tasks(RENEWAL)
     assert why in company.run("laptop", "status")
     company.let_tokens_expire()
@@ -112,6 +156,7 @@ def test_a_refresh_token_is_in_no_backup_and_no_log(company: Company) -> None:
     laptop.run_tasks(RENEWAL)
     company.run("laptop", "node", "backup", str(company.folder / "laptop.tar"))
     laptop.stop()
+    assert "**** is not active" in (laptop.home / "node.log").read_text()
     [token] = company.issuer.refresh_tokens
     files = (path for path in company.folder.rglob("*") if path.is_file())
     [path] = [path for path in files if token.encode() in path.read_bytes()]

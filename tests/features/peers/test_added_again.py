@@ -10,6 +10,7 @@ from tests.node.nodes import LocalNode, dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
+from dpip.client import control
 from dpip.features.peers.events.rids import KINDS
 from dpip.features.peers.events.trust import BlockedNodes
 from koinode import KoiNetEdge, KoiNetNode, NodeInterface
@@ -102,3 +103,11 @@ def test_unchanged_pages_return_with_the_trust(reader: LocalNode, provider: Loca
         assert not filenames(again.url, "early")
     with node(reader.home, "--offline", DPIP_TRUSTED_NODES=rid(provider.url)) as again:
         until(lambda: filenames(again.url, "early"))
+
+
+def test_its_pages_go_if_another_server_removes_the_peer(
+    reader: LocalNode, provider: LocalNode
+) -> None:
+    BlockedNodes(reader.node.stored.state).add(koi(provider).identity.rid)
+    control.admin(reader.home).post("reload")
+    assert not filenames(reader.url, "early")

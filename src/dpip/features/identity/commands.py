@@ -86,7 +86,7 @@ def _add(loaded: Settings, args: argparse.Namespace) -> None:
         "claims": claims,
         "projects": args.project,
     }
-    control.become_server(loaded)
+    control.prepare_to_serve(loaded)
     added = changes.change(loaded.home, add_trust_rule, fields=fields, user=changes.user_name())
     rule = msgspec.convert(added, TrustRule)
     rights = f"install, and upload {', '.join(rule.projects)}" if rule.projects else "install"

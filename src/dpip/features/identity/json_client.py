@@ -56,7 +56,7 @@ class JsonResponse(NamedTuple):
                 raise SignInUnavailable(f"{self.url} has sent an invalid answer: {error}") from None
         failure = self._failure()
         reason = failure.message or failure.error_description or failure.error
-        # A refusal without a reason is rather from a proxy, or from the login page of a hotel.
+        # A refusal without a reason is probably from a proxy, or from the login page of a hotel.
         is_refusal = bool(reason) and 400 <= self.status < 500 and self.status != 429
         raise (refused if is_refusal else SignInUnavailable)(
             f"{self.url} answers: {printable(reason[:MAX_REASON]) or f'status {self.status}'}",

@@ -154,7 +154,7 @@ def identity_of(claims: Claims, rules: Sequence[TrustRule]) -> VerifiedIdentity:
 
 
 def pipeline_name(rules: Iterable[TrustRule]) -> str:
-    """Return the name under which a job is listed: that of a rule, at best one for uploads."""
+    """Return the name under which a job is listed: that of a rule, preferably one for uploads."""
     return min(rules, key=lambda rule: (not rule.projects, rule.name)).name
 
 

@@ -136,8 +136,9 @@ class PeersService(Service, Explainer):
     # The operations of `dpip peers`. Those that change something return the RID that it was about.
 
     async def reload(self) -> None:
-        """Ignore the peers that were removed on another server."""
-        await asyncio.to_thread(self.koi_node.blocked.reload)
+        """Ignore the peers that were removed on another server, and forget their pages."""
+        if await asyncio.to_thread(self.koi_node.blocked.reload):
+            await asyncio.wrap_future(self._forget_untrusted())
 
     async def add_peer(self, argument: str) -> str:
         """Connect to a peer."""

@@ -416,13 +416,24 @@ class PrivatePackages:
             n for (n,) in self._state.read("SELECT DISTINCT project FROM uploads ORDER BY project")
         ]
 
-    def files(self) -> list[UploadedFile]:
-        """Return all files that are not deleted."""
+    def project_with(self, filename: str) -> str:
+        """Return the project of an uploaded file; "" if there is no such file."""
+        rows = self._state.read("SELECT project FROM uploads WHERE filename=?", filename)
+        return project_of(rows[0][0]) if rows else ""
+
+    def files(self, project: str | None = None) -> list[UploadedFile]:
+        """Return the files that are not deleted: all, or those of a normalized project."""
         query = "SELECT filename, project, version, uploaded, size FROM uploads WHERE deleted=0"
         return [
             UploadedFile(filename, project_of(page), version, _parse_time(uploaded), size)
-            for filename, page, version, uploaded, size in self._state.read(query)
+            for filename, page, version, uploaded, size in self._rows_of(project, query)
         ]
+
+    def _rows_of(self, project: str | None, query: str) -> list[Any]:
+        """Return the rows of a query that ends in a condition: all, or those of a project."""
+        if project is None:
+            return self._state.read(query)
+        return self._state.read(f"{query} AND project IN (?,?)", *_pages(project))
 
     def page_versions(self) -> dict[str, tuple[int, int]]:
         """Return for each page with uploads a value that changes with its files."""
@@ -452,10 +463,7 @@ class PrivatePackages:
 
     def uploaders(self, project: str | None = None) -> dict[str, str]:
         """Return the name of the token that has uploaded each file, of all projects or of one."""
-        query = "SELECT filename, owner FROM uploads"
-        if project is None:
-            return dict(self._state.read(query))
-        return dict(self._state.read(f"{query} WHERE project IN (?,?)", *_pages(project)))
+        return dict(self._rows_of(project, "SELECT filename, owner FROM uploads WHERE TRUE"))
 
     def is_yanked_for(self, filename: str, reason: str | None) -> bool:
         """Return whether a file is listed, and yanked for a reason; not yanked for None."""

@@ -22,7 +22,7 @@ from dpip.node.index import NamedSource
 from dpip.node.routing import AND_BELOW
 from dpip.node.service import Service
 from dpip.simple.repository import CredentialsRequired
-from dpip.simple.routing import PRIVATE
+from dpip.simple.routing import PRIVATE, uploads_of
 from dpip.simple.server import UploadServer, provenance_of_upload
 from dpip.simple.upload import TokenPermissions, token_from_header
 
@@ -82,7 +82,7 @@ class PrivateService(Service):
             "upstream_has": self.upstream_has,
             **operation(changes.add_token),
             **operation(changes.remove_token),
-            **operation(yanks.yank_uploads, then=lambda _: self.reload()),
+            **operation(yanks.yank_uploads, then=lambda done: self._apply_yank(done["release"])),
             **operation(changes.delete_uploads, then=lambda _: self.reload()),
             # These return the name of the page that they have changed.
             **operation(changes.add_upload, then=self.uploads.refresh),
@@ -156,11 +156,16 @@ class PrivateService(Service):
         async def yank() -> yanks.YankResult:
             change = partial(yanks.yank, self.packages, wanted, token.owner, token)
             result = await asyncio.to_thread(stored.state.even_if_full, change)
-            await self.reload()
+            await self._apply_yank(result.release)
             return result
 
         # If the client hangs up, what was stored must still be applied.
         return uncached_json(msgspec.to_builtins(await asyncio.shield(yank())))
+
+    async def _apply_yank(self, release: str) -> None:
+        project = release.partition("==")[0]
+        for page in (project, uploads_of(project)):
+            await self.uploads.refresh(page)
 
     def _attestations(self, view: View) -> Endpoint:
         of_uploads = self.packages.attestations if view.is_reader else lambda _: None

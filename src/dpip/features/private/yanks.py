@@ -12,6 +12,7 @@ import msgspec
 
 from dpip.features.private.packages import NoSuchFile, PrivatePackages, YankRefused
 from dpip.features.private.selection import of_release
+from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
     from dpip.simple.upload import TokenPermissions
@@ -42,15 +43,17 @@ def yank(
     private: PrivatePackages, request: YankRequest, user: str, token: TokenPermissions | None = None
 ) -> YankResult:
     """Yank files, all or none, or undo that. Raises NoSuchFile, and with a `token` YankRefused."""
-    subject, files = request.subject, private.files()
-    if "==" in subject:
+    subject = request.subject
+    name, is_release, _ = subject.partition("==")
+    project = normalize(name.strip()) if is_release else private.project_with(subject)
+    files = private.files(project)
+    if is_release:
         kind, chosen = "release", of_release(subject, files)
     else:
         kind, chosen = "file", [file for file in files if file.filename == subject]
     if not chosen:
         hint = "name a release as NAME==VERSION, or a file; see `dpip private list`"
         raise NoSuchFile(f"private {kind} {subject!r} not found", hint=hint)
-    project = chosen[0].project
     if token is not None and not token.covers(project):
         raise YankRefused(f"{token.owner} may not upload {project}, and so may not yank it")
     filenames = [file.filename for file in chosen]

@@ -23,7 +23,7 @@ from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.credentials import FixedCredentials
 from dpip.base.http.pip_config import connection_settings
 from dpip.features.identity.client.renewal import AccessRenewal
-from dpip.features.identity.protocol import is_from_sign_in, sign_in_hint
+from dpip.features.identity.protocol import SignInUnavailable, is_from_sign_in, sign_in_hint
 from dpip.features.team import protocol
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.simple.client import IndexClient, ask, body
@@ -199,9 +199,14 @@ class TeamClient:
                 f"the team server {url} refuses the invitation: it is wrong, has expired or"
                 " was revoked"
             )
+        failure = self.renewal.failure
+        if isinstance(failure, SignInUnavailable):
+            return InvitationRefused(
+                f"your access to the team cannot be renewed at the moment: {failure.message}",
+                hint="check the network or the VPN; dpip tries again by itself",
+            )
         # pip and uv show only the message, so it says what to do.
         hint = sign_in_hint(self.invitation)
-        failure = self.renewal.failure
         return InvitationRefused(
             "your access to the team has ended; sign in again with `dpip join`",
             hint=f"{hint}. It was not renewed, because {failure.message}" if failure else hint,

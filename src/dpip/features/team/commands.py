@@ -90,7 +90,7 @@ def run(args: argparse.Namespace) -> int:
 
 def _invite(args: argparse.Namespace) -> Result:
     loaded = settings.load()
-    control.become_server(loaded)
+    control.prepare_to_serve(loaded)
     admin = control.admin(loaded.home)
     # A service may have DPIP_PUBLIC_URL, which the administrator's shell lacks.
     public_url = loaded.public_url or admin.get("settings")["public_url"]
@@ -161,20 +161,21 @@ def _join(args: argparse.Namespace) -> Result:
         overridden = databases.state.overridden()
     sys.stderr.writelines(f"warning: {line}\n" for line in overridden_lines(overridden))
     changes.change(loaded.home, log_joining, url=invitation.url, user=changes.user_name())
+    is_new = invitation.text != loaded.team
+    if is_new:
+        # Before the setting, so that an interrupted command leaves no member that never renews.
+        SignInFile(loaded.home).replace(signed_in.to_store if signed_in else None)
     before = config.change(loaded.home, "team", invitation.text)
     if switches_index:
         with record.saved():
             setup.change_settings(loaded.home, {"index_url": team_index}, record)
     config.apply(loaded.home, "team", before)
-    if invitation.text != loaded.team:
-        SignInFile(loaded.home).replace(signed_in.to_store if signed_in else None)
     lines = [
         f"joined:  {short_line(rules.name)} at {invitation.url}",
         f"rules:   {_summary(rules)}; {GAPS_HINT}",
     ]
     if signed_in:
-        lasts = "renewed automatically" if signed_in.to_store else "for one hour"
-        lines.insert(1, f"as:      {signed_in.name}, {lasts}")
+        lines.insert(1, f"as:      {signed_in.name}, {signed_in.duration}")
     if hosts := [entry for entry in rules.public_hosts if entry not in loaded.public_hosts]:
         lines.append(f"public:  {', '.join(hosts)} (files from there are shared with peers too)")
     done = None
@@ -183,6 +184,9 @@ def _join(args: argparse.Namespace) -> Result:
         record.is_for_team = record.is_for_team or wants_setup
         done = setup.set_up(settings.load(), record, as_service=wants_setup and not args.no_service)
         lines += _about_tools(done)
+    # With --no-setup, the settings of tools may still have the earlier token.
+    if is_new and loaded.team and (done or not record.files):
+        sign_in.sign_out(Invitation.parse(loaded.team))
     lines.append(
         "trust:   the team server sees this machine's name and address, and can see and change"
         " what you install"

@@ -20,6 +20,7 @@ import msgspec
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.invitation import Invitation, is_server_url
+from dpip.base.system.session import has_browser
 from dpip.base.units import moment
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
@@ -27,14 +28,13 @@ from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client import changes
 from dpip.client.servers import on_the_server
-from dpip.features.identity.client.flows import has_browser
 from dpip.features.identity.client.sign_in import upload_token
 from dpip.features.identity.json_client import JsonClient
-from dpip.features.identity.protocol import is_from_sign_in
+from dpip.features.identity.protocol import SignInUnavailable, is_from_sign_in
 from dpip.features.private import yanks
 from dpip.features.private.packages import NoSuchFile, YankRefused
 from dpip.features.private.yanks import YankRequest, YankResult
-from dpip.features.team.client import TeamClient, TeamError
+from dpip.features.team.client import TeamClient, TeamError, TeamUnreachable
 from dpip.features.team.protocol import AskKey, AskTicket, TicketAnswer
 
 if TYPE_CHECKING:
@@ -146,9 +146,12 @@ def _yank_at_server(request: YankRequest, args: argparse.Namespace, loaded: Sett
         # In another network, the address may lead to a stranger, who must not get the token.
         asyncio.run(_ask(invitation, loaded, AskKey()))
         token = token or upload_token(loaded.home, invitation).token
-    response = JsonClient(url, token, always_verify=False).post(url + yanks.PATH, request)
-    is_missing = response.error_code == NoSuchFile.slug
-    return response.decode(YankResult, refused=NoSuchFile if is_missing else YankRefused)
+    try:
+        response = JsonClient(url, token, always_verify=False).post(url + yanks.PATH, request)
+        is_missing = response.error_code == NoSuchFile.slug
+        return response.decode(YankResult, refused=NoSuchFile if is_missing else YankRefused)
+    except SignInUnavailable as error:
+        raise TeamUnreachable(error.message) from None
 
 
 def _invitation(loaded: Settings, alternative: str) -> Invitation:

@@ -37,8 +37,6 @@ PATIENCE = INTERVAL + 10
 """Seconds in which a member that is connected asks for the rules."""
 ALL_JOBS = "CI jobs"
 """Stands in the place of a machine, for all jobs of one invitation or trust rule."""
-JOB_PATIENCE = 1.5
-"""Seconds in which a running job answers a query. Which jobs are still running is not known."""
 CHECK_INTERVAL = 0.1
 """Seconds between comparisons of the rules, which have many sources, while members wait."""
 
@@ -62,8 +60,8 @@ class CopiesQuery:
     id: str = field(default_factory=lambda: secrets.token_hex(8))
     is_own: bool = True
     """False if another server of the team has asked it."""
-    may_reach_jobs: bool = False
-    """Whether a CI job was connected a moment ago."""
+    time_for_jobs: float = 0.0
+    """Seconds for which it stays open in any case, so that running CI jobs can answer."""
 
     def add_answer(self, member: str, copies: list[Holding]) -> None:
         """Take the copies that a member has."""
@@ -171,13 +169,19 @@ class Members:
             if query.subject == subject and has_room:
                 query.add_answer(member, copies)
 
-    async def who_has(self, subject: str) -> dict[str, list[Holding] | str]:
-        """Return each member's copies of a subject, or a string that says why it did not answer."""
+    async def who_has(
+        self, subject: str, time_for_jobs: float = 0.0
+    ) -> dict[str, list[Holding] | str]:
+        """Return each member's copies of a subject, or a string that says why it did not answer.
+
+        Nobody knows which CI jobs have ended. If one was connected a moment ago, those that still
+        run get `time_for_jobs` seconds to answer.
+        """
         await self.refresh()
         recent = time.time() - PATIENCE
         connected = {name for name, contact in self._seen.items() if contact.at > recent}
         jobs = set(filter(_is_for_jobs, connected))
-        query = CopiesQuery(subject, connected - jobs, may_reach_jobs=bool(jobs))
+        query = CopiesQuery(subject, connected - jobs, time_for_jobs=time_for_jobs if jobs else 0.0)
         self._queries.append(query)
         try:
             if connected:
@@ -192,8 +196,7 @@ class Members:
         return {**unanswered, **query.answers}
 
     async def _ask(self, query: CopiesQuery) -> None:
-        if query.may_reach_jobs:
-            await asyncio.sleep(JOB_PATIENCE)
+        await asyncio.sleep(query.time_for_jobs)
         if query.waiting:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(query.is_answered.wait(), PATIENCE)

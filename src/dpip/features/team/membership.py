@@ -26,7 +26,7 @@ import msgspec
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, UsageError
 from dpip.base.http.public_hosts import PublicHosts
-from dpip.base.system.ci import is_ci_job
+from dpip.base.system.session import is_ci_job
 from dpip.features.guard.rules import Subject, short_line
 from dpip.features.guard.team_rules import TeamRules, decode_rules
 from dpip.features.team.client import InvitationRefused, TeamError

@@ -32,7 +32,7 @@ HOLD = 15.0
 MAX_UNPACKED = 2**28
 """Bytes of an answer after decompression."""
 JOB_PREFIX = "CI job on "
-"""How the name of a `machine` begins that will soon be gone for good."""
+"""A CI job puts this before the name of its `machine`."""
 _PURPOSE = b"dpip-team\n"
 
 

@@ -29,11 +29,21 @@ def remove_person(databases: Databases, name: str, user: str, issuer: str = "") 
     """
     state, wanted = databases.state, name.casefold()
     private, people = PrivatePackages(state), People(state)
-    removed = _people_named(state, name, issuer)
     # Alice may have had an invitation as "alice" before she signed in as "alice@acme.example".
     stem = wanted.partition("@")[0] or wanted
     similar = [token for token in private.tokens() if stem in token.name.casefold()]
     revoked = [token for token in similar if f"{token.name.casefold()}/".startswith(f"{wanted}/")]
+    removed = _people_named(state, name, issuer)
+    if issuer:
+        revoked = []
+    elif exact := [person for person in removed if person.name.casefold() == wanted]:
+        # One verified address at two providers is one person.
+        removed = exact
+    elif revoked:
+        # Somebody else may have chosen the name of an invitation as their user name.
+        removed = []
+    else:
+        _require_at_most_one(removed, name)
     for person in removed:
         people.remove(person, user)
     for token in revoked:
@@ -46,12 +56,10 @@ def remove_person(databases: Databases, name: str, user: str, issuer: str = "") 
     ]
     if not (removed or revoked):
         names = " or ".join(person.name for person in similar_people[:5])
-        raise NoSuchToken(
-            f"no person, invitation or token has the name {name!r}",
-            hint=f"did you mean {names}?"
-            if names
-            else "see `dpip team` and `dpip private token list`",
+        hint = (
+            f"did you mean {names}?" if names else "see `dpip team`, or `dpip private token list`"
         )
+        raise NoSuchToken(f"no person, invitation or token has the name {name!r}", hint=hint)
     return {
         "removed": msgspec.to_builtins(removed),
         "revoked": list(map(asdict, revoked)),
@@ -66,14 +74,18 @@ def readmit_person(databases: Databases, name: str, user: str, issuer: str = "")
     named = _people_named(databases.state, name, issuer)
     removed = [person for person in named if people.removals(person).in_force]
     if not removed:
-        hint = "`dpip team` lists who was. A revoked invitation cannot be restored: make a new one"
+        hint = "`dpip team` lists the removed people. For a revoked invitation, make a new one"
         raise UsageError(f"nobody with the name {name!r} was removed after signing in", hint=hint)
-    if len(removed) > 1:
-        # An address may have passed to somebody else, and only one of the two is meant.
-        choices = " or ".join(f"{shown(x.subject)} --issuer {x.issuer}" for x in removed)
-        raise UsageError(f"several people have the name {name!r}", hint=f"name one: {choices}")
+    # An address may have passed to somebody else, and only one of the two is meant.
+    _require_at_most_one(removed, name)
     people.readmit(removed[0], user)
     return {"readmitted": msgspec.to_builtins(removed)}
+
+
+def _require_at_most_one(people: list[VerifiedIdentity], name: str) -> None:
+    if len(people) > 1:
+        choices = " or ".join(f"{shown(each.subject)} --issuer {each.issuer}" for each in people)
+        raise UsageError(f"several people have the name {name!r}", hint=f"name one: {choices}")
 
 
 def _people_named(state: State, name: str, issuer: str) -> list[VerifiedIdentity]:

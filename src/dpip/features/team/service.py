@@ -218,7 +218,7 @@ class TeamService(Service, Explainer):
         # Rules get their serial before anybody asks, because that is impossible during an outage.
         with contextlib.suppress(DpipError):  # The issuer lists it as a problem.
             database = self._state.database
-            if database is not None and database.failure is None and self._state.has_invitations():
+            if database is not None and database.failure is None and self._state.admits_members():
                 await self._issuer.serial()
 
     async def _save_members_and_retry_rules(self) -> None:
@@ -379,7 +379,9 @@ class TeamService(Service, Explainer):
     async def who_has(self, subject: str) -> dict[str, Any]:
         """Return the copies here and at the members of this node's team, and who did not answer."""
         wanted = Subject.parse(subject)
-        of_members = await self.members.who_has(str(wanted))
+        of_members = await self.members.who_has(
+            str(wanted), self._core.settings.timeouts.running_jobs
+        )
         answers = {f"member {name}": answer for name, answer in of_members.items()}
         unanswered = {who: answer for who, answer in answers.items() if isinstance(answer, str)}
         answers = {"": await self._guard.holdings(wanted), **dict(sorted(answers.items()))}

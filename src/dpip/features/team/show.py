@@ -52,7 +52,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     remove = actions.add_parser("remove", help="End a person's sign-in, invitations and tokens")
     text = "Such as alice@acme.example; or alice, which includes a token named alice/laptop"
     remove.add_argument("name", help=text)
-    text = "Take the name for the claim sub of this issuer, even if it has never signed in"
+    text = "Treat NAME as the claim sub at this issuer, even if that has never signed in"
     remove.add_argument("--issuer", default="", metavar="URL", help=text)
     remove.add_argument("--undo", action="store_true", help="Let the person sign in again")
     resume = actions.add_parser(
@@ -127,6 +127,11 @@ def _remove(home: Path, args: argparse.Namespace) -> None:
     lines = [f"Removed {person['name']} of {person['issuer']}" for person in removed["removed"]]
     lines += [f"Revoked {token['name']} ({token['id']})" for token in removed["revoked"]]
     print_result(removed, *lines, as_json=args.json)
+    if args.issuer and removed["removed"][0]["name"] == args.name:
+        sys.stderr.write(
+            "warning: nobody has signed in with this subject. Check that it is the claim sub, which"
+            " at most providers is an ID, and not an address or a user name\n"
+        )
     for person in removed["similar_people"]:
         sys.stderr.write(
             f"warning: {person['name']} can still sign in. If that is the same person, run"

@@ -140,7 +140,7 @@ class Policy:
             has_credentials = header(request, b"authorization") is not None
             is_exempt = (request.method, request["path"]) in exempt
             is_admin = has_credentials and self._is_admin(request)
-            is_valid = is_admin or await self._access.identify(request)
+            is_valid = is_admin or await self._access.check_credentials(request)
             if has_credentials and not (is_exempt or is_valid):
                 raise InvalidCredentials(
                     "the credentials are not `__token__` with a valid token of this node"

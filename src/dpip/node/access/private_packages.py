@@ -21,7 +21,7 @@ from dpip.ipfs import CID, RAW, inline
 from dpip.ipfs.errors import InvalidCid
 from dpip.node.access.access_control import Readers
 from dpip.node.access.decoys import decoy_for, renamed_page, renaming_errors
-from dpip.node.access.sessions import has_session, has_token, member_of_session
+from dpip.node.access.sessions import has_owner_session, has_token, member_of_session
 from dpip.node.access.tokens import NodeTokens, TokenSource
 from dpip.simple.repository import FileNotFound
 from dpip.simple.server import RequestedFile
@@ -70,9 +70,11 @@ class PackageAccess:
 
     def _has_session(self, request: Request) -> bool:
         member = member_of_session(self._owner, request)
-        return has_session(self._owner, request) or bool(member and self.tokens.permissions(member))
+        return has_owner_session(self._owner, request) or bool(
+            member and self.tokens.permissions(member)
+        )
 
-    async def identify(self, request: Request) -> bool:
+    async def check_credentials(self, request: Request) -> bool:
         """Note the name of a request's token or session; return whether it has a valid token.
 
         This comes before any other question about the request. Raises the errors of `State`.

@@ -58,7 +58,7 @@ def _cookie_name(owner: Owner, request: Request) -> str:
     return owner.cookie_name(server[1])
 
 
-def has_session(owner: Owner, request: Request) -> bool:
+def has_owner_session(owner: Owner, request: Request) -> bool:
     """Return whether a request has the cookie of an owner's session that has not expired."""
     return "" in map(member_in, _sessions(owner, request))
 
@@ -80,7 +80,7 @@ def _sessions(owner: Owner, request: Request) -> Iterator[str]:
 
 def is_owner(owner: Owner, request: Request) -> bool:
     """Return whether a request has the owner's token or session."""
-    return has_token(owner, request) or has_session(owner, request)
+    return has_token(owner, request) or has_owner_session(owner, request)
 
 
 def has_token(owner: Owner, request: Request) -> bool:

@@ -137,7 +137,7 @@ def _key(home: Home, state: State) -> Iterator[Problem]:
     has_had_key = (home.koi / "identity.json").exists()
     if has_had_key and is_key_lost(home.node_key):
         message = "The node's key is missing or damaged. A restart replaces it with a new one."
-        hint = _KEY_HINT if state.has_invitations() else "run `dpip node restart`"
+        hint = _KEY_HINT if state.admits_members() else "run `dpip node restart`"
         yield _degraded("key", message, hint, f"({home.node_key})")
     elif _has_invitations_for_earlier_key(home, state):
         message = "The node's key was damaged and has been replaced, so its members refuse it."

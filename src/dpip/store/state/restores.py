@@ -30,7 +30,7 @@ def note_restore(
     """
     # A backup that was made with --packages-only has no tokens, and so no members.
     has_sent_rules = bool(state.read("SELECT 1 FROM own_rules, tokens LIMIT 1"))
-    is_server = had_members or has_sent_rules or state.has_invitations()
+    is_server = had_members or has_sent_rules or state.admits_members()
     state.write(
         "UPDATE team_recovery SET is_waiting=?, backup_created=?",
         int(is_server),

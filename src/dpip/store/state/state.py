@@ -509,7 +509,7 @@ class State:
         query = "SELECT id, name FROM tokens WHERE expires IS NULL OR expires>? ORDER BY name, id"
         return [TokenName(*row) for row in self.read(query, now)]
 
-    def has_invitations(self) -> bool:
+    def admits_members(self) -> bool:
         """Return whether anybody can join: by a token that only reads, or by a trust rule."""
         query = "SELECT 1 FROM tokens WHERE projects='[]' UNION ALL SELECT 1 FROM trust_rules"
         return bool(self.read(f"{query} LIMIT 1"))

@@ -36,7 +36,8 @@ Result = tuple[Any, list[str]]
 _ADVISORY_ID = re.compile(r"(?i)(CVE|PYSEC|MAL|OSV|PSF)-\d{4}-\d+|GHSA(-\w{4}){3}")
 NOT_SEEN = (
     "environments that only plain pip, uv or other tools have used, those of scripts in uv's cache,"
-    " and containers; `dpip doctor` in a project adds its environment"
+    " those of CI jobs that have not answered at once, and containers;"
+    " `dpip doctor` in a project adds its environment"
 )
 
 

@@ -66,7 +66,7 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         path, _, query = self.path.partition("?")
-        if path != PATH:
+        if path != PATH or not query:
             self._answer(404, "There is nothing here.")
             return
         result = self.server.code_in(dict(parse_qsl(query)))

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import os
 import secrets
 import sys
 import threading
@@ -27,7 +26,7 @@ from dpip.base.timeouts import Timeouts
 from dpip.cli.text import printable
 from dpip.features.identity.client.callback import CallbackServer
 from dpip.features.identity.json_client import JsonClient
-from dpip.features.identity.protocol import SignInFailed
+from dpip.features.identity.protocol import SignInFailed, SignInUnavailable
 from dpip.features.identity.provider import discover
 
 if TYPE_CHECKING:
@@ -132,9 +131,15 @@ class ProviderClient:
         interval = max(device.interval, 0.1)
         while time.monotonic() + interval < deadline:
             time.sleep(interval)
-            response = self._request_tokens(
-                _DEVICE_GRANT, device_code=device.device_code, code_verifier=verifier
-            )
+            try:
+                response = self._request_tokens(
+                    _DEVICE_GRANT, device_code=device.device_code, code_verifier=verifier
+                )
+            except SignInUnavailable as error:
+                # The person may be halfway through, and should not have to begin again.
+                _say(f"warning: {error.message}; trying again")
+                interval += _SLOW_DOWN
+                continue
             if response.error_code == "slow_down":
                 interval += _SLOW_DOWN
             elif response.error_code != "authorization_pending":
@@ -144,16 +149,6 @@ class ProviderClient:
     def _request_tokens(self, grant_type: str, **fields: str) -> JsonResponse:
         form = {"grant_type": grant_type, "client_id": self._choice.client_id, **fields}
         return self._http.post_form(self._metadata.token_endpoint, form)
-
-
-def has_browser() -> bool:
-    """Return whether a browser can open in front of the person who runs this command."""
-    if os.environ.get("BROWSER"):
-        return True
-    # Without a display, `webbrowser` would start one for terminals, which login pages refuse.
-    has_display = bool(os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"))
-    has_desktop = has_display or sys.platform in {"darwin", "win32"}
-    return has_desktop and not os.environ.get("SSH_CONNECTION")
 
 
 def unverified_claims(id_token: str) -> dict[str, Any]:

@@ -43,7 +43,7 @@ class AccessRenewal:
         timeouts = self._settings.timeouts
         async with self._renewing:
             stored = await asyncio.to_thread(self._file.read, self._invitation)
-            if stored is None or self._settings.offline:
+            if stored is None or not stored.refresh_token or self._settings.offline:
                 return
             is_due = self.failure is not None or _has_passed(timeouts.renewal, stored.renewed_at)
             if is_due and _has_passed(timeouts.renewal_retry, self._tried_at):

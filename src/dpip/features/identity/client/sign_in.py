@@ -15,10 +15,10 @@ from msgspec.structs import replace
 
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.invitation import Invitation, is_server_url
-from dpip.base.system.ci import is_ci_job
+from dpip.base.system.session import has_browser, is_ci_job
 from dpip.cli.text import printable
 from dpip.features.identity import protocol
-from dpip.features.identity.client.flows import ProviderClient, has_browser
+from dpip.features.identity.client.flows import ProviderClient
 from dpip.features.identity.client.jobs import hint_for_jobs, id_token_of_job
 from dpip.features.identity.client.stored import SignInFile, StoredSignIn
 from dpip.features.identity.json_client import JsonClient
@@ -39,6 +39,13 @@ class SignedIn(NamedTuple):
     invitation: Invitation
     name: str
     to_store: StoredSignIn | None
+
+    @property
+    def duration(self) -> str:
+        """How long the access lasts, in words."""
+        if self.to_store is None:
+            return "for one hour"
+        return "renewed automatically" if self.to_store.refresh_token else "for 24 hours"
 
 
 def options_of(url: str) -> SignInOptions:
@@ -109,11 +116,16 @@ def upload_token(home: Path, invitation: Invitation) -> TokenResponse:
 
 
 def sign_out(invitation: Invitation) -> None:
-    """End a token from a sign-in. If the server cannot be reached, it expires by itself."""
-    if protocol.is_from_sign_in(invitation):
-        with suppress(DpipError):
-            url = invitation.url
-            JsonClient(url).post(url + protocol.BURN_PATH, TokenRequest(invitation.token))
+    """End a token from a sign-in. If the server cannot be reached, warn of that."""
+    if not protocol.is_from_sign_in(invitation):
+        return
+    url = invitation.url
+    with suppress(DpipError):
+        response = JsonClient(url).post(url + protocol.BURN_PATH, TokenRequest(invitation.token))
+        # With 404, the server has no trust rules any more, and so no such tokens.
+        if response.status in {202, 404}:
+            return
+    sys.stderr.write(f"warning: {url} could not end your earlier token; it expires within a day\n")
 
 
 def _refresh(file: SignInFile, invitation: Invitation) -> tuple[StoredSignIn, str]:

@@ -55,7 +55,7 @@ class _Token(msgspec.Struct, frozen=True):
     may_upload: bool
     expires: int
     lifted_removals: frozenset[str]
-    """Any other removal of the holder has ended this token, even if that is lifted too."""
+    """The IDs of the holder's earlier removals. A later one ends the token, even once lifted."""
 
 
 class _Copy(NamedTuple):
@@ -181,16 +181,25 @@ class IdentityTokens(TokenSource):
         if database is None or not trust_rules(self._state):
             return
         oldest = time.monotonic() - LEASE
-        async with self._checking_known if digest in self._copies else self._checking_unknown:
-            copy, began = self._copies.get(digest), time.monotonic()
+
+        def copy_will_do() -> bool:
+            if (copy := self._copies.get(digest)) is None:
+                return False
             # A token that has ended is always looked up, because it may just have been renewed.
-            is_current = copy and copy.read_at > oldest and self._rules_in_force(copy.token)
-            if is_current or (copy and database.failure):
+            is_current = copy.read_at > oldest and bool(self._rules_in_force(copy.token))
+            return is_current or database.failure is not None
+
+        if copy_will_do():
+            return
+        async with self._checking_known if digest in self._copies else self._checking_unknown:
+            # An install sends many requests at once, and the first has asked for all of them.
+            if copy_will_do():
                 return
+            began = time.monotonic()
             try:
                 found = await asyncio.to_thread(self._read, "digest=?", digest)
             except DatabaseUnavailable:
-                if copy is None:
+                if digest not in self._copies:
                     message = "this token cannot be checked while the team's database is down"
                     raise DatabaseUnavailable(message, retry_after=1) from None
             else:

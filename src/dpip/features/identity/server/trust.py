@@ -3,7 +3,7 @@
 Removing a rule or a person is logged as a revocation, so it outlasts a restore as that of a token
 does (`store/state/revocations.py`). Each removal of a person has an ID of its own, and lifting it
 names that ID. So the result depends neither on clocks, nor on the order in which members return
-lost entries.
+lost entries. Members return only removals: after a restore, the owner has to lift one again.
 
 Functions raise the errors of `State`. Those that take `databases` are changes for commands: see
 `client/changes.py`.

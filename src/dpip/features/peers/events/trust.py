@@ -183,11 +183,13 @@ class BlockedNodes:
         if self._watcher is not None:
             self._watcher(nodes)
 
-    def reload(self) -> None:
-        """Read what other processes have changed."""
+    def reload(self) -> bool:
+        """Read what other processes have changed; return whether they have blocked a node."""
         with self._lock:
+            before = self._nodes
             rows = self._state.read("SELECT node FROM blocked_nodes")
             self._update(frozenset(node for (node,) in rows))
+            return not self._nodes <= before
 
     def __contains__(self, node: object) -> bool:
         """Return whether a node is blocked, by its key."""
