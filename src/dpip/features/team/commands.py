@@ -130,23 +130,7 @@ def _join(args: argparse.Namespace) -> Result:
     # The node that is started below must not take it from here: `leave` could not undo that.
     from_variable = os.environ.pop(VARIABLE, None)
     loaded = settings.load()
-    signed_in = None
-    if url := _url_for_sign_in(args.invitation, from_variable, loaded):
-        options = sign_in.options_of(url)
-        _check_new_member(loaded, options.key)
-        signed_in = sign_in.sign_in(
-            url, options, provider=args.provider, no_browser=args.no_browser
-        )
-        invitation = signed_in.invitation
-    elif given := args.invitation or from_variable:
-        invitation = Invitation.parse(given)
-        _check_new_member(loaded, invitation.key)
-    else:
-        raise UsageError(
-            f"no invitation was given, and {VARIABLE} is empty",
-            hint="sign in with `dpip join URL`, or ask for an invitation: `dpip invite NAME` prints"
-            " it on the team server",
-        )
+    invitation, signed_in = _get_invitation(args, from_variable, loaded)
     answer, confirmed_at = _current_or_stored_rules(invitation, loaded)
     record = setup.SetupRecord.of(loaded.home)
     wants_setup = not (args.no_setup or (record.port and "user" in record.files.values()))
@@ -203,6 +187,26 @@ def _join(args: argparse.Namespace) -> Result:
         "overridden": overridden,
         "has_other_index": has_other_index and not switches_index,
     }, lines
+
+
+def _get_invitation(
+    args: argparse.Namespace, from_variable: str | None, loaded: Settings
+) -> tuple[Invitation, sign_in.SignedIn | None]:
+    """Return the invitation that was given, or sign in for one."""
+    if url := _url_for_sign_in(args.invitation, from_variable, loaded):
+        options = sign_in.options_of(url)
+        _check_new_member(loaded, options.key)
+        done = sign_in.sign_in(url, options, provider=args.provider, no_browser=args.no_browser)
+        return done.invitation, done
+    if not (given := args.invitation or from_variable):
+        raise UsageError(
+            f"no invitation was given, and {VARIABLE} is empty",
+            hint="sign in with `dpip join URL`, or ask for an invitation: `dpip invite NAME` prints"
+            " it on the team server",
+        )
+    invitation = Invitation.parse(given)
+    _check_new_member(loaded, invitation.key)
+    return invitation, None
 
 
 def _url_for_sign_in(given: str | None, from_variable: str | None, loaded: Settings) -> str | None:
