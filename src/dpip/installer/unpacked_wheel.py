@@ -163,8 +163,8 @@ class UnpackedWheel:
         if self.link_mode != "copy":
             with contextlib.suppress(OSError):
                 share = self._link if self.link_mode == "hardlink" else self._clone
-                if share(name, destination, mode):
-                    return
+                share(name, destination, mode)
+                return
         try:
             file = os.open(destination, _CREATE, 0o666)
         except FileExistsError:
@@ -180,26 +180,22 @@ class UnpackedWheel:
             os.close(file)
         _add_permissions(destination, mode)
 
-    def _link(self, name: str, destination: str, mode: int) -> bool:
-        """Link a file; return whether it is like a new one, and else needs to be replaced."""
+    def _link(self, name: str, destination: str, mode: int) -> None:
         os.link(self._path(name), destination)
         status = os.lstat(destination)
         self._check(name, status)
-        if os.name == "nt":
-            return True
-        # All links have one owner and one mode, which may be those of another umask.
-        new = self._like_new(destination)
-        expected = new.st_uid, new.st_gid, new.st_mode & 0o666 | mode
-        return (status.st_uid, status.st_gid, status.st_mode & 0o7777) == expected
+        # All links have one owner and one mode, which may come from another umask or from `chmod`.
+        # A copy would do for this install, but then no later one could link the file either.
+        if not is_like_new(status, self._like_new(destination), mode):
+            raise FilesChanged(f"{name} has another owner or mode")
 
-    def _clone(self, name: str, destination: str, mode: int) -> bool:
+    def _clone(self, name: str, destination: str, mode: int) -> None:
         self._check(name, clone(self._path(name), destination))
         if sys.platform == "darwin":
             # There, a clone has the time and the permissions of its source.
             os.utime(destination)
             os.chmod(destination, self._like_new(destination).st_mode & 0o666)
         _add_permissions(destination, mode)
-        return True
 
     def _like_new(self, destination: str) -> os.stat_result:
         """Return the status of a new folder, which shows the owner and the umask of new files."""
@@ -229,6 +225,12 @@ class UnpackedWheel:
 
     def _path(self, name: str) -> str:
         return f"{self.folder}/files/{name}"
+
+
+def is_like_new(file: os.stat_result, new_folder: os.stat_result, mode: int = 0) -> bool:
+    """Return whether a file has the owner and the permissions of a new one, plus `mode`."""
+    expected = new_folder.st_uid, new_folder.st_gid, new_folder.st_mode & 0o666 | mode
+    return os.name == "nt" or (file.st_uid, file.st_gid, file.st_mode & 0o7777) == expected
 
 
 def _add_permissions(path: str, mode: int) -> None:

@@ -27,6 +27,7 @@ from dpip.base.errors import UsageError
 from dpip.client.environments.target_environment import STAGING_FOLDER
 from dpip.features.install.bytecode import Compiler
 from dpip.features.install.workers import Workers
+from dpip.resolver.errors import CannotWrite
 from dpip.store.archives.install_cache import InstallCache
 
 pytestmark = pytest.mark.process
@@ -131,19 +132,56 @@ def test_hard_links_share_files_and_bytecode_and_outlive_the_cache(
     assert not compiles_again(second, "bulb.wire")
 
 
-@pytest.mark.full
-def test_a_link_that_would_have_other_permissions_is_a_copy(
-    tmp_path: Path, index: FixtureIndex
+@pytest.mark.full_except("umask")
+@pytest.mark.parametrize("cause", ["umask", "chmod"])
+def test_an_entry_with_other_permissions_is_replaced_and_linked(
+    tmp_path: Path, index: FixtureIndex, cause: str
 ) -> None:
-    before = os.umask(0o022)
+    before = os.umask(0o077 if cause == "umask" else 0o022)
     try:
-        install(environment(tmp_path, index, "hardlink", "a"), "lamp")
-        os.umask(0o077)
-        with environment(tmp_path, index, "hardlink", "b") as sides:
-            assert not sides.compare("install", "lamp").fallback_to_pip
+        install(first := environment(tmp_path, index, "hardlink", "a"), "lamp")
+        if cause == "chmod":
+            (first.site / "bulb/wire.py").chmod(0o600)
+        os.umask(0o022)
+        with environment(tmp_path, index, "hardlink", "b") as second:
+            assert not second.compare("install", "lamp", ignored=".pyc").fallback_to_pip
+        install(second, "lamp")
     finally:
         os.umask(before)
-    assert sides.reused == 2
+    # The source and its bytecode.
+    files = [path.stat() for path in second.site.glob("bulb/**/wire.*")]
+    assert [(each.st_nlink, each.st_mode & 0o777) for each in files] == [(2, 0o644)] * 2
+    assert (first.site / "bulb/wire.py").stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.full
+def test_an_environment_of_another_group_gets_copies_and_leaves_the_entry(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    if os.geteuid() != 0:
+        pytest.skip("only root can give a folder to any group")
+    first, second = (environment(tmp_path, index, "hardlink", name) for name in ("a", "b"))
+    install(first, "bulb")
+    for folder, _, _ in os.walk(second.prefix):
+        os.chown(folder, -1, 12345)
+        Path(folder).chmod(0o2755)
+    output = second.by_dpip("install", "bulb").output
+    assert "dpip: link mode: copy, because files cannot be linked" in output
+    assert (second.site / "bulb/wire.py").stat().st_gid == 12345
+    assert kept(first)[0].samefile(first.site / "bulb/wire.py")
+
+
+def test_verbose_names_the_link_mode(tmp_path: Path, index: FixtureIndex) -> None:
+    sides = environment(tmp_path, index, "hardlink")
+
+    def output(*options: str) -> str:
+        sides.reset()
+        return sides.by_dpip("install", *options, "bulb").output
+
+    # `by_dpip` adds a -v, which -q takes back.
+    assert "link mode" not in output("-q")
+    assert "dpip: link mode: hardlink\n" in output()
+    assert "link mode: copy, because the cache is turned off" in output("--no-cache-dir")
 
 
 def test_dpip_does_not_write_through_a_link(tmp_path: Path, index: FixtureIndex) -> None:
@@ -254,6 +292,22 @@ def test_a_full_cache_on_another_disk_means_a_copy_and_no_warning(
         assert sides.reused == 1
         assert not list(sides.cache.unpacked_folder.glob(".*"))
     assert (sides.site / "lamp/nested.py").read_bytes() == FILES["lamp/nested.py"]
+
+
+def test_an_install_that_fills_the_disk_leaves_no_unpacked_wheels_of_its_own(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    """The source of desk fits on the disk, but its bytecode does not fit beside it."""
+    source = b"GRAIN = '" + b"~" * 6 * 2**20 + b"'\n"
+    index.add("desk", wheel("desk", "1.0", files={"desk/wood.py": source}))
+    (disk := tmp_path / "disk").mkdir()
+    with mounted(disk, "-t", "tmpfs", "-o", "size=10m", "tmpfs"):
+        sides = environment(disk, index, "hardlink")
+        install(sides, "bulb")
+        before = sides.files(), sorted(sides.cache.unpacked_folder.iterdir())
+        with pytest.raises(CannotWrite, match="no space left"):
+            sides.by_dpip("install", "--force-reinstall", "bulb", "desk")
+        assert (sides.files(), sorted(sides.cache.unpacked_folder.iterdir())) == before
 
 
 def test_clones_share_their_space_from_the_first_install_on(

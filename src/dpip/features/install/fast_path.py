@@ -71,7 +71,7 @@ FIRST_PIP_TO_SPLIT_EXTRAS = (23, 3)
 """It applies the versions and hashes of `lamp[red]` to plain `lamp` too."""
 FIRST_PIP_WITHOUT_SETUP_PY_DEVELOP = (25, 3)
 _DOUBTS = (PipMayDiffer, wheel_install.BadWheel, ValueError, csv.Error, *wheel_install.ZIP_ERRORS)
-INFO, WARNING, ERROR = 0, -1, -2
+VERBOSE, INFO, WARNING, ERROR = 1, 0, -1, -2
 """The lowest verbosity at which pip prints a message. Each `-q` is one less."""
 
 
@@ -239,6 +239,7 @@ class _Job:
                     f" in {_from_here(self._installed[name].path.parent)} ({choice.record.version})"
                 )
         if new:
+            self._say(f"dpip: link mode: {preparation.describe_link_mode()}", VERBOSE)
             if not options.get("no-deps") and options.get("warn-conflicts", "1"):
                 afterwards = environment | {name: self._packages[name] for name in new}
                 for line in messages.conflicts(afterwards, new, self._pip.markers):

@@ -114,6 +114,10 @@ class Preparation:
             for sha256 in self._kept:
                 self._reuse.cache.discard(sha256)
 
+    def describe_link_mode(self) -> str:
+        """Return how files get from the cache into the destination, for the user."""
+        return self._reuse.describe_link_mode()
+
     def is_unpacked(self, file: CandidateFile) -> bool:
         """Return whether the cache has the files of a wheel."""
         return self._reuse.find(file.sha256 or "", file.filename) is not None

@@ -20,7 +20,7 @@ from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.base.system.files import inherited_ownership
 from dpip.client import control
-from dpip.installer.unpacked_wheel import clone
+from dpip.installer.unpacked_wheel import clone, is_like_new
 from dpip.store.archives.install_cache import InstallCache
 
 if TYPE_CHECKING:
@@ -59,10 +59,22 @@ class WheelReuse:
             (temporary / "probe").write_bytes(b"probe")
             share = os.link if link_mode == "hardlink" else clone
             share(str(temporary / "probe"), str(folder / "probe"))
-            # A link does not get the access control list that its new folder gives to new files.
+            if link_mode == "clone":
+                return True
+            # A link does not get the group or access control list that a folder gives to new files.
             acls = {inherited_ownership(each)[1] for each in (temporary, folder)}
-            return link_mode == "clone" or len(acls) == 1
+            return len(acls) == 1 and is_like_new((folder / "probe").stat(), folder.stat())
         return False
+
+    def describe_link_mode(self) -> str:
+        """Return the mode in use, with the reason if the settings ask for another one."""
+        wanted = self._settings.link_mode
+        if self.link_mode == wanted:
+            return wanted
+        if not self._is_on:
+            return "copy, because the cache is turned off or cannot be used"
+        verb = "cloned" if wanted == "clone" else "linked"
+        return f"copy, because files cannot be {verb} from {self._settings.home} to the destination"
 
     def find(self, sha256: str, filename: str) -> UnpackedWheel | None:
         """Return the files of a wheel if they are kept."""
