@@ -119,8 +119,9 @@ class Case:
                 self._write("locked.txt", "\n".join(lines))
                 return (*target, "-r", "locked.txt")
             case Source.OTHER_CACHE:
-                self._run(pip, "download", "--dest", "../downloads", self._url)
-                return (*target, self._url)
+                cached = ("--cache-dir", "../hidden", self._url)
+                self._run(pip, "download", "--dest", "../downloads", *cached)
+                return (*target, *cached)
             case Source.INSTALLED:
                 self._install_earlier()
                 return (self.name,)
@@ -321,6 +322,34 @@ def test_the_table_is_true(cells: list[Cell], index: CachedIndex) -> None:
 @pytest.mark.parametrize("cells", [_part(way, RuleKind.BLOCK, mark="full") for way in Way])
 def test_without_rules_each_command_gets_its_release(cells: list[Cell], index: CachedIndex) -> None:
     assert tried(cells, index, with_rules=False) == dict.fromkeys(cells, Outcome.NOT_GUARDED)
+
+
+@pytest.mark.process
+@pytest.mark.full_except("name-pylock")
+@pytest.mark.parametrize("source", ["pylock", "url"])
+@pytest.mark.parametrize("by", ["name", "hash"])
+def test_pip_takes_no_blocked_file_from_its_cache(
+    index: CachedIndex, monkeypatch: pytest.MonkeyPatch, by: str, source: str
+) -> None:
+    monkeypatch.setenv("DPIP_PORT", "0")
+    monkeypatch.setenv("PIP_CACHE_DIR", cache := str(Path("pip-cache").absolute()))
+    index.add("lamp", lamp := wheel("lamp", "2.0"))
+    url = index._file_url(lamp)
+    Path("pylock.toml").write_text(
+        "lock-version = '1.0'\ncreated-by = 'hand'\n[[packages]]\nname = 'lamp'\nversion = '2.0'\n"
+        f"wheels = [{{url = '{url}', hashes = {{sha256 = '{lamp.sha256}'}}}}]\n"
+    )
+    wanted = ["-r", "pylock.toml"] if source == "pylock" else [url]
+    subprocess.run([require("pip"), "download", "--dest", "downloads", *wanted], check=True)
+
+    assert dpip("block", "lamp==1.0", "--why", "is another release").returncode == 0
+    assert dpip("run", "--", "sh", "-c", "echo $PIP_CACHE_DIR", *wanted).stdout.strip() == cache
+
+    subject = "lamp==2.0" if by == "name" else lamp.sha256
+    assert dpip("block", subject, "--why", "steals tokens").returncode == 0
+    done = dpip("install", "--target", "site", *wanted)
+    assert (done.returncode, "steals tokens" in done.stderr) == (1, True), done.stderr
+    assert not Path("site/lamp").exists()
 
 
 def test_the_commands_of_dpip_have_no_gap() -> None:

@@ -79,6 +79,8 @@ class NamedFiles:
         self._files: dict[tuple[tuple[str, str, int], str], NamedFile] = {}
         self._locked: list[tuple[str, str]] = []
         """URLs and hashes from lock files that are not in `_files` yet."""
+        self._added: list[tuple[str, str]] = []
+        """The URLs and hashes that are in `_files`, as they were written."""
         self._reading = threading.Lock()
         self.origins: set[str] = set()
         """Where the files and pages are, such as "https://files.example"."""
@@ -89,6 +91,7 @@ class NamedFiles:
         host, path = _split(url)
         if (place := _origin(host)) is None:
             return  # the tool reports an invalid URL
+        self._added.append((url, sha256))
         key, file = (place, path), NamedFile(sha256, is_direct or not sha256)
         if (known := self._files.setdefault(key, file)) != file:
             self._files[key] = NamedFile(sha256 if known.sha256 == sha256 else "", is_direct=True)
@@ -122,11 +125,19 @@ class NamedFiles:
 
     def get(self, url: str) -> NamedFile | None:
         """Return what the command says about a valid URL; None if it does not name it."""
+        self._read_locked()
+        host, path = _split(url)
+        return self._files.get((place, path)) if (place := _origin(host)) else None
+
+    def urls_and_hashes(self) -> list[tuple[str, str]]:
+        """Return each valid URL with its SHA-256, which may be empty."""
+        self._read_locked()
+        return self._added
+
+    def _read_locked(self) -> None:
         with self._reading:
             while self._locked:
                 self.add(*self._locked.pop())
-        host, path = _split(url)
-        return self._files.get((place, path)) if (place := _origin(host)) else None
 
 
 def as_requested(url: str) -> str:

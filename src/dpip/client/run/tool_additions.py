@@ -25,6 +25,8 @@ class ToolRun(NamedTuple):
     """Whether the node has routes or any other rules."""
     direct_indexes: Collection[str]
     """The URLs of the extra indexes that the tool will reach without the node."""
+    variables: dict[str, str]
+    """Environment variables for the tool. A step may add some before the tool starts."""
 
 
 class ToolAdditions(Protocol):

@@ -116,20 +116,11 @@ def environment_through_node(
     # often its builds ask. Any other command may run for hours, or upload a release and install it.
     started = time.time() if is_run_as_module(argv) and not INSTALLS.isdisjoint(argv) else None
     origins = [*plan["origins"], *_hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)]
+    run = ToolRun(command, loaded, link, has_rules=has_rules, direct_indexes=direct, variables={})
     # `at_end` waits for the process of the proxy, which meanwhile ends beside the steps in `stack`.
     with contextlib.ExitStack() as at_end, contextlib.ExitStack() as stack:
         for step in additions.steps_around_tool():
-            stack.enter_context(
-                step(
-                    ToolRun(
-                        command=command,
-                        settings=loaded,
-                        link=link,
-                        has_rules=has_rules,
-                        direct_indexes=direct,
-                    )
-                )
-            )
+            stack.enter_context(step(run))
         # This runs after the proxy has sent its report.
         stack.callback(_wait_until_stored, loaded, report, time.time())
         stack.callback(_store_what_pip_had, command, loaded, report)
@@ -161,7 +152,7 @@ def environment_through_node(
 
             redirects = Redirects(loaded.home, link, own, report)
             environ |= stack.enter_context(redirects.variables(sources, indirect))
-        yield environ
+        yield environ | run.variables
 
 
 def _wait_until_stored(loaded: Settings, report: ProxyReport, began: float) -> None:

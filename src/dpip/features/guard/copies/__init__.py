@@ -1,1 +1,1 @@
-"""Applies the rules to copies outside the node: in environments, and in uv's cache."""
+"""Applies the rules to copies outside the node: in environments, and in the caches of tools."""

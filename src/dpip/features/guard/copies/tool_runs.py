@@ -2,7 +2,7 @@
 
 The node cannot withhold what a tool never asks it for, and tools have caches of their own. So with
 rules, uv's are swept beforehand, and all that the tool has installed is judged afterwards
-(`checked_run.py`).
+(`checked_run.py`). pip's is set aside if it may have a blocked file (`pip_cache.py`).
 
 This is imported before each install, so what only a home with rules needs is imported later.
 """
@@ -39,11 +39,14 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
     command, home, since = run.command.argv, run.settings.home, time.time()
     caches = caches_of_command(run.command)
     checked = None
-    if run.has_rules:
-        from dpip.features.guard.copies.checked_run import CheckedRun  # noqa: PLC0415 - rarely needed
+    with contextlib.ExitStack() as stack:
+        if run.has_rules:
+            from dpip.features.guard.copies import checked_run, pip_cache  # noqa: PLC0415 - rarely needed
 
-        checked = CheckedRun(command, caches, Admin(home, run.link.node))
-    with _with_locked_files(run):
+            admin = Admin(home, run.link.node)
+            checked = checked_run.CheckedRun(command, caches, admin)
+            stack.enter_context(pip_cache.empty_cache_if_blocked(run, admin))
+        stack.enter_context(_with_locked_files(run))
         yield
     # Also without rules: the first block may come tomorrow, and be followed by plain uv.
     remember_caches(home, [each for each in caches if os.path.isdir(each.folder)])  # noqa: PTH112

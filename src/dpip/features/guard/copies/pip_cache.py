@@ -1,0 +1,63 @@
+"""Keeps pip from taking a blocked file out of its own cache.
+
+For a URL or a pylock.toml, pip reads no page, and with the file in its cache it makes no request at
+all. The command cannot simply be refused: a marker may exclude that file. So pip gets an empty
+cache for this command. If it needs the file, it then has to ask the node, which refuses it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import tempfile
+from typing import TYPE_CHECKING
+
+from dpip.base.http.urls import filename_in, without_credentials
+from dpip.client.command.named_files import named_files
+from dpip.features.guard.copies.copies import Copy, Fault, NodeJudge
+from dpip.features.guard.rules import version_of
+from dpip.simple.names import project_from_filename
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from dpip.client.command.command_files import ToolCommand
+    from dpip.client.run.tool_additions import ToolRun
+    from dpip.ipc.admin import Admin
+
+
+@contextlib.contextmanager
+def empty_cache_if_blocked(run: ToolRun, admin: Admin) -> Iterator[None]:
+    """Give pip an empty cache if the command names a blocked file. Raises the node's errors."""
+    # uv has no use for pip's cache, and should not wait for the thousands of files in its lock.
+    if run.command.tool.reads_uv_settings or not _names_blocked_file(run.command, NodeJudge(admin)):
+        yield
+        return
+    with tempfile.TemporaryDirectory(prefix="dpip-", ignore_cleanup_errors=True) as folder:
+        run.variables["PIP_CACHE_DIR"] = folder
+        yield
+
+
+def _names_blocked_file(command: ToolCommand, judge: NodeJudge) -> bool:
+    named = named_files(command).urls_and_hashes()
+    copies = [_cached_copy(url, sha256) for url, sha256 in named]
+    if not copies:
+        return False
+    suspects = judge.suspects({copy.project for copy in copies if copy.project})
+    # These hashes belong to no known project, so any file without a hash may have one of them.
+    if suspects.hashes and any(not sha256 or sha256 in suspects.hashes for _, sha256 in named):
+        return True
+    judgements = judge.forbidden([copy for copy in copies if copy.project in suspects.names])
+    return any(each.fault is Fault.BLOCKED for each in judgements)
+
+
+def _cached_copy(url: str, sha256: str) -> Copy:
+    """Return the copy that pip may have of a URL."""
+    filename = filename_in(url)
+    project = project_from_filename(filename) or ""
+    return Copy(
+        project=project,
+        version=version_of(project, filename),
+        place="",
+        url=without_credentials(url.partition("#")[0]),
+        hashes=[sha256] if sha256 else [],
+    )
