@@ -58,6 +58,7 @@ def test_tokens_outlast_an_outage_but_none_is_issued(
     too_new = company.mint()
     with postgres.stopped():
         assert may_read(other, copied)
+        assert not may_read(other, "dpip-revoked")
         assert may_read(company.server, too_new)
         assert get(other, "/private/", too_new)[0] == 503
         assert post(company.server, "/_/oidc/mint-token", {"token": company.job_token()})[0] == 503

@@ -101,6 +101,8 @@ class Timeouts(NamedTuple):
     # Signing in
     sign_in_request: float = 10.0
     """For an identity provider or the team server to answer one request. Then the sign-in fails."""
+    newer_keys: float = 2.0
+    """For an issuer to confirm its keys. Then an ID token is verified with the last ones."""
     sign_in: float = 600.0
     """For a person to sign in at the provider. Then `dpip join` fails."""
 

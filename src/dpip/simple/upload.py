@@ -235,6 +235,8 @@ class TokenPermissions:
     """The name under which uploads with this token are recorded."""
     projects: frozenset[str] | None = None
     """Patterns such as "tool" and "acme-*"."""
+    pipeline: str = ""
+    """For the token of a CI job: a name that all jobs of its repository share."""
 
     def covers(self, project: str) -> bool:
         """Return whether the token is valid for a project.

@@ -54,6 +54,8 @@ class Issuer(ThreadingHTTPServer):
             "token_endpoint": f"{self.url}/token",
             "device_authorization_endpoint": f"{self.url}/device",
         }
+        self.turn = threading.Lock()
+        """While a test holds this, the issuer hangs."""
         self.requests: list[str] = []
         self.refresh_tokens: list[str] = []
         self._grants: dict[str, Fields] = {}
@@ -126,7 +128,8 @@ class _Handler(BaseHTTPRequestHandler):
         path, _, query = self.path.partition("?")
         form = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
         fields, authorization = dict(parse_qsl(query or form)), self.headers["Authorization"]
-        status, answer = self.server.answer(path, fields, authorization or "")
+        with self.server.turn:
+            status, answer = self.server.answer(path, fields, authorization or "")
         self.send_response(status)
         if status == 302:
             self.send_header("Location", answer)

@@ -100,6 +100,7 @@ def test_only_its_person_renews_a_token(company: Company) -> None:
     company.trust_jobs()
     company.trust_people()
     secret, alice = company.join(), company.issuer.person | {"aud": CLIENT_ID}
+    post(company.server, BURN, {"token": secret})
     attempts = [
         (JOIN, company.issuer.sign(alice | {"sub": "u-2"}), 403),
         (JOIN, company.job_token(), 403),
@@ -150,3 +151,11 @@ def test_one_identity_cannot_fill_the_database(
     company.mint()
     assert post(company.server, MINT, {"token": company.job_token()})[0] == 403
     company.mint(sub="another")
+
+
+def test_the_last_keys_are_used_while_the_issuer_hangs(tmp_path: Path) -> None:
+    with Company(tmp_path, **expiring(issuer_retry=0, issuer_keys=0, newer_keys=0)) as company:
+        company.trust_jobs()
+        company.mint()
+        with company.issuer.turn:
+            company.mint()

@@ -105,6 +105,7 @@ def test_finished_jobs_take_one_line_and_are_not_missed(company: Company) -> Non
     company.trust_jobs()
     invitation = company.run("server", "invite", "nightly")
     for number in range(2):
+        company.issuer.job["sub"] = f"repo:acme/tool:ref:refs/heads/{number}"
         company.join(f"job-{number}", **company.on_ci("github"))
         invited = company.start(f"invited-{number}", CI="true", DPIP_TEAM=invitation)
         for job in (company.start(f"job-{number}"), invited):
@@ -117,7 +118,7 @@ def test_finished_jobs_take_one_line_and_are_not_missed(company: Company) -> Non
     assert listed == [("nightly", "CI jobs", True), ("release", "CI jobs", True)]
     assert "members: only CI jobs" in company.run("server", "status")
     found = company.run("server", "rules", "who-has", "lamp")
-    assert f"downloaded by {PIPELINE} at 127.0.0.1" in found
+    assert found.count("downloaded by CI jobs of release (repo:acme/tool)\n") == 1
     assert "downloaded by nightly at 127.0.0.1" in found
     assert "No answer" not in found
 

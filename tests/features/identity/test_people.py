@@ -35,11 +35,12 @@ def test_a_person_joins_with_a_url(company: Company, options: list[str], prompt:
     assert done.stderr.startswith(f"{company.url} asks you to sign in at {company.issuer.url}\n")
     assert prompt in done.stderr
     assert ALICE in done.stdout
-    assert versions(company.start("laptop"), "acme-tool") == ["1.0"]
+    assert versions(company.start("laptop", CI="true"), "acme-tool") == ["1.0"]
     signed_in = json.loads(company.run("laptop", "status", "--json"))["team"]["signed_in"]
     assert signed_in["expires"] == pytest.approx(time.time() + 24 * 3600, abs=600)
     [member] = json.loads(company.run("server", "team", "--json"))["members"]
     assert (member["invitation"], member["is_invited"]) == (ALICE, True)
+    assert member["machine"] != "CI jobs"
 
 
 def test_signing_in_needs_verified_https(company: Company) -> None:
@@ -81,6 +82,17 @@ def test_a_renewal_is_due_by_the_wall_clock(company: Company, minutes: int, rene
     path.write_text(json.dumps(json.loads(path.read_text()) | earlier))
     laptop.run_tasks(RENEWAL)
     assert (json.loads(path.read_text())["expires"] > time.time()) == bool(renewals)
+
+
+def test_a_long_outage_of_the_provider_is_a_known_problem(company: Company) -> None:
+    company.join()
+    path = company.folder / "laptop/sign-in/person.json"
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"renewed_at": 1}))
+    company.issuer.is_down = True
+    laptop = company.start("laptop")
+    assert versions(laptop, "acme-tool")
+    laptop.run_tasks(RENEWAL)
+    assert "cannot be renewed" in company.run("laptop", "status")
 
 
 def test_signing_in_again_needs_no_url_and_ends_the_earlier_token(company: Company) -> None:

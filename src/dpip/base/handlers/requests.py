@@ -23,8 +23,8 @@ PUBLIC_URL = "dpip.public_url"
 """Key in the scope of a request that came through a reverse proxy: the server's URL there."""
 CROSS_SITE = "dpip.cross_site"
 """Key in a request's scope: whether the request comes from another web site."""
-TOKEN_NAME = "dpip.token_name"
-"""Key in the scope of a request with a valid token: the name of its person or pipeline."""
+CLIENT_LABEL = "dpip.client_label"
+"""Key in the scope of a request with a valid token: its person or pipeline, for records."""
 _RESOURCES = "dpip.resources"
 
 
@@ -62,9 +62,8 @@ def client_address(request: Request) -> str:
 
 
 def client_label(request: Request) -> str:
-    """Return the client for records: its address, after the name of its token if it has one."""
-    name, address = request.get(TOKEN_NAME), client_address(request)
-    return f"{name} at {address}" if name else address
+    """Return the client for records, such as "alice at 10.0.0.7"; without a token, its address."""
+    return request.get(CLIENT_LABEL) or client_address(request)
 
 
 def base_path(request: Request) -> str:

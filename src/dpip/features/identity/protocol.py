@@ -30,7 +30,7 @@ JOIN_PATH = "/_/oidc/join"
 
 TOKEN_PREFIX = "dpip-oidc-"
 TOKEN_LETTERS = 38
-"""Random letters after the prefix. The whole is as long as other tokens, and fits an invitation."""
+"""Letters after the prefix. The whole is as long as other tokens, and fits an invitation."""
 Secret = Annotated[str, msgspec.Meta(pattern=rf"(?a)\A{TOKEN_PREFIX}[\w-]{{{TOKEN_LETTERS}}}\Z")]
 
 

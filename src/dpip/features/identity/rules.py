@@ -144,7 +144,7 @@ def identity_of(claims: Claims, rules: Sequence[TrustRule]) -> VerifiedIdentity:
     """Return whom verified claims are about, given their `matching_rules`."""
     issuer, subject = claims["iss"], claims["sub"]
     if not rules[0].client_id:
-        name = f"{pipeline_name(rules)} ({shown(subject)})"
+        name = f"{main_rule_name(rules)} ({shown(subject)})"
         return VerifiedIdentity(issuer, subject, name, is_person=False)
     if _has_verified_email(claims):
         return VerifiedIdentity(issuer, subject, shown(claims["email"]))
@@ -153,9 +153,16 @@ def identity_of(claims: Claims, rules: Sequence[TrustRule]) -> VerifiedIdentity:
     return msgspec.structs.replace(person, name=chosen + person.suffix)
 
 
-def pipeline_name(rules: Iterable[TrustRule]) -> str:
+def main_rule_name(rules: Iterable[TrustRule]) -> str:
     """Return the name under which a job is listed: that of a rule, preferably one for uploads."""
     return min(rules, key=lambda rule: (not rule.projects, rule.name)).name
+
+
+def describe_pipeline(rules: Iterable[TrustRule], subject: str) -> str:
+    """Return what the jobs on all branches have in common: their rule, and their repository."""
+    repository = re.match(r"(repo|project_path):[^:]+", subject)
+    name = f"CI jobs of {main_rule_name(rules)}"
+    return f"{name} ({shown(repository[0])})" if repository else name
 
 
 def shown(claim: object) -> str:

@@ -24,8 +24,9 @@ def remove_person(databases: Databases, name: str, user: str, issuer: str = "") 
     """End the sign-in of `NAME`, and revoke the tokens called `NAME` or `NAME/anything`.
 
     Returns the fields of the `removed` people and the `revoked` tokens. `similar_people` and the
-    `similar` tokens, such as `NAME-upload`, may be somebody else, and stay valid. Raises
-    NoSuchToken and UsageError.
+    `similar` tokens, such as `NAME-upload`, may be somebody else, and stay valid. With
+    `may_still_sign_in`, only tokens had the name, although people can sign in here.
+    Raises NoSuchToken and UsageError.
     """
     state, wanted = databases.state, name.casefold()
     private, people = PrivatePackages(state), People(state)
@@ -61,6 +62,7 @@ def remove_person(databases: Databases, name: str, user: str, issuer: str = "") 
         )
         raise NoSuchToken(f"no person, invitation or token has the name {name!r}", hint=hint)
     return {
+        "may_still_sign_in": not removed and any(rule.client_id for rule in trust_rules(state)),
         "removed": msgspec.to_builtins(removed),
         "revoked": list(map(asdict, revoked)),
         "similar": list(map(asdict, similar)),

@@ -18,7 +18,7 @@ from dpip.base.invitation import Invitation
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.guard.policy.summary import RuleSummary
 from dpip.features.guard.rules import Subject, short_line
-from dpip.features.identity.client.renewal import CHECK_INTERVAL, AccessRenewal
+from dpip.features.identity.client.renewal import CHECK_INTERVAL
 from dpip.features.identity.protocol import is_from_sign_in
 from dpip.features.identity.server.trust import People
 from dpip.features.private.packages import PrivatePackages, file_row, format_time
@@ -257,12 +257,13 @@ class TeamService(Service, Explainer):
         if self.membership is not None:
             supervisor.start("rules of the team", self.membership.follow)
         if self.index is not None and is_from_sign_in(self.index.client.invitation):
-            renew = partial(self._renew_access, self.index.client.renewal)
+            renew = partial(self._renew_access, self.index.client)
             supervisor.start("renewal of access", renew, every=CHECK_INTERVAL)
 
-    async def _renew_access(self, renewal: AccessRenewal) -> None:
-        await renewal.renew_if_due()
-        self._core.problems.note("renewal of access", renewal.problem())
+    async def _renew_access(self, client: TeamClient) -> None:
+        await client.renewal.renew_if_due()
+        problem = client.renewal.problem(reaches_server=client.is_connected)
+        self._core.problems.note("renewal of access", problem)
 
     async def aclose(self) -> None:
         """Save who was seen, and close the connection to the team server."""

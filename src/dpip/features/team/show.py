@@ -18,6 +18,7 @@ from dpip.base.units import format_ago
 from dpip.cli.arguments import add_json
 from dpip.cli.commands import config
 from dpip.cli.output import Table, print_result
+from dpip.cli.text import printable
 from dpip.client import changes, control
 from dpip.client.servers import note_on_member
 from dpip.features.private.commands import pointing_to_server
@@ -124,13 +125,21 @@ def _remove(home: Path, args: argparse.Namespace) -> None:
         print_result(result, *lines, as_json=args.json)
         return
     removed = changes.change(home, remove_person, **arguments)
-    lines = [f"Removed {person['name']} of {person['issuer']}" for person in removed["removed"]]
+    lines = [
+        f"Removed {person['name']} ({person['subject']} at {person['issuer']})"
+        for person in removed["removed"]
+    ]
     lines += [f"Revoked {token['name']} ({token['id']})" for token in removed["revoked"]]
-    print_result(removed, *lines, as_json=args.json)
+    print_result(removed, *map(printable, lines), as_json=args.json)
     if args.issuer and removed["removed"][0]["name"] == args.name:
         sys.stderr.write(
             "warning: nobody has signed in with this subject. Check that it is the claim sub, which"
             " at most providers is an ID, and not an address or a user name\n"
+        )
+    if removed["may_still_sign_in"] and not removed["similar_people"]:
+        sys.stderr.write(
+            "warning: if they have an account at the identity provider, they can still sign in\n"
+            "hint: disable it there, or run `dpip team remove SUB --issuer URL`\n"
         )
     for person in removed["similar_people"]:
         sys.stderr.write(

@@ -9,12 +9,13 @@ private ones for everybody else. A node without private files uses only the firs
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from starlette.responses import Response
 
-from dpip.base.handlers.requests import CROSS_SITE, TOKEN_NAME, header
+from dpip.base.handlers.requests import CLIENT_LABEL, CROSS_SITE, client_address, header
 from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, ReaderBlocks
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.ipfs import CID, RAW, inline
@@ -26,6 +27,7 @@ from dpip.node.access.tokens import NodeTokens, TokenSource
 from dpip.simple.repository import FileNotFound
 from dpip.simple.server import RequestedFile
 from dpip.simple.upload import token_digest, token_from_header
+from dpip.store.state.postgres.model import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Sequence
@@ -82,10 +84,18 @@ class PackageAccess:
         secret = token_from_header(header(request, b"authorization") or "")
         if secret and self._owner.may_read(secret):
             return True
-        digest = token_digest(secret) if secret else member_of_session(self._owner, request)
-        if digest is None or (permissions := await self.tokens.check(digest)) is None:
+        permissions = None
+        if secret:
+            permissions = await self.tokens.check(token_digest(secret), secret)
+        elif member := member_of_session(self._owner, request):
+            # A cookie that cannot be checked must not keep a visitor from the public pages.
+            with contextlib.suppress(DatabaseUnavailable):
+                permissions = await self.tokens.check(member)
+        if permissions is None:
             return False
-        request.scope[TOKEN_NAME] = permissions.owner
+        # Each job may have another address and branch, and would add a record for each file.
+        label = permissions.pipeline or f"{permissions.owner} at {client_address(request)}"
+        request.scope[CLIENT_LABEL] = label
         return secret is not None
 
     def is_admitted(self, request: Request) -> bool:

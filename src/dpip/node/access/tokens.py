@@ -16,6 +16,9 @@ if TYPE_CHECKING:
 class TokenSource(ABC):
     """Knows one kind of tokens, by their `token_digest`."""
 
+    prefix = ""
+    """How all their secrets begin."""
+
     @abstractmethod
     def permissions(self, digest: str) -> TokenPermissions | None:
         """Return what a token may do, or None. The event loop calls this, so it must not wait."""
@@ -30,9 +33,12 @@ class NodeTokens:
     def __init__(self, sources: Sequence[TokenSource]) -> None:
         self._sources = sources
 
-    async def check(self, digest: str) -> TokenPermissions | None:
+    async def check(self, digest: str, secret: str | None = None) -> TokenPermissions | None:
         """Return the current permissions of a token. `policy.py` calls this for each request."""
         for source in self._sources:
+            # A revoked token of another kind must be refused even while this source is down.
+            if secret is not None and not secret.startswith(source.prefix):
+                continue
             await source.refresh(digest)
             if (permissions := source.permissions(digest)) is not None:
                 return permissions

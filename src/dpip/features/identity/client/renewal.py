@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 CHECK_INTERVAL = 5.0
 """Seconds between looks at the clock."""
+LONG_OUTAGE = 6 * 3600.0
+"""Seconds without a renewal after which an outage of the provider is a known problem."""
 
 
 class AccessRenewal:
@@ -34,7 +36,7 @@ class AccessRenewal:
         self._invitation = invitation
         self._file = SignInFile(settings.home)
         self._renewing = asyncio.Lock()
-        self._tried_at = self._refused_at = 0.0
+        self._renewed_at = self._tried_at = self._refused_at = 0.0
         self.failure: DpipError | None = None
         """Why the last renewal has failed."""
 
@@ -45,6 +47,7 @@ class AccessRenewal:
             stored = await asyncio.to_thread(self._file.read, self._invitation)
             if stored is None or not stored.refresh_token or self._settings.offline:
                 return
+            self._renewed_at = stored.renewed_at
             is_due = self.failure is not None or _has_passed(timeouts.renewal, stored.renewed_at)
             if is_due and _has_passed(timeouts.renewal_retry, self._tried_at):
                 await self._renew()
@@ -65,14 +68,19 @@ class AccessRenewal:
             return None
         return {"name": stored.name, "issuer": stored.provider.issuer, "expires": stored.expires}
 
-    def problem(self) -> Problem | None:
+    def problem(self, *, reaches_server: bool) -> Problem | None:
         """Return a failure that needs the person. A laptop without a network has none."""
-        if self.failure is None or isinstance(self.failure, SignInUnavailable):
+        if self.failure is None:
             return None
-        message = "Your access to the team cannot be renewed."
         # Everybody may see a problem's hint, and that of the failure may name the person.
+        hint = sign_in_hint(self._invitation)
+        if isinstance(self.failure, SignInUnavailable):
+            if not (reaches_server and _has_passed(LONG_OUTAGE, self._renewed_at)):
+                return None
+            hint = "check that the node reaches the identity provider, also with its proxy"
+        message = "Your access to the team cannot be renewed."
         detail = f"({self.failure.message})"
-        return Problem("sign-in", message, sign_in_hint(self._invitation), detail, is_degraded=True)
+        return Problem("sign-in", message, hint, detail, is_degraded=True)
 
     async def _renew(self) -> None:
         from dpip.features.identity.client.sign_in import renew  # noqa: PLC0415 - slow

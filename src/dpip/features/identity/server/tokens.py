@@ -27,7 +27,7 @@ from dpip.features.identity.protocol import (
     IdentityRefused,
     TokenResponse,
 )
-from dpip.features.identity.rules import VerifiedIdentity, pipeline_name, shown
+from dpip.features.identity.rules import VerifiedIdentity, describe_pipeline, main_rule_name, shown
 from dpip.features.identity.server.trust import People, trust_rules
 from dpip.node.access.tokens import TokenSource
 from dpip.simple.upload import TokenPermissions, token_digest
@@ -46,6 +46,8 @@ MEMBER_LIFETIME = 24 * 3600
 """The same for the token with which a person has joined, from its last renewal."""
 MAX_TOKENS = 5000
 """Tokens of one identity at a time. All jobs on one branch of a repository are one identity."""
+_HOLDER_LETTERS = 10
+"""Letters of a secret that are not random. The others have 168 bits."""
 _STORE = upsert_into("identity_tokens", "digest", "holder", "expires", "body")
 
 
@@ -66,6 +68,8 @@ class _Copy(NamedTuple):
 
 class IdentityTokens(TokenSource):
     """The tokens of a home, by their SHA-256. Methods raise the errors of `State`."""
+
+    prefix = TOKEN_PREFIX
 
     def __init__(self, state: State) -> None:
         self._state = state
@@ -90,6 +94,8 @@ class IdentityTokens(TokenSource):
         """
         removals = self._people.removals(holder)
         if removals.in_force:
+            # A restore may have lost the name, by which the owner could lift this.
+            await asyncio.to_thread(self._people.remember_if_new, holder)
             raise IdentityRefused(
                 f"{holder.name} was removed from the team",
                 hint="an administrator can lift that with `dpip team remove --undo`; your subject"
@@ -98,7 +104,12 @@ class IdentityTokens(TokenSource):
         is_for_member = holder.is_person and not may_upload
         if secret and not is_for_member:
             raise IdentityRefused("only a person's read-only token can be renewed", hint="")
-        secret = secret or TOKEN_PREFIX + secrets.token_urlsafe(TOKEN_LETTERS)[:TOKEN_LETTERS]
+        # The end of a secret shows whose it is, even after the token has been deleted.
+        ending = holder.key[:_HOLDER_LETTERS]
+        if secret and not secret.endswith(ending):
+            raise IdentityRefused("the token to renew is somebody else's", hint="sign in again")
+        random_part = secrets.token_urlsafe(TOKEN_LETTERS)[: TOKEN_LETTERS - len(ending)]
+        secret = secret or TOKEN_PREFIX + random_part + ending
         expires = int(time.time()) + (MEMBER_LIFETIME if is_for_member else LIFETIME)
         token = _Token(holder, [rule.id for rule in rules], may_upload, expires, removals.ever)
         digest, began = token_digest(secret), time.monotonic()
@@ -111,9 +122,6 @@ class IdentityTokens(TokenSource):
         if holder.is_person:
             self._people.remember(holder)
         with self._state.transaction_for_notes() as database:
-            query = "SELECT 1 FROM identity_tokens WHERE digest=? AND holder!=?"
-            if database.execute(query, (digest, holder.key)).fetchone():
-                raise IdentityRefused("the token to renew is somebody else's", hint="sign in again")
             query = "SELECT count(*) FROM identity_tokens WHERE holder=? AND expires>?"
             if database.execute(query, (holder.key, time.time())).fetchone()[0] >= MAX_TOKENS:
                 hint = "reuse a token, or wait until some have expired"
@@ -139,14 +147,16 @@ class IdentityTokens(TokenSource):
         token = self._find(digest)
         if token is None or not (rules := self._rules_in_force(token)):
             return None
-        return TokenPermissions(token.holder.name, _projects(token, rules))
+        holder = token.holder
+        pipeline = "" if holder.is_person else describe_pipeline(rules, holder.subject)
+        return TokenPermissions(holder.name, _projects(token, rules), pipeline)
 
-    def pipeline_of(self, secret: str) -> str | None:
+    def rule_of_job(self, secret: str) -> str | None:
         """Return the name of a CI job's rule; None for any other token."""
         token = self._find(token_digest(secret))
         if token is None or token.holder.is_person or not (rules := self._rules_in_force(token)):
             return None
-        return pipeline_name(rules)
+        return main_rule_name(rules)
 
     async def names_with_access(self) -> set[str]:
         """Return the names of the people with a valid token, and of the rules for CI jobs."""

@@ -96,7 +96,11 @@ class People:
 
     def remember(self, person: VerifiedIdentity) -> None:
         """Store the name that a person has now."""
-        self._notes.write([Note(person.key, time.time(), msgspec.json.encode(person).decode())])
+        self._notes.write([_note_about(person)])
+
+    def remember_if_new(self, person: VerifiedIdentity) -> None:
+        """Store a person's name, unless one is known."""
+        self._notes.add_if_new(_note_about(person))
 
     def known(self) -> list[VerifiedIdentity]:
         """Return everybody who has signed in or was removed, sorted by name."""
@@ -123,3 +127,7 @@ class People:
         with self._state.transaction() as database:
             for removal in removals:
                 owner_log.add(database, Step.READMIT, removal, user, person.name)
+
+
+def _note_about(person: VerifiedIdentity) -> Note:
+    return Note(person.key, time.time(), msgspec.json.encode(person).decode())

@@ -50,14 +50,16 @@ class _IssuerKeys:
         self._timeouts = timeouts
         self._keys: list[dict[str, Any]] = []
         self._fetched_at = self._tried_at = -inf
-        self._fetching = asyncio.Lock()
+        self._fetching: asyncio.Task[None] | None = None
         self.failure: SignInUnavailable | None = None
 
     async def find(self, key_id: str | None, algorithm: str) -> dict[str, Any] | None:
         """Return the key for a token, if there is one. Raises SignInUnavailable."""
         if key := self._known(key_id, algorithm, self._timeouts.issuer_keys):
             return key
-        await self.refresh()
+        # The client would give up before an issuer that hangs, although an older key will do.
+        has_older_key = self._known(key_id, algorithm, LONGEST_OUTAGE) is not None
+        await self.refresh(self._timeouts.newer_keys if has_older_key else None)
         key = self._known(key_id, algorithm, LONGEST_OUTAGE)
         if key is None and self.failure is not None:
             raise SignInUnavailable(
@@ -67,21 +69,25 @@ class _IssuerKeys:
             )
         return key
 
-    async def refresh(self) -> None:
-        """Fetch the keys, unless that was just tried. An error is kept as `failure`."""
-        async with self._fetching:
+    async def refresh(self, seconds: float | None = None) -> None:
+        """Fetch the keys, unless that was just tried. After `seconds`, it goes on unawaited."""
+        if self._fetching is None or self._fetching.done():
             # Anybody can make up the ID of a key, and must not flood the issuer through this node.
             if time.monotonic() - self._tried_at < self._timeouts.issuer_retry:
                 return
-            try:
-                self._keys = await asyncio.to_thread(self._fetch)
-            except SignInUnavailable as error:
-                log.warning("cannot get the keys of %s: %s", self._issuer, error.message)
-                self.failure = error
-            else:
-                self._fetched_at, self.failure = time.monotonic(), None
-            finally:
-                self._tried_at = time.monotonic()
+            self._fetching = asyncio.create_task(self._update())
+        await asyncio.wait([self._fetching], timeout=seconds)
+
+    async def _update(self) -> None:
+        try:
+            self._keys = await asyncio.to_thread(self._fetch)
+        except SignInUnavailable as error:
+            log.warning("cannot get the keys of %s: %s", self._issuer, error.message)
+            self.failure = error
+        else:
+            self._fetched_at, self.failure = time.monotonic(), None
+        finally:
+            self._tried_at = time.monotonic()
 
     def _fetch(self) -> list[dict[str, Any]]:
         response = JsonClient(self._issuer).get(discover(self._issuer).jwks_uri)
