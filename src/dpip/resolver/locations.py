@@ -76,7 +76,7 @@ def _place(url: str) -> tuple[str, ...]:
 
 
 def fragment(url: str) -> dict[str, str]:
-    """Return the fields of a URL fragment: `sha256=…`, `subdirectory=…`, `egg=…`."""
+    """Return the fields in the fragment of `url`: `sha256=…`, `subdirectory=…`, `egg=…`."""
     return dict(parse_qsl(url.partition("#")[2]))
 
 

@@ -177,7 +177,7 @@ def with_files(project: Project, files: Iterable[File]) -> Project:
 
 
 def files_of_index(page: Project) -> list[File]:
-    """Return the files of a page, without those that a snapshot or a followed index has added."""
+    """Return the files of `page`, without those that a snapshot or a followed index has added."""
     return [file for file in page.files if not file.url.startswith("ipfs://")]
 
 
