@@ -38,6 +38,8 @@ PATHS = [
     "/koi-net/bundles/fetch",
     *("/peer/v1/file/SHA256", "/peer/v1/stored/SHA256", "/peer/v1/name/SHA256"),
     "/team/",  # only POST; tests/features/team/ asks it
+    "/yank",  # tests/features/identity/ asks this and the next ones
+    *(f"/_/oidc/{name}" for name in ("audience", "mint-token", "burn-token", "providers", "join")),
     "/admin/explain?subject=NAME",
     *("/proof?NAME", "/healthz", "/readyz", "/metrics", "/open"),
     *("/", "/search/?q=ac", "/project/NAME/", "/network", "/mirror", "/sign-in", "/uv.toml"),

@@ -97,7 +97,7 @@ def test_subcommands_have_one_word_for_one_thing() -> None:
         ("unblock flask", "block --undo"),
         ("who-has flask", "rules who-has"),
         ("route set acme private", "rules route set"),
-        ("open", "node open"),
+        ("recover", "node recover"),
         ("service install", "node service install"),
         ("add flask", "install"),
         ("cat", "ipfs cat"),

@@ -67,7 +67,7 @@ def fetch(url: str, name: str) -> bytes:
 
 def fill(home: Path, index: FixtureIndex) -> dict[str, str]:
     """Use a home: a recipe, a whole file, an upload, routes, a published index, an identity."""
-    from dpip.features.peers.events.trust import BlockedNodes
+    from dpip.features.peers.blocked_nodes import BlockedNodes
     from dpip.store.archives.content_store import maintain, opened
     from dpip.store.state.state import State
     from koinode import KoiNetNode

@@ -23,7 +23,7 @@ from dpip import command_table
 from dpip.cli.arguments import subcommands
 from dpip.cli.command_tree import all_parsers
 from dpip.features.guard.policy.store import RuleLog
-from dpip.features.peers.events.trust import BlockedNodes
+from dpip.features.peers.blocked_nodes import BlockedNodes
 from dpip.features.private.packages import PrivatePackages
 from dpip.simple.upload import token_digest
 from dpip.store.backup import restore

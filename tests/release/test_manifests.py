@@ -106,7 +106,9 @@ def test_jobs_install_as_the_tested_tutorial_does(tool: str) -> None:
 def test_jobs_keep_keys_out_of_the_checkout_and_the_cache(name: str) -> None:
     text = (ROOT / name).read_text("utf-8")
     assert not re.search(r"DPIP_HOME.*(PWD|workspace|PROJECT_DIR)", text)
-    assert set(re.findall(r"dpip node backup (\S+)", text)) == {"--packages-only"}
+    # With a team server, a job has no cache.
+    backups = set() if "-team" in name else {"--packages-only"}
+    assert set(re.findall(r"dpip node backup (\S+)", text)) == backups
     cached = set(re.findall(r"paths?: (.*)", text))
     assert cached <= {"~/dpip-cache.tar", "[dpip-cache.tar]", "~/dpip-tool"}
 

@@ -102,7 +102,7 @@ def test_every_dependency_is_imported(source: str) -> None:
     declared = {Requirement(text).name for text in wanted}
     declared -= {"pip"}  # run as a program
     declared -= {"httptools"}  # uvicorn parses with it where it is installed
-    modules = {"dnspython": "dns", "markdown-it-py": "markdown_it"}
+    modules = {"dnspython": "dns", "markdown-it-py": "markdown_it", "pyjwt": "jwt"}
     declared = {modules.get(name, name) for name in declared}
     assert not {name for name in declared if name.replace("-", "_") not in imported}
 

@@ -11,7 +11,7 @@ from tests.features.private.test_packages import NOW, upload
 from tests.servers.teams import Team
 from tests.store.state.later_release import change_each_table, later_release, use_new_columns
 
-from dpip.features.peers.events.trust import BlockedNodes
+from dpip.features.peers.blocked_nodes import BlockedNodes
 from dpip.features.private.packages import ImportedFile, PrivatePackages
 from dpip.store.quarantine import Quarantine
 from dpip.store.state.notes import Note, Notes

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import psycopg
 import pytest
 from tests.features.identity.company import ALICE, TOOL, Company, may_read, post
-from tests.servers.postgres import Postgres, dump, restore, sql
+from tests.servers.postgres import Postgres, dump, restore
 from tests.servers.teams import Team, download, get, versions
 
 pytestmark = pytest.mark.process
+
+
+def count_changes(team: Team) -> int:
+    with psycopg.connect(team.database_url) as database:
+        return len(database.execute("SELECT 1 FROM dpip_changes").fetchall())
 
 
 @pytest.fixture
@@ -24,12 +30,12 @@ def test_a_token_begins_and_ends_at_once_on_every_server(team: Team, company: Co
     other = team.start("other")
     publish = f"uv publish --publish-url {company.url}/legacy/"
     assert (done := company.shell(publish, **company.on_ci("gitlab"))).returncode == 0, done.stderr
-    changes = sql(team.database_url, "SELECT count(*) FROM dpip_changes")
+    changes = count_changes(team)
     burnt, of_job = company.mint(), company.mint(environment=None)
     assert download(other, TOOL, burnt) == (200, TOOL.content)
     assert post(company.server, "/_/oidc/burn-token", {"token": burnt})[0] == 202
     assert not may_read(other, burnt)
-    assert sql(team.database_url, "SELECT count(*) FROM dpip_changes") == changes
+    assert count_changes(team) == changes
 
     of_person = company.join()
     company.run("laptop", "private", "yank", "acme-tool==1.0", "--reason", "broken")

@@ -63,12 +63,10 @@ def note_only_here(home: Path, what: str) -> None:
 
 def on_the_server(member: Settings) -> str:
     """Return the hint for a command that does nothing for the team when a member runs it."""
-    return f"run this command on the team server, {Invitation.parse(member.team).url}"
+    return f"for the team, run this command on its server, {Invitation.parse(member.team).url}"
 
 
 def note_on_member(loaded: Settings) -> None:
     """On a member, say that a command of administrators was about this machine alone."""
     if loaded.team:
-        sys.stderr.write(
-            f"note: this is only about this machine's node. For the team, {on_the_server(loaded)}\n"
-        )
+        sys.stderr.write(f"note: this is only about this machine's node; {on_the_server(loaded)}\n")

@@ -107,6 +107,7 @@ class Company(contextlib.ExitStack[bool | None]):
 
     def trust(self, name: str, *options: str) -> None:
         self.run("server", "private", "trust", "add", name, "--issuer", self.issuer.url, *options)
+        self.issuer.requests.clear()
 
     def trust_jobs(self) -> None:
         self.trust("ci", "--claim=repository_owner=acme", "--read-only")

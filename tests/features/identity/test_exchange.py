@@ -66,7 +66,8 @@ def test_a_bad_id_token_gets_a_reason_and_no_token(company: Company) -> None:
 def test_a_job_has_the_rights_of_its_rules_until_they_are_removed(company: Company) -> None:
     company.trust_jobs()
     server, secret = company.server, company.mint()
-    assert upload(server, company.mint(environment=None), TOOL)[0] == 403
+    status, text = upload(server, company.mint(environment=None), TOOL)
+    assert (status, "all claims of a rule with --project" in text) == (403, True)
     assert upload(server, secret, wheel("acme-other", "1.0"))[0] == 403
     assert upload(server, secret, TOOL)[0] == 200
     company.run("server", "private", "trust", "remove", "release")
@@ -159,3 +160,10 @@ def test_the_last_keys_are_used_while_the_issuer_hangs(tmp_path: Path) -> None:
         company.mint()
         with company.issuer.turn:
             company.mint()
+
+
+def test_common_mistakes_in_a_rule_are_pointed_out(company: Company) -> None:
+    options = (f"--issuer={company.issuer.url}/", "--claim=groups=ml")
+    said = company.attempt("server", "private", "trust", "add", "ml", *options).stderr
+    assert f"calls itself {company.issuer.url!r}" in said
+    assert "needs --client-id" in said

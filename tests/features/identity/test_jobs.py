@@ -10,8 +10,10 @@ import pytest
 from ruamel.yaml import YAML
 from tests.features.identity.company import HOST, LAMP, TOOL, Company
 from tests.node.uploading import upload
+from tests.ports import free_port
 from tests.programs import ROOT, require
 from tests.servers.teams import download, get, versions
+from tests.simple.fixture_index import wheel
 
 pytestmark = pytest.mark.process
 SYSTEMS = pytest.mark.parametrize("system", ["github", "gitlab"])
@@ -134,3 +136,26 @@ def test_the_rules_of_the_guide_for_gitlab(company: Company) -> None:
     }
     assert upload(company.server, company.mint(ref_protected="false"), TOOL)[0] == 403
     assert upload(company.server, company.mint(ref_protected="true"), TOOL)[0] == 200
+
+
+@pytest.mark.full
+def test_plain_uv_follows_the_rules_in_the_later_steps_of_a_job(company: Company) -> None:
+    company.trust_jobs()
+    company.run("server", "block", "lamp", "--why", "steals keys")
+    company.index.add("acme-tool", wheel("acme-tool", "99.0"))
+    variables = company.on_ci("github")
+    variables |= {"DPIP_INDEX_URL": "", "PIP_CONFIG_FILE": "", "XDG_CONFIG_HOME": ""}
+    company.callback(company.shell, "dpip node stop")
+    done = company.shell(
+        f"""
+        dpip config set port {free_port()}
+        dpip config set index_url {company.index.url}
+        dpip join {company.url} --no-service
+        uv publish --publish-url {company.url}/legacy/
+        uv pip install --target site acme-tool
+        ! uv pip install --target site lamp
+        """,
+        **variables,
+    )
+    assert done.returncode == 0, done.stderr
+    assert "+ acme-tool==1.0" in done.stderr

@@ -286,7 +286,7 @@ def test_other_administration_points_to_the_server(company: Company) -> None:
     )
     for command in commands:
         said = company.attempt("laptop", *command.split()).stderr
-        assert f"on the team server, {company.url}" in said, command
+        assert f"on its server, {company.url}" in said, command
 
 
 def test_records_name_who_has_called_sudo(company: Company) -> None:

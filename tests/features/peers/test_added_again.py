@@ -11,8 +11,8 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.client import control
+from dpip.features.peers.blocked_nodes import BlockedNodes
 from dpip.features.peers.events.rids import KINDS
-from dpip.features.peers.events.trust import BlockedNodes
 from koinode import KoiNetEdge, KoiNetNode, NodeInterface
 
 if TYPE_CHECKING:

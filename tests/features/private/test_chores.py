@@ -36,7 +36,9 @@ def test_a_person_is_removed_with_all_their_tokens() -> None:
     assert done.stdout.count("Revoked") == 3
     assert "ann-marie is still valid" in done.stderr
     assert {token["name"] for token in facts("private", "token", "list")} == {"ann-marie", "bob"}
-    assert [entry["action"] for entry in facts("private", "log")] == ["revoke"] * 3
+    assert [entry["action"] for entry in facts("private", "log")] == ["add-token"] * 5 + [
+        "revoke"
+    ] * 3
     assert dpip("team", "remove", "ann").returncode
 
 

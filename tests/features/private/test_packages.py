@@ -144,7 +144,7 @@ def test_other_versions_builds_and_tags_are_other_files(private: PrivatePackages
 def test_files_accepted_by_an_earlier_version(private: PrivatePackages) -> None:
     for name, content in ((WHEEL, b"1"), ("ACME_lib-1.0-py3-none-any.whl", b"2")):
         row = (name, "tool", "1", hashlib.sha256(content).hexdigest(), 1, None, b"", 1, NOW, "me")
-        private._state.write("INSERT INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,NULL,NULL,0)", *row)
+        private._state.write("INSERT INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,NULL,NULL,0,0)", *row)
     assert not private.add_file(upload(WHEEL), NOW)
     assert not private.add_file(upload(WHEEL, b"2"), NOW)
     with pytest.raises(FileExists):

@@ -194,7 +194,7 @@ async def test_a_bad_invitation_is_explained_and_changes_nothing(office: Office)
         nowhere = f"http://127.0.0.1:{closed.getsockname()[1]}"
         for text, code, message in (
             (good.text.replace(good.token, good.token[:-5]), 2, "not an invitation"),
-            (office.url, 2, "not an invitation"),
+            (office.url, 2, "signing in needs the server's https URL"),
             (good._replace(token=f"dpip-{'a' * 43}").text, 6, "refuses the invitation"),
             ((await office.invite("2020-01-01T00:00:00Z")).text, 6, "has expired"),
             (good._replace(key="0" * 64).text, 6, "not signed with the team's key"),

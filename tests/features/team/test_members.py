@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from contextlib import aclosing
 from typing import Any
 
@@ -311,7 +312,9 @@ async def test_new_malware_raises_an_alarm_and_is_blocked_away_too(office: Offic
     for node in (office.server, alice.node):
         [alarm] = (await node.features.guard.status())["alarms"]
         assert (alarm.kind, alarm.version) == ("malware-served", "1.1")
-        assert alarm.message.endswith("already downloaded by 127.0.0.1")
+        assert re.search(
+            r"downloaded by (alice at 127.0.0.1|127.0.0.1 \(this machine\))$", alarm.message
+        )
     assert b'dpip_guard_alarms{kind="malware-served"} 1.0' in (await alice.get("/metrics"))[1]
     assert b"already downloaded by 127.0.0.1" in (await alice.get("/"))[1]
     office.go_away()

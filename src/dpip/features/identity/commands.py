@@ -19,6 +19,8 @@ from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import changes, control
 from dpip.client.servers import note_on_member, on_the_server
+from dpip.features.identity.protocol import SignInUnavailable
+from dpip.features.identity.provider import discover
 from dpip.features.identity.rules import TrustRule
 from dpip.features.identity.server.trust import add_trust_rule, remove_trust_rule, trust_rules
 from dpip.ipc.admin import Admin
@@ -92,6 +94,7 @@ def _add(loaded: Settings, args: argparse.Namespace) -> None:
     rights = f"install, and upload {', '.join(rule.projects)}" if rule.projects else "install"
     line = f"Added {rule.name}: {_whom(rule)} with {_claims(rule)} may {rights}"
     print_result(added, line, as_json=args.json, is_prose=True)
+    _warn_of_mistakes(rule)
     # A service may have DPIP_PUBLIC_URL, which the administrator's shell lacks.
     admin = Admin.find(loaded.home)
     url = admin.get("settings")["public_url"] if admin else loaded.public_url
@@ -102,6 +105,23 @@ def _add(loaded: Settings, args: argparse.Namespace) -> None:
         )
     elif rule.client_id:
         sys.stderr.write(f"They sign in with: dpip join {url}\n")
+
+
+def _warn_of_mistakes(rule: TrustRule) -> None:
+    """Say now what people or jobs would find out later. The issuer may only be down for a while."""
+    warnings = []
+    if not rule.client_id and rule.claims.keys() & {"groups", "email"}:
+        warnings.append("this looks like a rule for people, which needs --client-id")
+    try:
+        discover(rule.issuer)
+    except SignInUnavailable as error:
+        warnings.append(f"nobody can sign in by this rule now: {error.message}")
+    sys.stderr.writelines(f"warning: {warning}\n" for warning in warnings)
+    if warnings:
+        sys.stderr.write(
+            f"hint: to correct the rule, run `dpip private trust remove {rule.name}`, and add it"
+            " again\n"
+        )
 
 
 def _list(loaded: Settings, *, as_json: bool) -> None:

@@ -74,6 +74,8 @@ class SignInOptions(msgspec.Struct, frozen=True):
 
     key: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
     providers: list[ProviderChoice]
+    url: str = ""
+    """The setting `public_url`."""
 
 
 class TokenRequest(msgspec.Struct, frozen=True):

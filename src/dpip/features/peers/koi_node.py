@@ -13,6 +13,7 @@ from starlette.responses import Response
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
 from dpip.base.system.files import make_private
+from dpip.features.peers.blocked_nodes import BlockedNodes
 from dpip.features.peers.configuration import is_secret_url, withheld_routes
 from dpip.features.peers.events.database import PeerDatabase
 from dpip.features.peers.events.handlers import EventHandlers
@@ -21,7 +22,6 @@ from dpip.features.peers.events.publisher import IDLE_INTERVAL, EventPublisher
 from dpip.features.peers.events.quota import UnlistedNodeQuota
 from dpip.features.peers.events.rids import KINDS, IpnsName, PrivateRelease, PypiSignedRule
 from dpip.features.peers.events.trust import (
-    BlockedNodes,
     Trust,
     TrustPolicy,
     TrustTerms,

@@ -17,7 +17,7 @@ from koinode.protocol.consts import PREFIX
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from dpip.features.peers.events.trust import BlockedNodes
+    from dpip.features.peers.blocked_nodes import BlockedNodes
     from koinode import NodeInterface
 
 POLL_INTERVAL = 0.25

@@ -23,7 +23,7 @@ from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.credentials import FixedCredentials
 from dpip.base.http.pip_config import connection_settings
 from dpip.features.identity.client.renewal import AccessRenewal
-from dpip.features.identity.protocol import SignInUnavailable, is_from_sign_in, sign_in_hint
+from dpip.features.identity.protocol import SignInUnavailable, is_from_sign_in
 from dpip.features.team import protocol
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.simple.client import IndexClient, ask, body
@@ -206,10 +206,10 @@ class TeamClient:
                 hint="check the network or the VPN; dpip tries again by itself",
             )
         # pip and uv show only the message, so it says what to do.
-        hint = sign_in_hint(self.invitation)
+        hint = f"the full command is `dpip join {url}`"
         return InvitationRefused(
             "your access to the team has ended; sign in again with `dpip join`",
-            hint=f"{hint}. It was not renewed, because {failure.message}" if failure else hint,
+            hint=f"{hint}. The renewal has failed, because {failure.message}" if failure else hint,
         )
 
     async def _exchange(self, query: protocol.Query) -> protocol.Answer:

@@ -34,7 +34,7 @@ from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
 from dpip.client import changes, control
 from dpip.client.servers import note_on_member
-from dpip.client.setup.setup import SHELLS, current_uv_way, plain_tools, read, write
+from dpip.client.setup.setup import SHELLS, UvWay, current_uv_way, plain_tools, read, write
 from dpip.features.guard.guarantees import GAPS_HINT
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.identity.client import sign_in
@@ -166,7 +166,10 @@ def _join(args: argparse.Namespace) -> Result:
     if not args.no_setup:
         # Tools that were set up before still need the credentials, or those of a new invitation.
         record.is_for_team = record.is_for_team or wants_setup
-        done = setup.set_up(settings.load(), record, as_service=wants_setup and not args.no_service)
+        # The later steps of a job read no startup file, so plain uv would bypass the rules there.
+        uv_way = UvWay.FILE if signed_in and signed_in.is_job else None
+        as_service = wants_setup and not args.no_service
+        done = setup.set_up(settings.load(), record, as_service=as_service, uv_way=uv_way)
         lines += _about_tools(done)
     # With --no-setup, the settings of tools may still have the earlier token.
     if is_new and loaded.team and (done or not record.files):

@@ -141,7 +141,7 @@ def _yank_at_server(request: YankRequest, args: argparse.Namespace, loaded: Sett
         invitation = _invitation(loaded, "or name the server with --url")
         url = invitation.url
         if not (token or is_from_sign_in(invitation)):
-            hint = f"{needs_token}. Otherwise, {on_the_server(loaded)}"
+            hint = f"{needs_token}. Or, {on_the_server(loaded)}"
             raise YankRefused("an invitation does not allow yanking", hint=hint)
         # In another network, the address may lead to a stranger, who must not get the token.
         asyncio.run(_ask(invitation, loaded, AskKey()))

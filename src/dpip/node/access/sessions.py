@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from starlette.responses import PlainTextResponse, Response
 
-from dpip.base.handlers.requests import PUBLIC_URL, header
+from dpip.base.handlers.requests import PUBLIC_URL, base_path, header
 from dpip.base.http.node_proof import PROOF, proof
 from dpip.base.system.sockets import is_other_user
 from dpip.ipc.owner import SESSION_TIME, member_in
@@ -46,8 +46,8 @@ async def open_page(owner: Owner, request: Request) -> Response:
         command = "dpip team open" if member_in(ticket) else "dpip node open"
         text = f"This link has expired or was already used. Run `{command}` again.\n"
         return PlainTextResponse(text, 403, headers)
-    name = _cookie_name(owner, request)
-    value = f"{name}={cookie}; Path=/; HttpOnly; SameSite=Strict; Max-Age={SESSION_TIME:.0f}"
+    name, path = _cookie_name(owner, request), base_path(request) or "/"
+    value = f"{name}={cookie}; Path={path}; HttpOnly; SameSite=Strict; Max-Age={SESSION_TIME:.0f}"
     if request.get("scheme") == "https" or request.get(PUBLIC_URL, "").startswith("https:"):
         value += "; Secure"
     return Response(None, 303, headers | {"set-cookie": value, "location": "/"})

@@ -69,7 +69,13 @@ class UploadServer:
         if grant is None:
             raise UploadForbidden("invalid token" if secret else "uploads require a token")
         if grant.projects == frozenset():
-            raise UploadForbidden("this token is read-only")
+            hint = "use one from `dpip team token`, or from `dpip private token add` on the server"
+            if grant.pipeline:
+                hint = (
+                    f"the job has signed in as {grant.owner}. To upload, it must have all claims of"
+                    " a rule with --project, such as its environment: see `dpip private trust list`"
+                )
+            raise UploadForbidden("this token is read-only", hint=hint)
         content_type = header(request, b"content-type") or ""
         # Somebody may have emptied the store since the start.
         self._scratch.mkdir(parents=True, exist_ok=True)

@@ -41,6 +41,11 @@ class SignedIn(NamedTuple):
     to_store: StoredSignIn | None
 
     @property
+    def is_job(self) -> bool:
+        """Whether a CI job has signed in, and not a person."""
+        return self.to_store is None
+
+    @property
     def duration(self) -> str:
         """How long the access lasts, in words."""
         if self.to_store is None:
@@ -52,12 +57,18 @@ def options_of(url: str) -> SignInOptions:
     """Return how to sign in at a server. Raises UsageError too."""
     _require_https(url)
     response = JsonClient(url).get(url + protocol.OPTIONS_PATH)
-    if response.status == 404:
+    if response.status in {400, 404}:
         raise SignInFailed(
             f"{url} offers no sign-in",
             hint=f"check the URL, without /simple or /private; or {_ASK_FOR_INVITATION}",
         )
-    return response.decode(SignInOptions)
+    options = response.decode(SignInOptions)
+    # For uv, a reverse proxy passes these paths on at the root of the host too, but no others.
+    if options.url.startswith(f"{url}/") and is_server_url(options.url):
+        raise UsageError(
+            f"the server's URL is {options.url}", hint=f"run `dpip join {options.url}`"
+        )
+    return options
 
 
 def sign_in(
@@ -156,7 +167,7 @@ def _exchange(url: str, path: str, request: TokenRequest) -> TokenResponse:
 def _require_https(url: str) -> None:
     # Unlike an invitation, a URL does not name the server's key. Only its certificate vouches.
     if not (url.startswith("https://") and is_server_url(url)):
-        hint = f"use one such as https://packages.example, or {_ASK_FOR_INVITATION}"
+        hint = f"use one such as https://packages.example:4748, or {_ASK_FOR_INVITATION}"
         raise UsageError("signing in needs the server's https URL", hint=hint)
 
 

@@ -105,7 +105,8 @@ class IdentityService(Service):
         clients = sorted({(rule.issuer, rule.client_id) for rule in rules})
         with_groups = {(rule.issuer, rule.client_id) for rule in rules if "groups" in rule.claims}
         providers = [ProviderChoice(*each, needs_groups=each in with_groups) for each in clients]
-        options = SignInOptions(await self._team_key_id(), providers)
+        url = self._core.settings.public_url.rstrip("/")
+        options = SignInOptions(await self._team_key_id(), providers, url)
         return uncached_json(msgspec.to_builtins(options))
 
     async def _exchange(self, request: Request, *, may_upload: bool) -> Response:

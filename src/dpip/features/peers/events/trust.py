@@ -8,7 +8,6 @@ upstream. Events about names that are private to this node are ignored.
 from __future__ import annotations
 
 import enum
-import threading
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
@@ -31,7 +30,6 @@ if TYPE_CHECKING:
 
     from dpip.features.peers.events.database import PeerDatabase
     from dpip.features.peers.events.quota import UnlistedNodeQuota
-    from dpip.store.state.state import State
     from koinode import RID
 
 
@@ -160,54 +158,6 @@ class TrustPolicy:
         ):
             return False
         return SourcePolicy(frozenset({kobj.sender})).admits(kobj, facts)
-
-
-class BlockedNodes:
-    """Nodes that the owner has removed. Thread-safe."""
-
-    def __init__(self, state: State) -> None:
-        self._state = state
-        self._nodes: frozenset[str] = frozenset()
-        self._lock = threading.Lock()
-        self._watcher: Callable[[frozenset[str]], None] | None = None
-        self.reload()
-
-    def watch(self, watcher: Callable[[frozenset[str]], None] | None) -> None:
-        """Call a function with the key hashes, now and after each update. None ends that."""
-        with self._lock:
-            self._watcher = watcher
-            self._update(self._nodes)
-
-    def _update(self, nodes: frozenset[str]) -> None:
-        self._nodes = nodes
-        if self._watcher is not None:
-            self._watcher(nodes)
-
-    def reload(self) -> bool:
-        """Read what other processes have changed; return whether they have blocked a node."""
-        with self._lock:
-            before = self._nodes
-            rows = self._state.read("SELECT node FROM blocked_nodes")
-            self._update(frozenset(node for (node,) in rows))
-            return not self._nodes <= before
-
-    def __contains__(self, node: object) -> bool:
-        """Return whether a node is blocked, by its key."""
-        return getattr(node, "id", None) in self._nodes
-
-    def add(self, node: KoiNetNode) -> None:
-        """Block a node durably."""
-        with self._lock:
-            self._state.write(
-                "INSERT INTO blocked_nodes (node) VALUES (?) ON CONFLICT DO NOTHING", node.id
-            )
-            self._update(self._nodes | {node.id})
-
-    def remove(self, node: KoiNetNode) -> None:
-        """Unblock a node."""
-        with self._lock:
-            self._state.write("DELETE FROM blocked_nodes WHERE node=?", node.id)
-            self._update(self._nodes - {node.id})
 
 
 # Untrusted events are not stored, and a provider's journal does not send them twice. So after nodes

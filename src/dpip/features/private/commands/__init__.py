@@ -166,7 +166,7 @@ def pointing_to_server(loaded: settings.Settings) -> Iterator[None]:
     except DpipError as error:
         # An error from the running node has the slug, but not the class.
         if loaded.team and error.as_dict()["error"] in {NoSuchFile.slug, NoSuchToken.slug}:
-            error.hint = f"to change the team's packages or tokens, {on_the_server(loaded)}"
+            error.hint = f"this machine is a member; {on_the_server(loaded)}"
         raise
 
 
