@@ -96,6 +96,8 @@ REFUSED = [
     "rules who-has lamp", "rules osv update", "rules route list", "rules route set lamp private",
     "rules route remove torch", "private token add ci2", "private token list",
     "private token remove ci", "private list", "private log acme-tool",
+    "private trust add ci --issuer http://127.0.0.1:9 --claim sub=1", "private trust list",
+    "private trust remove ci",
     "private import http://127.0.0.1:9",
     "private yank x-1.zip", "private unyank x-1.zip", "private delete x-1.zip",
     "mirror init --allow lamp", "mirror sync", "mirror status",
@@ -113,7 +115,7 @@ REFUSED = [
 WITHOUT_DATABASES = [
     "status", "node stop", "node logs", "node open", "node restore requirements.txt",
     "config list", "config get name", "invite alice", "leave", "completion bash",
-    "peers add http://127.0.0.1:9", "peers remove x",
+    "peers add http://127.0.0.1:9", "peers remove x", "team open", "team token",
 ]  # fmt: skip
 """They read only settings and logs, or ask a running node. So an old node can still be stopped."""
 NOT_RUN = ["join", "node service install", "node service uninstall"]

@@ -178,10 +178,12 @@ def test_a_new_connection_to_a_database_that_hangs_has_the_short_limit_too(
 
 def test_a_bucket_that_hangs_is_noticed_after_one_time_out(team: Team) -> None:
     server = team.start("one")
-    both_prefixes = threading.Barrier(2)
+    prefixes: set[BucketArchives] = set()
 
-    def time_out(_: BucketArchives) -> None:
-        both_prefixes.wait(60)
+    def time_out(prefix: BucketArchives) -> None:
+        # Not a barrier: the server may check one of the two again, for another reason.
+        prefixes.add(prefix)
+        until(lambda: len(prefixes) >= 2)
         raise RemoteStoreError(0, "timed out")
 
     with patch.object(BucketArchives, "check", time_out):

@@ -49,6 +49,7 @@ from dpip.store.backup.manifest import (
 )
 from dpip.store.checks.home_check import check_home
 from dpip.store.sqlite import from_sqlite
+from dpip.store.state.owner_log import Step
 from dpip.store.state.roles import Role, role_of
 from dpip.store.state.state import LISTED_UPLOADS, State, UploadRecord
 from dpip.store.state.tables import TABLES, UPLOADS
@@ -267,6 +268,9 @@ def _read_key(path: Path) -> bytes:
 def _delete_secrets(copy_of_state: Path) -> None:
     deletions = "".join(f"DELETE FROM {table.name};" for table in TABLES if table.has_secrets)
     with closing(sqlite3.connect(copy_of_state)) as database:
+        # The log has the names of the tokens, rules and people.
+        steps = (Step.ADD_TOKEN, Step.TRUST, Step.REVOKE, Step.READMIT)
+        database.executemany("DELETE FROM owner_log WHERE step=?", zip(steps))
         # Deleted rows stay readable in the file's free pages until it is rewritten.
         database.executescript(f"{deletions} VACUUM;")
 
