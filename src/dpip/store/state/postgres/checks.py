@@ -25,8 +25,7 @@ if TYPE_CHECKING:
 
 BATCH = 500
 """Rows in one statement, so that even a large table stays within the time limit of each."""
-_WITH_KEY = ("dpip_team", "dpip_changes", "dpip_copied_from", *on_servers(OnServers.UNCACHED))
-"""The tables without a trigger. Their primary key is restored after their rows."""
+_BOOKKEEPING = ("dpip_team", "dpip_changes", "dpip_copied_from")
 _UNFINISHED = """
 SELECT name FROM unnest(?::text[]) AS name WHERE NOT EXISTS (
   SELECT FROM pg_trigger
@@ -50,12 +49,15 @@ HAVING max(change_number) > COALESCE(max(change_number) FILTER (WHERE is_deletio
 def require_complete(database: SqlConnection, position: Position) -> None:
     """Raise DatabaseIncomplete unless a restore of the database, if there was one, has ended."""
     # The database may have yet to be upgraded.
-    tables = [name for name in tables_of(position.format) if name in CACHED_TABLES]
+    of_format = tables_of(position.format)
+    tables = [name for name in of_format if name in CACHED_TABLES]
+    # These have no trigger, but their primary key too is restored after their rows.
+    with_key = [*_BOOKKEEPING, *sorted(set(of_format).intersection(on_servers(OnServers.UNCACHED)))]
     # This also locks the tables, so no restore can drop one before the transaction ends.
     has_rows = ", ".join(f"EXISTS (SELECT FROM {table})" for table in tables)
     query = f"SELECT last_value, {has_rows} FROM dpip_changes_change_number_seq"
     counter, *filled = database.execute(query).fetchone()
-    if row := database.execute(_UNFINISHED, (tables, list(_WITH_KEY))).fetchone():
+    if row := database.execute(_UNFINISHED, (tables, with_key)).fetchone():
         raise incomplete(f"the table {row[0]} lacks its trigger or its key")
     # The other two signs are for tools that create the whole schema first, and then copy the rows.
     empty = [table for table, is_filled in zip(tables, filled, strict=True) if not is_filled]
