@@ -173,7 +173,7 @@ class IdentityTokens(TokenSource):
         is_removed = removals.in_force or removals.ever - token.lifted_removals
         if is_removed or token.expires <= time.time():
             return []
-        return [rule for rule in trust_rules(self._state) if rule.id in token.rule_ids]
+        return trust_rules(self._state, token.rule_ids)
 
     def _find(self, digest: str) -> _Token | None:
         if self._state.is_in_postgres:
@@ -188,7 +188,7 @@ class IdentityTokens(TokenSource):
         Raises DatabaseUnavailable during an outage, if this server has no copy of the token.
         """
         database = self._state.database
-        if database is None or not trust_rules(self._state):
+        if database is None:
             return
         oldest = time.monotonic() - LEASE
 
@@ -199,7 +199,7 @@ class IdentityTokens(TokenSource):
             is_current = copy.read_at > oldest and bool(self._rules_in_force(copy.token))
             return is_current or database.failure is not None
 
-        if copy_will_do():
+        if copy_will_do() or not self._state.trust_rule_names():
             return
         async with self._checking_known if digest in self._copies else self._checking_unknown:
             # An install sends many requests at once, and the first has asked for all of them.

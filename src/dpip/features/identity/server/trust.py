@@ -48,9 +48,12 @@ class Removals(NamedTuple):
     in_force: frozenset[str]
 
 
-def trust_rules(state: State) -> list[TrustRule]:
-    """Return all rules, sorted by name. It never waits for the network."""
-    rows = state.read(f"SELECT {', '.join(_COLUMNS)} FROM trust_rules ORDER BY name")
+def trust_rules(state: State, ids: list[str] | None = None) -> list[TrustRule]:
+    """Return all rules, or those with some IDs, sorted by name. It never waits for the network."""
+    query = f"SELECT {', '.join(_COLUMNS)} FROM trust_rules"
+    if ids is not None:
+        query += f" WHERE id IN ({','.join('?' * len(ids))})"
+    rows = state.read(f"{query} ORDER BY name", *(ids or ()))
     return [
         TrustRule(id_, name, issuer, client_id, json.loads(claims), tuple(json.loads(projects)))
         for id_, name, issuer, client_id, claims, projects in rows
