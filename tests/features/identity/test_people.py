@@ -271,6 +271,15 @@ def test_a_yank_needs_a_token_for_its_project(company: Company) -> None:
     assert "yanked" in company.run("server", "private", "list")
 
 
+def test_a_token_from_a_sign_in_yanks_only_over_verified_https(company: Company) -> None:
+    company.join()
+    token = company.run("laptop", "team", "token")
+    unverified = dict.fromkeys(("PIP_CERT", "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"), "")
+    yank = ("private", "yank", "acme-tool==1.0", "--token", token)
+    refusal = company.refusal("laptop", *yank, PIP_TRUSTED_HOST=HOST, **unverified)
+    assert "cannot be trusted" in refusal
+
+
 def test_other_administration_points_to_the_server(company: Company) -> None:
     company.join()
     company.start("laptop")

@@ -30,7 +30,7 @@ from dpip.client import changes
 from dpip.client.servers import on_the_server
 from dpip.features.identity.client.sign_in import upload_token
 from dpip.features.identity.json_client import JsonClient
-from dpip.features.identity.protocol import SignInUnavailable, is_from_sign_in
+from dpip.features.identity.protocol import TOKEN_PREFIX, SignInUnavailable, is_from_sign_in
 from dpip.features.private import yanks
 from dpip.features.private.packages import NoSuchFile, YankRefused
 from dpip.features.private.yanks import YankRequest, YankResult
@@ -146,8 +146,10 @@ def _yank_at_server(request: YankRequest, args: argparse.Namespace, loaded: Sett
         # In another network, the address may lead to a stranger, who must not get the token.
         asyncio.run(_ask(invitation, loaded, AskKey()))
         token = token or upload_token(loaded.home, invitation).token
+    # Signing in needs verified HTTPS, so pip's trusted-host must not expose its token either.
+    client = JsonClient(url, token, always_verify=token.startswith(TOKEN_PREFIX))
     try:
-        response = JsonClient(url, token, always_verify=False).post(url + yanks.PATH, request)
+        response = client.post(url + yanks.PATH, request)
         is_missing = response.error_code == NoSuchFile.slug
         return response.decode(YankResult, refused=NoSuchFile if is_missing else YankRefused)
     except SignInUnavailable as error:
