@@ -86,7 +86,7 @@ class Watch:
         self._reviewed: set[str] = set()
         self._feeds: object = None
         self._quarantines: list[Quarantine] = []
-        self._blocks: list[RuleEntry] = []
+        self._blocks: list[RuleEntry] | None = None
         self._arriving: dict[str, float] = {}
         """When other downloads than upstream's began, by key. The catalog has them at their end."""
         self.history = GuardHistory(settings.home)
@@ -116,11 +116,12 @@ class Watch:
             changes = set(quarantines).symmetric_difference(self._quarantines)
             due |= self.history.requested_among(each.project for each in changes)
             self._quarantines = quarantines
+        if self._blocks is None:
+            # The block of an earlier alarm may have been lifted while no node ran.
+            due |= self._with_alarm(NoticeKind.BLOCKED_SERVED)
         if (blocks := self._guard.policy.blocks) != self._blocks:
-            due |= self._requested_with(set(blocks).symmetric_difference(self._blocks))
+            due |= self._requested_with(set(blocks).symmetric_difference(self._blocks or ()))
             self._blocks = blocks
-        # The block of an earlier alarm may have been lifted while no node ran.
-        due |= self._with_alarm(NoticeKind.BLOCKED_SERVED) - self._reviewed
         for name in due:
             alarms = [*self._already_served(name), *self._guard.alarms(name)]
             for alarm in self.history.set_alarms(name, alarms, time.time()):
