@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
+from unittest.mock import patch
 
 import psycopg
 import pytest
 from tests.features.identity.company import ALICE, TOOL, Company, may_read, post
 from tests.servers.postgres import Postgres, dump, restore
 from tests.servers.teams import Team, download, get, versions
+
+from dpip.features.identity.server.tokens import IdentityTokens
+from dpip.simple.upload import token_digest
 
 pytestmark = pytest.mark.process
 
@@ -45,6 +50,19 @@ def test_a_token_begins_and_ends_at_once_on_every_server(team: Team, company: Co
     assert not may_read(other, of_job)
     team.run("other", "team", "remove", ALICE)
     assert not may_read(company.server, of_person)
+
+
+def test_made_up_tokens_form_no_queue_in_front_of_a_real_one(company: Company) -> None:
+    tokens, real = IdentityTokens(company.server.node.stored.state), token_digest(company.mint())
+    digests = [*(token_digest(f"made-up-{number}") for number in range(600)), real]
+
+    async def check_all() -> None:
+        await asyncio.gather(*map(tokens.refresh, digests))
+
+    with patch.object(tokens, "_read", wraps=tokens._read) as query:
+        asyncio.run(check_all())
+    assert query.call_count == 2
+    assert list(filter(tokens.permissions, digests)) == [real]
 
 
 def test_a_renewal_reaches_every_server(team: Team, company: Company) -> None:

@@ -48,6 +48,8 @@ MAX_TOKENS = 5000
 """Tokens of one identity at a time. All jobs on one branch of a repository are one identity."""
 _HOLDER_LETTERS = 10
 """Letters of a secret that are not random. The others have 168 bits."""
+_MAX_LOOKUP = 500
+"""Tokens in one query."""
 _STORE = upsert_into("identity_tokens", "digest", "holder", "expires", "body")
 
 
@@ -66,6 +68,13 @@ class _Copy(NamedTuple):
     """A time of `time.monotonic` before the database was asked."""
 
 
+class _Lookup(NamedTuple):
+    """A query that has not begun, and so can still get more digests."""
+
+    digests: set[str]
+    has_answer: asyncio.Task[bool]
+
+
 class IdentityTokens(TokenSource):
     """The tokens of a home, by their SHA-256. Methods raise the errors of `State`."""
 
@@ -75,8 +84,10 @@ class IdentityTokens(TokenSource):
         self._state = state
         self._people = People(state)
         self._copies: dict[str, _Copy] = {}
-        # Anybody can make up a token. That must neither occupy all threads, nor delay known tokens.
-        self._checking_known, self._checking_unknown = asyncio.Lock(), asyncio.Lock()
+        # Anybody can make up tokens, which must neither occupy all threads nor form a queue in
+        # front of real ones. So one query runs at a time, and the next is for all who wait.
+        self._looking_up = asyncio.Lock()
+        self._next_lookup: _Lookup | None = None
 
     # Issuing
 
@@ -190,30 +201,37 @@ class IdentityTokens(TokenSource):
         database = self._state.database
         if database is None:
             return
-        oldest = time.monotonic() - LEASE
-
-        def copy_will_do() -> bool:
-            if (copy := self._copies.get(digest)) is None:
-                return False
+        if (copy := self._copies.get(digest)) is not None:
             # A token that has ended is always looked up, because it may just have been renewed.
-            is_current = copy.read_at > oldest and bool(self._rules_in_force(copy.token))
-            return is_current or database.failure is not None
-
-        if copy_will_do() or not self._state.trust_rule_names():
-            return
-        async with self._checking_known if digest in self._copies else self._checking_unknown:
-            # An install sends many requests at once, and the first has asked for all of them.
-            if copy_will_do():
+            is_current = time.monotonic() - copy.read_at < LEASE and self._rules_in_force(
+                copy.token
+            )
+            if is_current or database.failure is not None:
                 return
-            began = time.monotonic()
+        if not self._state.trust_rule_names():
+            return
+        if self._next_lookup is None or len(self._next_lookup.digests) >= _MAX_LOOKUP:
+            digests = set[str]()
+            self._next_lookup = _Lookup(digests, asyncio.create_task(self._look_up(digests)))
+        self._next_lookup.digests.add(digest)
+        # If this client hangs up, the others still need the answer.
+        if not await asyncio.shield(self._next_lookup.has_answer) and digest not in self._copies:
+            message = "this token cannot be checked while the team's database is down"
+            raise DatabaseUnavailable(message, retry_after=1)
+
+    async def _look_up(self, digests: set[str]) -> bool:
+        """Update the copies of some tokens; return whether the database has answered."""
+        async with self._looking_up:
+            if self._next_lookup is not None and self._next_lookup.digests is digests:
+                self._next_lookup = None
+            condition, began = f"digest IN ({','.join('?' * len(digests))})", time.monotonic()
             try:
-                found = await asyncio.to_thread(self._read, "digest=?", digest)
+                found = await asyncio.to_thread(self._read, condition, *digests)
             except DatabaseUnavailable:
-                if digest not in self._copies:
-                    message = "this token cannot be checked while the team's database is down"
-                    raise DatabaseUnavailable(message, retry_after=1) from None
-            else:
+                return False
+            for digest in digests:
                 self._keep_copy(digest, found.get(digest), began)
+            return True
 
     async def maintain(self) -> None:
         """Copy all tokens for an outage, and delete those that have expired."""
@@ -235,13 +253,13 @@ class IdentityTokens(TokenSource):
         else:
             self._copies[digest] = _Copy(token, read_at)
 
-    def _read(self, condition: str, value: object) -> dict[str, _Token]:
+    def _read(self, condition: str, *values: object) -> dict[str, _Token]:
         query = f"SELECT digest, body FROM identity_tokens WHERE {condition}"
         if self._state.is_in_postgres:
             with self._state.transaction_for_notes() as database:
-                rows = database.execute(query, (value,)).fetchall()
+                rows = database.execute(query, values).fetchall()
         else:
-            rows = self._state.read(query, value)
+            rows = self._state.read(query, *values)
         return {digest: msgspec.json.decode(body, type=_Token) for digest, body in rows}
 
     def _delete(self, condition: str, value: object) -> None:
