@@ -82,6 +82,8 @@ class Home:
     owner_key = _SharedEntry("owner.key")
     sign_in = _SharedEntry("sign-in")
     """A person's refresh token, see `dpip.features.identity.client.stored`."""
+    renewal_refused_mark = _SharedEntry("sign-in/refused")
+    """Exists while the person has to sign in again, see `dpip.client.setup.shell_check`."""
     setup_record = _SharedEntry("setup.json")
     """What `dpip setup` has changed."""
     no_rules_mark = _SharedEntry("setup.no-rules")

@@ -91,6 +91,27 @@ def test_tools_name_dpip_until_the_next_shell_starts_the_node(user: Path, way: s
     assert "-m dpip" not in run("sh", "-x", str(user / ".config/uv/dpip-check.sh")).stderr
 
 
+def test_a_new_terminal_says_when_the_person_has_to_sign_in_again(user: Path) -> None:
+    def in_terminal() -> bytes:
+        screen, terminal = os.openpty()
+        # Like a login bash, this reads the startup file twice.
+        script = ". ~/.profile; . ~/.profile; echo ready >&2"
+        with os.fdopen(screen, "rb", buffering=0) as output, os.fdopen(terminal, "wb") as stderr:
+            subprocess.run(["/bin/sh", "-ec", script], stderr=stderr, check=True)
+            shown = b""
+            while b"ready" not in shown:
+                shown += output.read(4096)
+        return shown
+
+    assert dpip("setup").returncode == 0
+    assert in_terminal().strip() == b"ready"
+    mark = Home(find_home()).renewal_refused_mark
+    mark.parent.mkdir()
+    mark.touch()
+    assert in_terminal().count(b"To sign in again, run `dpip join`.") == 1
+    assert run("/bin/sh", "-ec", f". {user}/.profile").stderr == ""
+
+
 def test_a_shell_leaves_the_start_to_the_service_manager(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -45,6 +45,9 @@ class Issuer(ThreadingHTTPServer):
         }
         self.job: Fields = dict(JOB)
         self.is_down = self.is_person_disabled = False
+        self.sends_refresh_tokens = True
+        self.device_errors = ["authorization_pending"]
+        """The answers in the device flow before the person has entered the code."""
         self.callback_fields: Fields = {}
         """What a hostile page puts into the redirect to the command."""
         self.metadata: Fields = {
@@ -94,7 +97,7 @@ class Issuer(ThreadingHTTPServer):
                 query = {"code": self._grant(fields), "state": fields["state"], "iss": self.url}
                 return 302, f"{fields['redirect_uri']}?{urlencode(query | self.callback_fields)}"
             case "/device":
-                code = self._grant(fields | {"is_pending": True})
+                code = self._grant(fields | {"errors": list(self.device_errors)})
                 shown = {"user_code": "ABCD-EFGH", "verification_uri": f"{self.url}/activate"}
                 return 200, {"device_code": code, "interval": 0, **shown}
             case "/token":
@@ -107,8 +110,8 @@ class Issuer(ThreadingHTTPServer):
 
     def _tokens(self, fields: Fields) -> tuple[int, Fields]:
         code = fields.get("code") or fields.get("device_code") or fields["refresh_token"]
-        if self._grants.get(code, {}).pop("is_pending", False):
-            return 400, {"error": "authorization_pending"}
+        if errors := self._grants.get(code, {}).get("errors"):
+            return 400, {"error": errors.pop(0)}
         if self.is_person_disabled or (grant := self._grants.pop(code, None)) is None:
             return 400, {"error": "invalid_grant", "error_description": f"{code} is not active"}
         if fields["grant_type"] != "refresh_token":
@@ -116,8 +119,10 @@ class Issuer(ThreadingHTTPServer):
             assert grant["code_challenge"] == base64.urlsafe_b64encode(digest).decode().rstrip("=")
             assert grant.get("redirect_uri") == fields.get("redirect_uri")
             assert "offline_access" in grant["scope"]
-        self.refresh_tokens.append(self._grant({}))
         claims = {"aud": fields["client_id"], "nonce": grant.get("nonce")} | self.person
+        if not self.sends_refresh_tokens:
+            return 200, {"id_token": self.sign(claims)}
+        self.refresh_tokens.append(self._grant({}))
         return 200, {"id_token": self.sign(claims), "refresh_token": self.refresh_tokens[-1]}
 
 

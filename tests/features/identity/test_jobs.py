@@ -159,3 +159,39 @@ def test_plain_uv_follows_the_rules_in_the_later_steps_of_a_job(company: Company
     )
     assert done.returncode == 0, done.stderr
     assert "+ acme-tool==1.0" in done.stderr
+
+
+@pytest.mark.full
+def test_a_job_whose_hour_has_passed_is_told_so(company: Company) -> None:
+    company.trust_jobs()
+    company.publish()
+    variables = company.on_ci("github") | {"DPIP_PORT": "0"}
+    company.join("job", **variables)
+    company.callback(company.shell, "dpip node stop")
+    install = f"dpip run -- uv pip install -n --target site --index {company.url}/simple/ acme-tool"
+    assert (done := company.shell(install, **variables)).returncode == 0, done.stderr
+    company.let_tokens_expire()
+    said = company.shell(f"{install} --reinstall", **variables).stderr
+    assert "your access to the team has ended" in said
+    assert "used what it had stored" in said
+    assert "not reached" not in said
+
+
+@pytest.mark.full
+def test_an_invited_job_is_warned_of_plain_uv(company: Company) -> None:
+    variables = {"CI": "true", "DPIP_INDEX_URL": "", "PIP_CONFIG_FILE": "", "XDG_CONFIG_HOME": ""}
+    company.run("server", "block", "lamp", "--why", "steals keys")
+    company.callback(company.shell, "dpip node stop")
+    done = company.shell(
+        f"""
+        dpip config set port {free_port()}
+        dpip config set index_url {company.index.url}
+        dpip join {company.run("server", "invite", "ci")} --no-service
+        dpip setup --uv file --no-service
+        ! uv pip install --target site lamp
+        """,
+        **variables,
+    )
+    assert done.returncode == 0, done.stderr
+    assert "plain uv bypasses" in done.stdout
+    assert "steals keys" in done.stderr

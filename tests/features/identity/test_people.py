@@ -7,6 +7,7 @@ import json
 import shutil
 import time
 from contextlib import closing
+from unittest.mock import Mock, patch
 
 import pytest
 from tests.features.identity.company import ALICE, HOST, LAMP, TOOL, Company, may_read, post
@@ -14,11 +15,17 @@ from tests.node.uploading import upload
 from tests.servers.teams import download, get, versions
 from tests.timeouts import expiring
 
+from dpip.base.errors import PortTaken
 from dpip.base.system.files import is_private
+from dpip.home import Home
 
 pytestmark = pytest.mark.process
 EAGER = expiring(renewal=0, renewal_retry=0, renewal_after_refusal=0)
 RENEWAL = "renewal of access"
+UNVERIFIED = {
+    "PIP_TRUSTED_HOST": HOST,
+    **dict.fromkeys(("PIP_CERT", "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"), ""),
+}
 
 
 @pytest.fixture(autouse=True)
@@ -45,12 +52,46 @@ def test_a_person_joins_with_a_url(company: Company, options: list[str], prompt:
 
 def test_signing_in_needs_verified_https(company: Company) -> None:
     assert "https" in company.refusal("laptop", "join", company.server.url)
-    unverified = dict.fromkeys(("PIP_CERT", "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"), "")
-    refusal = company.refusal("laptop", "join", company.url, PIP_TRUSTED_HOST=HOST, **unverified)
+    refusal = company.refusal("laptop", "join", company.url, **UNVERIFIED)
     assert "cannot be trusted" in refusal
     assert company.issuer.requests == []
     company.issuer.metadata["token_endpoint"] = "http://login.example/token"
     assert "without HTTPS" in company.refusal("laptop", "join", company.url)
+
+
+def test_a_url_without_the_path_of_a_reverse_proxy_is_corrected(company: Company) -> None:
+    company.server.stop()
+    company.start("server", DPIP_PUBLIC_URL=f"{company.url}/python")
+    assert f"run `dpip join {company.url}/python`" in company.refusal("laptop", "join", company.url)
+
+
+def test_the_device_flow_slows_down_when_it_is_told_to(company: Company) -> None:
+    company.issuer.device_errors = ["slow_down", "authorization_pending"]
+    clock = Mock(wraps=time, sleep=Mock())
+    with patch("dpip.features.identity.client.flows.time", clock):
+        company.join("laptop", "--no-browser")
+    assert [call.args[0] for call in clock.sleep.call_args_list] == [0.1, 5.1, 5.1]
+
+
+def test_without_a_refresh_token_access_lasts_one_day(company: Company) -> None:
+    company.issuer.sends_refresh_tokens = False
+    done = company.attempt("laptop", "join", company.url, "--no-setup")
+    assert "sign in each day" in done.stderr
+    assert f"{ALICE}, for 24 hours" in done.stdout
+    laptop = company.start("laptop", **EAGER)
+    laptop.run_tasks(RENEWAL)
+    assert "status: ok" in company.run("laptop", "status")
+    company.let_tokens_expire()
+    assert "sign in again" in company.run("laptop", "status")
+
+
+def test_offline_no_command_asks_the_server(company: Company) -> None:
+    secret = company.join()
+    yank = f"private yank acme-tool==1.0 --url {company.url} --token {secret}"
+    for command in ("join", "team token", yank):
+        assert "dpip is offline" in company.refusal("laptop", *command.split(), DPIP_OFFLINE="1")
+    assert "expires within a day" in company.attempt("laptop", "leave", DPIP_OFFLINE="1").stderr
+    assert may_read(company.server, secret)
 
 
 def test_the_answer_to_another_sign_in_is_refused(company: Company) -> None:
@@ -103,6 +144,17 @@ def test_signing_in_again_needs_no_url_and_ends_the_earlier_token(company: Compa
     assert may_read(company.server, company.run("laptop", "team", "token"))
 
 
+def test_the_earlier_sign_in_stays_if_the_node_does_not_restart(company: Company) -> None:
+    company.join()
+    laptop = company.start("laptop")
+    with patch(
+        "dpip.client.setup.service.stop_for_restart", return_value=Mock(side_effect=PortTaken(""))
+    ):
+        assert "team is unchanged" in company.refusal("laptop", "join", "--no-setup")
+    company.let_tokens_expire()
+    assert versions(laptop, "acme-tool") == ["1.0"]
+
+
 def test_a_person_chooses_among_several_providers(company: Company) -> None:
     company.trust("guests", "--client-id=guests", "--claim=groups=guests")
     assert "--provider" in company.refusal("laptop", "join", company.url)
@@ -131,6 +183,7 @@ def test_an_outage_of_the_provider_only_delays_the_renewal(company: Company) -> 
     company.issuer.is_down = True
     laptop.run_tasks(RENEWAL)
     assert "status: ok" in company.run("laptop", "status")
+    assert not Home(laptop.home).renewal_refused_mark.exists()
     company.let_tokens_expire()
     assert "dpip tries again by itself" in company.run("laptop", "status")
     company.issuer.is_down = False
@@ -159,6 +212,29 @@ def test_whoever_has_left_is_not_renewed_but_keeps_the_rules(company: Company, w
     assert versions(laptop, "acme-tool") == ["1.0"]
     assert download(laptop, TOOL) == (200, TOOL.content)
     assert download(laptop, LAMP)[0] == 403
+
+
+def test_new_shells_ask_for_a_sign_in_only_while_it_is_needed(company: Company) -> None:
+    company.join()
+    laptop = company.start("laptop", **EAGER)
+    mark = Home(laptop.home).renewal_refused_mark
+    for groups, is_refused in (["sales"], True), (["developers"], False), (["sales"], True):
+        company.issuer.person["groups"] = groups
+        laptop.run_tasks(RENEWAL)
+        assert mark.exists() == is_refused
+    laptop.stop()
+    company.issuer.person["groups"] = ["developers"]
+    company.join()
+    assert not mark.exists()
+
+
+def test_other_users_of_a_laptop_do_not_learn_who_was_removed(company: Company) -> None:
+    company.join()
+    company.run("server", "team", "remove", ALICE)
+    laptop = company.start("laptop", **EAGER)
+    get(laptop, "/simple/lamp/")
+    status, body = get(laptop, "/simple/acme-tool/")
+    assert (status, b"sign in again" in body, b"alice" in body) == (424, True, False)
 
 
 def test_a_refresh_token_is_in_no_backup_and_no_log(company: Company) -> None:
@@ -271,13 +347,14 @@ def test_a_yank_needs_a_token_for_its_project(company: Company) -> None:
     assert "yanked" in company.run("server", "private", "list")
 
 
-def test_a_token_from_a_sign_in_yanks_only_over_verified_https(company: Company) -> None:
+def test_a_token_from_a_sign_in_is_sent_only_over_verified_https(company: Company) -> None:
     company.join()
     token = company.run("laptop", "team", "token")
-    unverified = dict.fromkeys(("PIP_CERT", "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"), "")
-    yank = ("private", "yank", "acme-tool==1.0", "--token", token)
-    refusal = company.refusal("laptop", *yank, PIP_TRUSTED_HOST=HOST, **unverified)
-    assert "cannot be trusted" in refusal
+    for command in (
+        f"private yank acme-tool==1.0 --url {company.url} --token {token}",
+        "team open",
+    ):
+        assert "cannot be trusted" in company.refusal("laptop", *command.split(), **UNVERIFIED)
 
 
 def test_other_administration_points_to_the_server(company: Company) -> None:

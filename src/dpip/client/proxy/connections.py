@@ -29,6 +29,7 @@ from dpip.ipc.relay_protocol import (
     LOCKED_HASHES,
     OLDER_PAGE,
     OLDER_RELEASE,
+    OWN_SOURCE,
     PASS_THROUGH,
     RELAY,
     ROUTED,
@@ -314,7 +315,8 @@ def _split(target: str) -> tuple[Origin, str]:
 def _note(report: ProxyReport, host: str, response: ResponseStart) -> None:
     """Add what the node says in a response."""
     if _STALE in response.headers:
-        report.stale.add(host)
+        # A team server may well be reached, and refuse the node. Only the node knows which it is.
+        report.stale.add(OWN_NODE if OWN_SOURCE.encode() in response.headers else host)
     notes = {
         WITHHELD_RELEASES: report.withheld,
         ROUTED: report.routed,

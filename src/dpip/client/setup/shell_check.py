@@ -9,6 +9,9 @@ gone, so it is written for sh, and `shell_files.py` has the line that runs it (d
     dpip is gone, and may have had some  the tools keep failing, and a note says how to undo that
 
 Only the third case exits with 0. So a script that is missing or fails lets no tool bypass a rule.
+
+The script also tells a person who has to sign in again. Plain pip and uv cannot: they just go on
+with the stored rules and packages.
 """
 
 from __future__ import annotations
@@ -24,6 +27,23 @@ if TYPE_CHECKING:
 
 _SCRIPT = r"""
 say() { printf 'dpip: %s\n' "$@" >&2; }
+
+# A login bash runs this twice, from .profile and from .bashrc, but should show a note once.
+say_only_once() {
+    shell="$PPID $(cut -d ' ' -f 22 "/proc/$PPID/stat" 2> /dev/null)"
+    if test "$(cat "$last_shell" 2> /dev/null)" = "$shell"; then
+        say() { :; }
+    fi
+    echo "$shell" 2> /dev/null > "$last_shell"
+}
+
+ask_to_sign_in() {
+    # Only a person can do that. Some shells run this for each script too.
+    test -e "$renewal_refused_mark" && test -t 2 || return
+    say_only_once
+    say "Your access to the team cannot be renewed. To sign in again, run \`dpip join\`." \
+        "Once it has ended, pip and uv get no new blocks and no new private releases."
+}
 
 is_installed() { "$python" -P -m dpip --version > /dev/null 2>&1; }
 
@@ -56,21 +76,19 @@ remove_proxy_key() {
 
 # Other users can neither start the node nor see its rules.
 test -O "$0" || exit 1
-test -x "$python" && test -f "$module" && node_runs && exit 1
+if test -x "$python" && test -f "$module" && node_runs; then
+    ask_to_sign_in
+    exit 1
+fi
 
 # Variables for another Python can break dpip's own, which would then seem to be uninstalled.
 if is_installed || { unset PYTHONHOME PYTHONPATH; is_installed; }; then
     "$python" -P -m dpip node start --for-shell --home "$dpip_home" < /dev/null > /dev/null
+    ask_to_sign_in
     exit 1
 fi
 
-# A login bash runs this twice, from .profile and from .bashrc, but should show the note once.
-shell="$PPID $(cut -d ' ' -f 22 "/proc/$PPID/stat" 2> /dev/null)"
-if test "$(cat "$last_shell" 2> /dev/null)" = "$shell"; then
-    say() { :; }
-fi
-echo "$shell" 2> /dev/null > "$last_shell"
-
+say_only_once
 if has_no_rules; then
     remove_proxy_key
     say "dpip was uninstalled, but pip is still set up to use its node. uv works without it."
@@ -116,6 +134,7 @@ class ShellCheck(NamedTuple):
             "dpip_home": self.home.shared.root,
             "node_record": self.home.node_record,
             "no_rules_mark": self.home.no_rules_mark,
+            "renewal_refused_mark": self.home.renewal_refused_mark,
             "config": self.home.config,
             "mirror_config": self.home.mirror_config,
             "team": "yes" if self.is_member else "",

@@ -22,6 +22,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.credentials import FixedCredentials
 from dpip.base.http.pip_config import connection_settings
+from dpip.base.system.clock import clock_offset, is_recent
 from dpip.features.identity.client.renewal import AccessRenewal
 from dpip.features.identity.protocol import SignInUnavailable, is_from_sign_in
 from dpip.features.team import protocol
@@ -81,6 +82,15 @@ class InvitationRefused(TeamError, NodeRefused):
     default_hint = "ask for a new invitation, and run `dpip join` with it"
 
 
+def require_online(settings: Settings, url: str) -> None:
+    """Raise TeamUnreachable if the setting `offline` forbids asking the team server at a URL."""
+    if settings.offline:
+        raise TeamUnreachable(
+            f"the team server {url} is not asked, because dpip is offline",
+            hint="turn off the setting offline",
+        )
+
+
 class TeamClient:
     """Asks the team server, by default with pip's `connection`. Close it with `aclose`."""
 
@@ -99,7 +109,7 @@ class TeamClient:
         self._files: dict[bool, IndexClient] = {}
         """By `public_only`."""
         self._proven_at = 0.0
-        self._clock_offset = _clock_offset()
+        self._clock_offset = clock_offset()
         self._has_dead_connections = False
         self.problem: TeamError | None = None
         """Why the last query was not answered."""
@@ -107,20 +117,18 @@ class TeamClient:
     @property
     def is_connected(self) -> bool:
         """Whether the team server has answered a moment ago."""
-        # The age is negative if the clock was set back, and then it says nothing.
-        is_recent = 0 <= time.time() - self._proven_at < PROOF_AGE
-        return self.problem is None and is_recent and not self.has_slept
+        return self.problem is None and is_recent(self._proven_at, PROOF_AGE) and not self.has_slept
 
     @property
     def has_slept(self) -> bool:
         """Whether the machine was asleep since the last call of `notice_sleep`."""
-        return abs(_clock_offset() - self._clock_offset) > 1
+        return abs(clock_offset() - self._clock_offset) > 1
 
     def notice_sleep(self) -> bool:
         """Return `has_slept`; if so, the next query connects anew and asks for the key."""
         if not self.has_slept:
             return False
-        self._clock_offset, self._proven_at = _clock_offset(), 0.0
+        self._clock_offset, self._proven_at = clock_offset(), 0.0
         self._has_dead_connections = True
         return True
 
@@ -128,11 +136,7 @@ class TeamClient:
         """Return the node's verified answer. Raises TeamError."""
         url = self.invitation.url
         try:
-            if self.settings.offline:
-                raise TeamUnreachable(
-                    f"the team server {url} is not asked, because dpip is offline",
-                    hint="turn off the setting offline",
-                )
+            require_online(self.settings, url)
             if self._has_dead_connections:
                 # Open connections seldom survive a sleep, and a request on one would wait for its
                 # time-out.
@@ -205,11 +209,11 @@ class TeamClient:
                 f"your access to the team cannot be renewed at the moment: {failure.message}",
                 hint="check the network or the VPN; dpip tries again by itself",
             )
-        # pip and uv show only the message, so it says what to do.
-        hint = f"the full command is `dpip join {url}`"
+        # pip and uv show only the message, so it says what to do. Other users of the machine can
+        # get this error, so only `dpip status` has the failure, which may name the person.
         return InvitationRefused(
             "your access to the team has ended; sign in again with `dpip join`",
-            hint=f"{hint}. The renewal has failed, because {failure.message}" if failure else hint,
+            hint=f"the full command is `dpip join {url}`",
         )
 
     async def _exchange(self, query: protocol.Query) -> protocol.Answer:
@@ -264,8 +268,11 @@ class TeamClient:
         """Return a transport for one query."""
         if self._connection is None:
             self._connection = await asyncio.to_thread(connection_settings)
-        url = self.invitation.url
-        transport = partial(AsyncTransport, url, self._connection, pool=self._pool)
+        url, connection = self.invitation.url, self._connection
+        if is_from_sign_in(self.invitation):
+            # Signing in needs verified HTTPS, so pip's trusted-host must not expose its token.
+            connection = connection._replace(trusted_hosts=())
+        transport = partial(AsyncTransport, url, connection, pool=self._pool)
         if not self._files:
             credentials = FixedCredentials(url, self._credentials["Authorization"])
             with_token = partial(
@@ -281,8 +288,3 @@ class TeamClient:
             timeout += protocol.HOLD
         # No credentials, not even one from netrc: the caller decides whether the token is sent.
         return transport(timeout=timeout, credentials=FixedCredentials(url, None))
-
-
-def _clock_offset() -> float:
-    # The monotonic clock stands still while a laptop sleeps, so this grows by the time asleep.
-    return time.time() - time.monotonic()

@@ -13,7 +13,7 @@ import shlex
 import socket
 import sys
 import time
-from contextlib import ExitStack, aclosing, suppress
+from contextlib import ExitStack, aclosing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
@@ -26,6 +26,7 @@ from dpip.base.http.pip_config import PipMissing, public_index_url
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.invitation import Invitation, is_server_url
+from dpip.base.system.session import is_ci_job
 from dpip.base.units import format_days
 from dpip.cache.upstream_index import upstream_of
 from dpip.cli.additions import DoctorReport
@@ -41,7 +42,13 @@ from dpip.features.identity.client import sign_in
 from dpip.features.identity.client.stored import SignInFile
 from dpip.features.identity.protocol import is_from_sign_in
 from dpip.features.private.commands import add_token, period
-from dpip.features.team.client import TeamClient, TeamError, TeamRestored, TeamUnreachable
+from dpip.features.team.client import (
+    TeamClient,
+    TeamError,
+    TeamRestored,
+    TeamUnreachable,
+    require_online,
+)
 from dpip.features.team.membership import ask_for_rules, keep_rules
 from dpip.features.team.protocol import AskRules, RulesAnswer, index_id
 from dpip.features.team.status import VARIABLE, overridden_lines, still_holding
@@ -53,11 +60,16 @@ from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
+    from collections.abc import Iterator
 
     from dpip.features.guard.team_rules import TeamRules
     from dpip.settings import Settings
 
 Result = tuple[dict[str, Any], list[str]]
+_UV_IN_JOBS = (
+    "warning: in the later steps of this job, plain uv bypasses the team's blocks and private"
+    " names; use `dpip run -- uv`, or first run `dpip setup --uv file`"
+)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -145,15 +157,12 @@ def _join(args: argparse.Namespace) -> Result:
         overridden = databases.state.overridden()
     sys.stderr.writelines(f"warning: {line}\n" for line in overridden_lines(overridden))
     changes.change(loaded.home, log_joining, url=invitation.url, user=changes.user_name())
-    is_new = invitation.text != loaded.team
-    if is_new:
-        # Before the setting, so that an interrupted command leaves no member that never renews.
-        SignInFile(loaded.home).replace(signed_in.to_store if signed_in else None)
-    before = config.change(loaded.home, "team", invitation.text)
-    if switches_index:
-        with record.saved():
-            setup.change_settings(loaded.home, {"index_url": team_index}, record)
-    config.apply(loaded.home, "team", before)
+    with _storing_sign_in(loaded, invitation, signed_in):
+        before = config.change(loaded.home, "team", invitation.text)
+        if switches_index:
+            with record.saved():
+                setup.change_settings(loaded.home, {"index_url": team_index}, record)
+        config.apply(loaded.home, "team", before)
     lines = [
         f"joined:  {short_line(rules.name)} at {invitation.url}",
         f"rules:   {_summary(rules)}; {GAPS_HINT}",
@@ -172,8 +181,8 @@ def _join(args: argparse.Namespace) -> Result:
         done = setup.set_up(settings.load(), record, as_service=as_service, uv_way=uv_way)
         lines += _about_tools(done)
     # With --no-setup, the settings of tools may still have the earlier token.
-    if is_new and loaded.team and (done or not record.files):
-        sign_in.sign_out(Invitation.parse(loaded.team))
+    if loaded.team not in {"", invitation.text} and (done or not record.files):
+        sign_in.sign_out(Invitation.parse(loaded.team), is_offline=loaded.offline)
     lines.append(
         "trust:   the team server sees this machine's name and address, and can see and change"
         " what you install"
@@ -192,11 +201,32 @@ def _join(args: argparse.Namespace) -> Result:
     }, lines
 
 
+@contextmanager
+def _storing_sign_in(
+    loaded: Settings, invitation: Invitation, signed_in: sign_in.SignedIn | None
+) -> Iterator[None]:
+    """Keep the stored sign-in in step with the setting `team`, which the caller changes."""
+    if invitation.text == loaded.team:
+        yield
+        return
+    # Before the setting, so that an interrupted command leaves no member that never renews.
+    file = SignInFile(loaded.home)
+    earlier = file.replace(signed_in.to_store if signed_in else None)
+    try:
+        yield
+    except BaseException:
+        # If the node does not start with the new setting, the earlier one is back.
+        if settings.from_file(Home(loaded.home).config).get("team") != invitation.text:
+            file.replace(earlier)
+        raise
+
+
 def _get_invitation(
     args: argparse.Namespace, from_variable: str | None, loaded: Settings
 ) -> tuple[Invitation, sign_in.SignedIn | None]:
     """Return the invitation that was given, or sign in for one."""
     if url := _url_for_sign_in(args.invitation, from_variable, loaded):
+        require_online(loaded, url)
         options = sign_in.options_of(url)
         _check_new_member(loaded, options.key)
         done = sign_in.sign_in(url, options, provider=args.provider, no_browser=args.no_browser)
@@ -290,9 +320,13 @@ def _about_tools(done: dict[str, Any]) -> list[str]:
     line = f"set up:  {', '.join(tools) or 'nothing'}"
     if tools.keys() - {"pip"}:
         line += " (their settings now contain a token)"
+    problems = setup.describe_problems(done)
     if done["uv"] and (command := done["uv"]["command"]):
         line += f"; for uv, open a new shell or run `{command}`"
-    return [line, *setup.describe_problems(done)]
+        if is_ci_job():
+            # The steps of a job are new shells, but read no startup file.
+            problems = [*problems, _UV_IN_JOBS]
+    return [line, *problems]
 
 
 def _check_new_member(loaded: Settings, key: str) -> None:
@@ -384,11 +418,13 @@ def _leave(_: argparse.Namespace) -> Result:
     SignInFile(home).replace(None)
     if not (text or _has_rules_of_team(home)):
         return {"url": None, "restored": []}, ["This node is not a member of a team"]
-    url = "the team"
+    url, is_offline = "the team", False
+    with suppress(DpipError):
+        is_offline = settings.load().offline
     with suppress(DpipError):
         invitation = Invitation.parse(str(text))
         url = invitation.url
-        sign_in.sign_out(invitation)
+        sign_in.sign_out(invitation, is_offline=is_offline)
     record = setup.SetupRecord.of(home)
     restored = [name for name, scope in record.files.items() if scope == "user"]
     has_own_setup = bool(restored) and not record.is_for_team

@@ -34,7 +34,7 @@ from dpip.features.identity.protocol import TOKEN_PREFIX, SignInUnavailable, is_
 from dpip.features.private import yanks
 from dpip.features.private.packages import NoSuchFile, YankRefused
 from dpip.features.private.yanks import YankRequest, YankResult
-from dpip.features.team.client import TeamClient, TeamError, TeamUnreachable
+from dpip.features.team.client import TeamClient, TeamError, TeamUnreachable, require_online
 from dpip.features.team.protocol import AskKey, AskTicket, TicketAnswer
 
 if TYPE_CHECKING:
@@ -88,6 +88,7 @@ def _token(args: argparse.Namespace, loaded: Settings) -> None:
             "this machine has joined with an invitation, which allows no uploads",
             hint=f"sign in with `dpip join {invitation.url}`, or ask for an upload token",
         )
+    require_online(loaded, invitation.url)
     issued = upload_token(loaded.home, invitation)
     print_result(msgspec.to_builtins(issued), issued.token, as_json=args.json)
     rights = f"upload {', '.join(issued.projects)}" if issued.projects else "only read"
@@ -137,6 +138,7 @@ def _yank_at_server(request: YankRequest, args: argparse.Namespace, loaded: Sett
             raise UsageError("--url needs the server's URL, such as https://packages.example")
         if not token:
             raise UsageError("--url needs a token", hint=needs_token)
+        require_online(loaded, url)
     else:
         invitation = _invitation(loaded, "or name the server with --url")
         url = invitation.url

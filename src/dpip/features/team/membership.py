@@ -26,6 +26,7 @@ import msgspec
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, UsageError
 from dpip.base.http.public_hosts import PublicHosts
+from dpip.base.system.clock import is_recent
 from dpip.base.system.session import is_ci_job
 from dpip.features.guard.rules import Subject, short_line
 from dpip.features.guard.team_rules import TeamRules, decode_rules
@@ -170,9 +171,7 @@ class Membership:
     async def require_rules(self) -> None:
         """Return when the rules are current, or cannot be had. Raises TeamError without any."""
         max_age = INTERVAL if self._is_unresponsive else MAX_AGE
-        # The age is negative if the clock was set back, and then it says nothing.
-        is_recent = 0 <= time.time() - self._asked_at < max_age
-        if self._client.has_slept or not is_recent:
+        if self._client.has_slept or not is_recent(self._asked_at, max_age):
             await self.refresh()
         if self._stored_rules is None:
             # Old rules will do, but without any the team's names are unknown, and would be

@@ -24,7 +24,7 @@ import msgspec
 
 from dpip.base.handlers.requests import header, resources
 from dpip.base.handlers.responses import uncached_json
-from dpip.ipc.relay_protocol import RELAY, RelayContext
+from dpip.ipc.relay_protocol import OWN_SOURCE, RELAY, RelayContext
 from dpip.node.access.sessions import has_token
 from dpip.node.default_indexes import project_in_json_api
 from dpip.node.extended_pages import ExtendedPages
@@ -148,7 +148,9 @@ class Relay:
             # The name may have become private since the token was revoked.
             source.check_access()
         pages = PrivateIndex(own, routes, source.name) if is_private else ExtendedPages(own, routes)
-        return await own.rendered.answer(pages, http, name, with_placeholders=is_private)
+        response = await own.rendered.answer(pages, http, name, with_placeholders=is_private)
+        response.headers[OWN_SOURCE] = source.name
+        return response
 
     async def _answer(self, request: ToolRequest) -> Response:
         for source in self.index.named_sources.values():

@@ -13,6 +13,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
+from dpip.base.system.clock import is_recent
 from dpip.features.identity.client.stored import SignInFile
 from dpip.features.identity.protocol import SignInUnavailable, sign_in_hint
 from dpip.store.checks.problems import Problem
@@ -48,8 +49,8 @@ class AccessRenewal:
             if stored is None or not stored.refresh_token or self._settings.offline:
                 return
             self._renewed_at = stored.renewed_at
-            is_due = self.failure is not None or _has_passed(timeouts.renewal, stored.renewed_at)
-            if is_due and _has_passed(timeouts.renewal_retry, self._tried_at):
+            is_due = self.failure is not None or not is_recent(stored.renewed_at, timeouts.renewal)
+            if is_due and not is_recent(self._tried_at, timeouts.renewal_retry):
                 await self._renew()
 
     async def renew_after_refusal(self) -> bool:
@@ -57,7 +58,7 @@ class AccessRenewal:
         async with self._renewing:
             if await asyncio.to_thread(self._file.read, self._invitation) is None:
                 return False
-            if _has_passed(self._settings.timeouts.renewal_after_refusal, self._refused_at):
+            if not is_recent(self._refused_at, self._settings.timeouts.renewal_after_refusal):
                 await self._renew()
                 self._refused_at = time.time()
             return self.failure is None
@@ -75,7 +76,7 @@ class AccessRenewal:
         # Everybody may see a problem's hint, and that of the failure may name the person.
         hint = sign_in_hint(self._invitation)
         if isinstance(self.failure, SignInUnavailable):
-            if not (reaches_server and _has_passed(LONG_OUTAGE, self._renewed_at)):
+            if not reaches_server or is_recent(self._renewed_at, LONG_OUTAGE):
                 return None
             hint = "check that the node reaches the identity provider, also with its proxy"
         message = "Your access to the team cannot be renewed."
@@ -94,8 +95,3 @@ class AccessRenewal:
             self.failure = error
         else:
             self.failure = None
-
-
-def _has_passed(seconds: float, since: float) -> bool:
-    # The age is negative if the clock was set back, and then it says nothing.
-    return not 0 <= time.time() - since < seconds

@@ -109,12 +109,18 @@ def renew(home: Path, invitation: Invitation) -> None:
     """Move the expiry of a person's token. Its secret stays, and so do the settings of tools."""
     file = SignInFile(home)
     with file.locked():
-        stored, id_token = _refresh(file, invitation)
-        request = TokenRequest(id_token, renew=invitation.token)
-        issued = _exchange(invitation.url, protocol.JOIN_PATH, request)
+        try:
+            stored, id_token = _refresh(file, invitation)
+            request = TokenRequest(id_token, renew=invitation.token)
+            issued = _exchange(invitation.url, protocol.JOIN_PATH, request)
+        except SignInFailed:
+            # If the file is for another invitation, the person has just signed in again.
+            file.note_renewal(is_refused=file.read(invitation) is not None)
+            raise
         file.write(
             replace(stored, name=issued.name, renewed_at=time.time(), expires=issued.expires)
         )
+        file.note_renewal(is_refused=False)
 
 
 def upload_token(home: Path, invitation: Invitation) -> TokenResponse:
@@ -126,16 +132,16 @@ def upload_token(home: Path, invitation: Invitation) -> TokenResponse:
     return _exchange(invitation.url, protocol.MINT_PATH, TokenRequest(id_token))
 
 
-def sign_out(invitation: Invitation) -> None:
-    """End a token from a sign-in. If the server cannot be reached, warn of that."""
+def sign_out(invitation: Invitation, *, is_offline: bool) -> None:
+    """End a token from a sign-in. If the server cannot be asked, warn of that."""
     if not protocol.is_from_sign_in(invitation):
         return
-    url = invitation.url
-    with suppress(DpipError):
-        response = JsonClient(url).post(url + protocol.BURN_PATH, TokenRequest(invitation.token))
-        # With 404, the server has no trust rules any more, and so no such tokens.
-        if response.status in {202, 404}:
-            return
+    url, request = invitation.url, TokenRequest(invitation.token)
+    if not is_offline:
+        with suppress(DpipError):
+            # With 404, the server has no trust rules any more, and so no such tokens.
+            if JsonClient(url).post(url + protocol.BURN_PATH, request).status in {202, 404}:
+                return
     sys.stderr.write(f"warning: {url} could not end your earlier token; it expires within a day\n")
 
 

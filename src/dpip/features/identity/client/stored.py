@@ -47,14 +47,18 @@ class SignInFile:
         self._home = home
         self._folder = Home(home).sign_in
         self._path = self._folder / "person.json"
+        self._refused_mark = Home(home).renewal_refused_mark
 
     def read(self, invitation: Invitation) -> StoredSignIn | None:
         """Return the sign-in for the setting `team`; None if it is missing or damaged."""
+        stored = self._read_any()
+        # DPIP_TEAM may name another server, which must not get this person's ID tokens.
+        is_for_team = stored and stored.invitation_digest == token_digest(invitation.text)
+        return stored if is_for_team else None
+
+    def _read_any(self) -> StoredSignIn | None:
         with suppress(OSError, ValueError, msgspec.DecodeError):
-            stored = msgspec.json.decode(self._path.read_bytes(), type=StoredSignIn)
-            # DPIP_TEAM may name another server, which must not get this person's ID tokens.
-            if stored.invitation_digest == token_digest(invitation.text):
-                return stored
+            return msgspec.json.decode(self._path.read_bytes(), type=StoredSignIn)
         return None
 
     @contextmanager
@@ -70,11 +74,22 @@ class SignInFile:
         """Store a sign-in. Call it inside `locked`."""
         write_atomically(self._path, msgspec.json.encode(stored), 0o600)
 
-    def replace(self, stored: StoredSignIn | None) -> None:
-        """Store a new sign-in, or delete the present one for None."""
-        if stored is not None:
-            with self.locked():
-                self.write(stored)
-        elif self._path.exists():
-            with self.locked():
+    def note_renewal(self, *, is_refused: bool) -> None:
+        """Record for new shells whether the person has to sign in again. Call it in `locked`."""
+        if is_refused:
+            self._refused_mark.touch()
+        else:
+            self._refused_mark.unlink(missing_ok=True)
+
+    def replace(self, stored: StoredSignIn | None) -> StoredSignIn | None:
+        """Store a new sign-in, or delete the present one for None. Returns the earlier one."""
+        if stored is None and not self._folder.exists():
+            return None
+        with self.locked():
+            earlier = self._read_any()
+            if stored is None:
                 self._path.unlink(missing_ok=True)
+            else:
+                self.write(stored)
+            self.note_renewal(is_refused=False)
+        return earlier
