@@ -157,6 +157,17 @@ def test_inconsistent_upload_is_rejected(
     assert kept.files == {}
 
 
+def test_an_upload_that_is_open_ends_with_its_token(tmp_path: Path, wheel: bytes) -> None:
+    class RevokedWhileTheFileArrives(OneToken):
+        def grant(self, secret: str) -> TokenPermissions | None:
+            return None if any(tmp_path.glob("upload-*/content")) else super().grant(secret)
+
+    kept = Kept()
+    app = UploadServer(RevokedWhileTheFileArrives(), kept, tmp_path, max_file_size=2**20)
+    assert post(app, encode([], content=wheel)) == 403
+    assert kept.files == {}
+
+
 def test_upload_requires_a_token_for_the_project(tmp_path: Path, wheel: bytes) -> None:
     app = UploadServer(OneToken(), Kept(), tmp_path, max_file_size=2**20)
     assert post(app, encode([], content=wheel), secret="guess") == 403

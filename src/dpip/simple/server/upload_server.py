@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.simple.upload import TokenStore, UploadReceiver
+    from dpip.simple.upload import TokenPermissions, TokenStore, UploadReceiver
 
 
 class UploadServer:
@@ -64,6 +64,24 @@ class UploadServer:
         return PlainTextResponse("accepted (accepted)\n" + (warning and f"warning: {warning}\n"))
 
     async def _receive(self, request: Request) -> str:
+        self._require_token(request)
+        content_type = header(request, b"content-type") or ""
+        # Somebody may have emptied the store since the start.
+        self._scratch.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=self._scratch, prefix="upload-") as folder:
+            path = Path(folder) / "content"
+            try:
+                form = await read_form(
+                    request.stream(), content_type, path, max_file_size=self._max_file_size
+                )
+            except ClientDisconnect:
+                raise UploadInvalid("the upload is incomplete", hint="try again") from None
+            # A client can send its file as slowly as it likes, and lose its token in that time.
+            grant = self._require_token(request)
+            return await self._uploads.accept(await asyncio.to_thread(check, form, path, grant))
+
+    def _require_token(self, request: Request) -> TokenPermissions:
+        """Return the present permissions of a request's token. Raises UploadForbidden."""
         secret = token_from_header(header(request, b"authorization") or "")
         grant = self._tokens.grant(secret) if secret else None
         if grant is None:
@@ -76,15 +94,4 @@ class UploadServer:
                     " a rule with --project, such as its environment: see `dpip private trust list`"
                 )
             raise UploadForbidden("this token is read-only", hint=hint)
-        content_type = header(request, b"content-type") or ""
-        # Somebody may have emptied the store since the start.
-        self._scratch.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=self._scratch, prefix="upload-") as folder:
-            path = Path(folder) / "content"
-            try:
-                form = await read_form(
-                    request.stream(), content_type, path, max_file_size=self._max_file_size
-                )
-            except ClientDisconnect:
-                raise UploadInvalid("the upload is incomplete", hint="try again") from None
-            return await self._uploads.accept(await asyncio.to_thread(check, form, path, grant))
+        return grant
