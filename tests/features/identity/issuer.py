@@ -105,7 +105,7 @@ class Issuer(ThreadingHTTPServer):
         return 503, "Service Unavailable"
 
     def _grant(self, fields: Fields) -> str:
-        self._grants[code := secrets.token_hex(16)] = fields
+        self._grants[code := f"{secrets.token_hex(8)}/{secrets.token_hex(8)}"] = fields
         return code
 
     def _tokens(self, fields: Fields) -> tuple[int, Fields]:
@@ -139,7 +139,8 @@ class _Handler(BaseHTTPRequestHandler):
         if status == 302:
             self.send_header("Location", answer)
         self.end_headers()
-        self.wfile.write(json.dumps(answer).encode())
+        # JSON allows this escape, and PHP uses it.
+        self.wfile.write(json.dumps(answer).replace("/", r"\/").encode())
 
     def do_POST(self) -> None:
         self.do_GET()

@@ -49,6 +49,8 @@ def test_a_bad_id_token_gets_a_reason_and_no_token(company: Company) -> None:
         job(exp=float("inf")): "invalid",
         job(aud=None): 'missing the "aud" claim',
         job(sub=None): 'missing the "sub" claim',
+        job(sub="a\ud800"): "invalid",
+        job(sub="a" * 9000): "too long",
         jwt.encode(claims, "", "none"): "its algorithm is none",
         jwt.encode(claims, "k" * 32, "HS256", {"kid": issuer.key_id}): "its algorithm is HS256",
         issuer.sign(issuer.person | {"aud": CLIENT_ID, "email_verified": False}): "not verified",

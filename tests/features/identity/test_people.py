@@ -11,6 +11,7 @@ from unittest.mock import Mock, patch
 
 import pytest
 from tests.features.identity.company import ALICE, HOST, LAMP, TOOL, Company, may_read, post
+from tests.features.identity.issuer import Fields
 from tests.node.uploading import upload
 from tests.servers.teams import download, get, versions
 from tests.timeouts import expiring
@@ -263,8 +264,47 @@ def test_a_removed_person_stays_out_until_that_is_lifted(company: Company) -> No
     company.issuer.person["email"] = "new-name@acme.example"
     assert "was removed" in company.refusal("other", "join", company.url)
     company.run("server", "team", "remove", "--undo", ALICE)
+    get(company.start("laptop"), "/simple/lamp/")  # Its node tries to renew the old token.
+    assert "sign in again" in company.run("laptop", "status")
     assert not any(may_read(company.server, secret) for secret in secrets)
     assert may_read(company.server, company.join("other"))
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ({}, {"email": None}),
+        ({}, {"email": "new-name@acme.example"}),
+        ({"email": None, "preferred_username": "bob"}, {"preferred_username": "carol"}),
+    ],
+)
+def test_a_new_name_hides_nobody_from_a_removal(
+    company: Company, before: Fields, after: Fields
+) -> None:
+    company.issuer.person |= before
+    joined = company.run("laptop", "join", company.url, "--no-setup", "--json")
+    name_in_records = json.loads(joined)["signed_in_as"]
+    company.issuer.person |= after
+    secret = company.run("laptop", "team", "token")
+    assert "warning" not in company.attempt("server", "team", "remove", name_in_records).stderr
+    assert not may_read(company.server, secret)
+
+
+def test_an_address_that_has_passed_to_somebody_else_removes_only_them(company: Company) -> None:
+    first = company.join()
+    company.issuer.person["email"] = "smith@acme.example"
+    company.run("laptop", "team", "token")
+    company.issuer.person |= {"sub": "u-2", "email": ALICE}
+    second = company.join("other")
+    said = company.attempt("server", "team", "remove", ALICE).stderr
+    assert "smith@acme.example can still sign in" in said
+    assert [may_read(company.server, secret) for secret in (first, second)] == [True, False]
+
+
+def test_a_removal_warns_of_other_clients(company: Company) -> None:
+    company.join()
+    company.trust("guests", "--client-id=guests", "--claim=groups=guests")
+    assert "another of your providers" in company.attempt("server", "team", "remove", ALICE).stderr
 
 
 def test_a_person_can_be_removed_before_the_first_sign_in(company: Company) -> None:
@@ -355,6 +395,8 @@ def test_a_token_from_a_sign_in_is_sent_only_over_verified_https(company: Compan
         "team open",
     ):
         assert "cannot be trusted" in company.refusal("laptop", *command.split(), **UNVERIFIED)
+    over_http = f"private yank acme-tool==1.0 --url {company.server.url} --token {token}"
+    assert "https" in company.refusal("laptop", *over_http.split())
 
 
 def test_other_administration_points_to_the_server(company: Company) -> None:

@@ -94,7 +94,15 @@ def test_similar_claims_do_not_match(required: str, claims: dict[str, Any]) -> N
         matching_rules([rule(required)], USUAL | claims, HOST)
 
 
-@pytest.mark.parametrize("claims", [{"aud": HOST}, {"aud": ["dpip", "wiki"], "azp": "wiki"}])
+@pytest.mark.parametrize(
+    "claims",
+    [
+        {"aud": HOST},
+        {"aud": ["dpip", "wiki"], "azp": "wiki"},
+        {"aud": ["dpip", "wiki"]},
+        {"aud": "dpip", "client_id": "wiki"},
+    ],
+)
 def test_a_rule_for_people_needs_a_token_of_its_own_client(claims: dict[str, Any]) -> None:
     with pytest.raises(IdentityRefused, match="another audience"):
         matching_rules([rule("sub=1", client_id="dpip")], USUAL | claims, HOST)
@@ -103,3 +111,15 @@ def test_a_rule_for_people_needs_a_token_of_its_own_client(claims: dict[str, Any
 def test_a_chosen_name_does_not_pass_for_an_address() -> None:
     claims = USUAL | {"email": "ceo@acme.example", "preferred_username": "ceo@acme.example"}
     assert identity_of(claims, [rule(client_id="dpip")]).name.startswith("ceo@acme.example#")
+
+
+def test_a_token_for_people_may_have_further_audiences() -> None:
+    claims = USUAL | {"aud": ["wiki", "dpip"], "azp": "dpip"}
+    assert matching_rules([rule("sub=1", client_id="dpip")], claims, HOST)
+
+
+def test_a_name_cannot_imitate_a_line_of_a_log() -> None:
+    forged = "ceo@acme.example: broken; see #"
+    claims = USUAL | {"email": forged, "email_verified": True, "preferred_username": forged}
+    person = identity_of(claims, [rule(client_id="dpip")])
+    assert person.name == f"ceo@acme.example__broken__see__{person.suffix}"

@@ -243,3 +243,13 @@ async def test_made_up_machines_do_not_crowd_out_members(office: Office) -> None
     ]
     listed = members_of(members.contacts(), 1, {"alice"}, 0.0)
     assert {each.state for each in listed} == {"outdated"}, "the invitation has not ended"
+
+
+@in_office()
+async def test_a_new_user_name_makes_no_room_for_more_machines(office: Office) -> None:
+    members = office.server.features.team.members
+    with patch("dpip.features.team.members.MAX_MACHINES", 2):
+        for name in (f"user{number}#3f9c1a" for number in range(20)):
+            if members.admit(name, f"{name}, laptop"):
+                members.wanted_from(f"{name}, laptop")
+    assert len(members.contacts()) == 3

@@ -41,6 +41,8 @@ class JsonResponse(NamedTuple):
     url: str
     status: int
     content: bytes
+    secret: str = ""
+    """What the request has sent, and no message may repeat."""
 
     @property
     def error_code(self) -> str:
@@ -56,6 +58,8 @@ class JsonResponse(NamedTuple):
                 raise SignInUnavailable(f"{self.url} has sent an invalid answer: {error}") from None
         failure = self._failure()
         reason = failure.message or failure.error_description or failure.error
+        if self.secret:
+            reason = reason.replace(self.secret, "****")
         # A refusal without a reason is probably from a proxy, or from the login page of a hotel.
         is_refusal = bool(reason) and 400 <= self.status < 500 and self.status != 429
         raise (refused if is_refusal else SignInUnavailable)(

@@ -27,6 +27,11 @@ if TYPE_CHECKING:
 
 MAX_NAME = 200
 """Characters of a claim that are shown in records and messages."""
+_PLAIN_ADDRESS = r"[\w.+'-]{1,64}@[\w.-]{1,128}"
+_NOT_IN_USER_NAMES = r"[^\w.+'@-]"
+"""With spaces and colons, a chosen name could imitate the rest of a line in a log."""
+_MAX_USER_NAME = 64
+_SUFFIX = r"#[0-9a-f]{6}\Z"
 _EXACT = r"[^*]+"
 _BELOW_OWNER = rf"{_EXACT}|[^*/]+/.*"
 _NARROWING = {
@@ -76,9 +81,18 @@ class VerifiedIdentity(msgspec.Struct, frozen=True):
         return hashlib.sha256(json.dumps([self.issuer, self.subject]).encode()).hexdigest()[:32]
 
     def is_called(self, name: str) -> bool:
-        """Return whether this is the subject, or the name in any case and without its suffix."""
+        """Return whether this is the subject, or the name in any case and without its suffix.
+
+        The suffix alone decides too, because records have the user names of earlier times.
+        """
         own = self.name.casefold()
-        return name == self.subject or name.casefold() in {own, own.removesuffix(self.suffix)}
+        is_own = name.casefold() in {own, own.removesuffix(self.suffix)}
+        return is_own or name == self.subject or name.endswith(self.suffix)
+
+    @property
+    def has_chosen_name(self) -> bool:
+        """Whether the name is one that the person may have chosen, and not a verified address."""
+        return self.name.endswith(self.suffix)
 
     @property
     def suffix(self) -> str:
@@ -114,20 +128,20 @@ def matching_rules(rules: Sequence[TrustRule], claims: Claims, audience: str) ->
     if no rule matches.
     """
     audiences = _values(claims["aud"])
-    # With `azp`, another application has got the token, and only names dpip as its audience.
+    # Another application may have got the token, and only name dpip as an audience. An ID token
+    # names that client in `azp`, and an access token in `client_id` (RFC 9068).
+    clients = _values(claims.get("azp", claims.get("client_id", claims["aud"])))
     candidates = [
         rule
         for rule in rules
-        if rule.client_id
-        and rule.client_id in audiences
-        and claims.get("azp", rule.client_id) == rule.client_id
+        if rule.client_id and rule.client_id in audiences and clients == [rule.client_id]
     ]
     if not candidates and audience and audience in audiences:
         candidates = [rule for rule in rules if not rule.client_id]
     if not candidates:
         expected = sorted({rule.client_id or audience for rule in rules} - {""})
         raise IdentityRefused(
-            f"the ID token is for another audience: {shown(claims.get('azp') or claims['aud'])}",
+            f"the ID token is for another audience: {shown([*dict.fromkeys(audiences + clients)])}",
             hint=f"request one for {' or '.join(expected)}"
             if expected
             else "set public_url on the server, whose host name is the audience",
@@ -146,11 +160,17 @@ def identity_of(claims: Claims, rules: Sequence[TrustRule]) -> VerifiedIdentity:
     if not rules[0].client_id:
         name = f"{main_rule_name(rules)} ({shown(subject)})"
         return VerifiedIdentity(issuer, subject, name, is_person=False)
-    if _has_verified_email(claims):
-        return VerifiedIdentity(issuer, subject, shown(claims["email"]))
-    chosen = shown(claims.get("preferred_username") or subject)
+    if _has_verified_email(claims) and re.fullmatch(_PLAIN_ADDRESS, claims["email"]):
+        return VerifiedIdentity(issuer, subject, claims["email"])
+    chosen = shown(claims.get("preferred_username") or subject)[:_MAX_USER_NAME]
+    chosen = re.sub(_NOT_IN_USER_NAMES, "_", chosen)
     person = VerifiedIdentity(issuer, subject, chosen)
     return msgspec.structs.replace(person, name=chosen + person.suffix)
+
+
+def fixed_part_of(name: str) -> str:
+    """Return what the holder of a name cannot change: its suffix, or else all of it."""
+    return suffix[0] if (suffix := re.search(_SUFFIX, name)) else name
 
 
 def main_rule_name(rules: Iterable[TrustRule]) -> str:

@@ -320,12 +320,12 @@ def _about_tools(done: dict[str, Any]) -> list[str]:
     line = f"set up:  {', '.join(tools) or 'nothing'}"
     if tools.keys() - {"pip"}:
         line += " (their settings now contain a token)"
-    problems = setup.describe_problems(done)
+    problems = list(setup.describe_problems(done))
     if done["uv"] and (command := done["uv"]["command"]):
         line += f"; for uv, open a new shell or run `{command}`"
         if is_ci_job():
             # The steps of a job are new shells, but read no startup file.
-            problems = [*problems, _UV_IN_JOBS]
+            problems.append(_UV_IN_JOBS)
     return [line, *problems]
 
 

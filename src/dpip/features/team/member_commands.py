@@ -148,8 +148,11 @@ def _yank_at_server(request: YankRequest, args: argparse.Namespace, loaded: Sett
         # In another network, the address may lead to a stranger, who must not get the token.
         asyncio.run(_ask(invitation, loaded, AskKey()))
         token = token or upload_token(loaded.home, invitation).token
-    # Signing in needs verified HTTPS, so pip's trusted-host must not expose its token either.
-    client = JsonClient(url, token, always_verify=token.startswith(TOKEN_PREFIX))
+    # Signing in needs verified HTTPS, so neither --url nor pip's trusted-host may expose its token.
+    needs_https = token.startswith(TOKEN_PREFIX)
+    if needs_https and not url.startswith("https://"):
+        raise UsageError("a token from a sign-in needs the server's https URL")
+    client = JsonClient(url, token, always_verify=needs_https)
     try:
         response = client.post(url + yanks.PATH, request)
         is_missing = response.error_code == NoSuchFile.slug

@@ -18,6 +18,7 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.units import moment
 from dpip.features.guard.rules import DAY
+from dpip.features.identity.rules import fixed_part_of
 from dpip.features.team.membership import INTERVAL
 from dpip.features.team.protocol import HOLD, MemberReport
 from dpip.store.state.restores import MEMBERS_MARK
@@ -143,13 +144,16 @@ class Members:
         """
         if member in self._seen:
             return True
-        now, prefix = time.time(), f"{invitation}, "
         self._seen = _recent(self._seen)
-        if sum(name.startswith(prefix) for name in self._seen) < MAX_MACHINES:
+        # A person must not get more room by changing their user name.
+        holder = fixed_part_of(invitation.partition(", ")[0])
+        names = (label.partition(", ")[0] for label in self._seen)
+        own = [name for name in names if fixed_part_of(name) == holder]
+        if len(own) < MAX_MACHINES:
             return True
         # One line says that the list is incomplete. It counts as a machine that lacks the rules,
         # and is too old to be waited for.
-        self._seen[f"{prefix}more than {MAX_MACHINES} machines"] = Contact(now - PATIENCE)
+        self._seen[f"{own[0]}, more than {MAX_MACHINES} machines"] = Contact(time.time() - PATIENCE)
         self._is_saved = False
         return False
 

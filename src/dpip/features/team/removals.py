@@ -16,6 +16,8 @@ from dpip.features.identity.server.trust import People, trust_rules
 from dpip.features.private.packages import NoSuchToken, PrivatePackages
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from dpip.store.databases import Databases
     from dpip.store.state.state import State
 
@@ -25,7 +27,7 @@ def remove_person(databases: Databases, name: str, user: str, issuer: str = "") 
 
     Returns the fields of the `removed` people and the `revoked` tokens. `similar_people` and the
     `similar` tokens, such as `NAME-upload`, may be somebody else, and stay valid. With
-    `may_still_sign_in`, only tokens had the name, although people can sign in here.
+    `may_still_sign_in`, people can sign in with a provider or a client at which nobody was removed.
     Raises NoSuchToken and UsageError.
     """
     state, wanted = databases.state, name.casefold()
@@ -40,6 +42,10 @@ def remove_person(databases: Databases, name: str, user: str, issuer: str = "") 
     elif exact := [person for person in removed if person.name.casefold() == wanted]:
         # One verified address at two providers is one person.
         removed = exact
+    elif former := [person for person in removed if "@" in name and not person.has_chosen_name]:
+        # Nobody has this address now, but these have had it. An invitation may have it too.
+        _require_at_most_one(former, name)
+        removed = former
     elif revoked:
         # Somebody else may have chosen the name of an invitation as their user name.
         removed = []
@@ -53,7 +59,8 @@ def remove_person(databases: Databases, name: str, user: str, issuer: str = "") 
     similar_people = [
         person
         for person in people.known()
-        if stem in person.name.casefold() and not people.removals(person).in_force
+        if (stem in person.name.casefold() or person.is_called(name))
+        and not people.removals(person).in_force
     ]
     if not (removed or revoked):
         names = " or ".join(person.name for person in similar_people[:5])
@@ -61,8 +68,10 @@ def remove_person(databases: Databases, name: str, user: str, issuer: str = "") 
             f"did you mean {names}?" if names else "see `dpip team`, or `dpip private token list`"
         )
         raise NoSuchToken(f"no person, invitation or token has the name {name!r}", hint=hint)
+    # Some providers, such as Entra ID, give a person another subject for each client.
+    clients = {(rule.issuer, rule.client_id) for rule in trust_rules(state) if rule.client_id}
     return {
-        "may_still_sign_in": not removed and any(rule.client_id for rule in trust_rules(state)),
+        "may_still_sign_in": len(removed) < len(clients),
         "removed": msgspec.to_builtins(removed),
         "revoked": list(map(asdict, revoked)),
         "similar": list(map(asdict, similar)),
@@ -84,13 +93,13 @@ def readmit_person(databases: Databases, name: str, user: str, issuer: str = "")
     return {"readmitted": msgspec.to_builtins(removed)}
 
 
-def _require_at_most_one(people: list[VerifiedIdentity], name: str) -> None:
+def _require_at_most_one(people: Sequence[VerifiedIdentity], name: str) -> None:
     if len(people) > 1:
         choices = " or ".join(f"{shown(each.subject)} --issuer {each.issuer}" for each in people)
         raise UsageError(f"several people have the name {name!r}", hint=f"name one: {choices}")
 
 
-def _people_named(state: State, name: str, issuer: str) -> list[VerifiedIdentity]:
+def _people_named(state: State, name: str, issuer: str) -> Sequence[VerifiedIdentity]:
     """Return the people with a name or a subject. With `issuer`, it is the subject of anybody."""
     known = People(state).known()
     if not issuer:

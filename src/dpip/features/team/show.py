@@ -137,8 +137,9 @@ def _remove(home: Path, args: argparse.Namespace) -> None:
             " at most providers is an ID, and not an address or a user name\n"
         )
     if removed["may_still_sign_in"] and not removed["similar_people"]:
+        where = "another of your providers or clients" if removed["removed"] else "your provider"
         sys.stderr.write(
-            "warning: if they have an account at the identity provider, they can still sign in\n"
+            f"warning: if they have an account at {where}, they can still sign in\n"
             "hint: disable it there, or run `dpip team remove SUB --issuer URL`\n"
         )
     for person in removed["similar_people"]:

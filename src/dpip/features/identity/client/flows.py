@@ -81,11 +81,8 @@ class ProviderClient:
     def refresh(self, refresh_token: str) -> ProviderTokens:
         """Return new tokens. If they have a refresh token, the old one may no longer work."""
         response = self._request_tokens("refresh_token", refresh_token=refresh_token)
-        if response.status != 200:
-            # Some providers repeat the token in their error, which goes into the node's log.
-            masked = response.content.replace(refresh_token.encode(), b"****")
-            response = response._replace(content=masked)
-        return response.decode(ProviderTokens)
+        # Some providers repeat the token in their error, which goes into the node's log.
+        return response._replace(secret=refresh_token).decode(ProviderTokens)
 
     def _scopes(self) -> list[str]:
         # Without offline_access, a refresh token would not last for a weekend.

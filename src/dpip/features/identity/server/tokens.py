@@ -115,10 +115,12 @@ class IdentityTokens(TokenSource):
         is_for_member = holder.is_person and not may_upload
         if secret and not is_for_member:
             raise IdentityRefused("only a person's read-only token can be renewed", hint="")
-        # The end of a secret shows whose it is, even after the token has been deleted.
-        ending = holder.key[:_HOLDER_LETTERS]
+        ending = _ending(holder, removals.ever)
         if secret and not secret.endswith(ending):
-            raise IdentityRefused("the token to renew is somebody else's", hint="sign in again")
+            raise IdentityRefused(
+                "the token to renew is somebody else's, or has ended when its person was removed",
+                hint="sign in again",
+            )
         random_part = secrets.token_urlsafe(TOKEN_LETTERS)[: TOKEN_LETTERS - len(ending)]
         secret = secret or TOKEN_PREFIX + random_part + ending
         expires = int(time.time()) + (MEMBER_LIFETIME if is_for_member else LIFETIME)
@@ -265,6 +267,15 @@ class IdentityTokens(TokenSource):
     def _delete(self, condition: str, value: object) -> None:
         with self._state.transaction_for_notes() as database:
             database.execute(f"DELETE FROM identity_tokens WHERE {condition}", (value,))
+
+
+def _ending(holder: VerifiedIdentity, removals: frozenset[str]) -> str:
+    """Return the end of a secret, which shows whose it is even after the token has been deleted.
+
+    Each removal changes it. Otherwise a token that has leaked would be renewed once that is lifted.
+    """
+    key = token_digest(" ".join([holder.key, *sorted(removals)])) if removals else holder.key
+    return key[:_HOLDER_LETTERS]
 
 
 def _projects(token: _Token, rules: Sequence[TrustRule]) -> frozenset[str]:

@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 
 _COLUMNS = ("id", "name", "issuer", "client_id", "claims", "projects")
 
+_MAX_ADDRESSES = 20
+
 
 class NoSuchTrustRule(DpipError):
     """No trust rule has this name."""
@@ -46,6 +48,16 @@ class Removals(NamedTuple):
 
     ever: frozenset[str]
     in_force: frozenset[str]
+
+
+class KnownPerson(VerifiedIdentity, frozen=True, omit_defaults=True):
+    """A person who has signed in or was removed. Records may have their `earlier_addresses`."""
+
+    earlier_addresses: tuple[str, ...] = ()
+
+    def is_called(self, name: str) -> bool:
+        """Return whether this is the subject, or a name that the person has or had."""
+        return super().is_called(name) or name.casefold() in self.earlier_addresses
 
 
 def trust_rules(state: State, ids: list[str] | None = None) -> list[TrustRule]:
@@ -98,16 +110,26 @@ class People:
         self._notes = Notes(state, PERSON_NOTES)
 
     def remember(self, person: VerifiedIdentity) -> None:
-        """Store the name that a person has now."""
-        self._notes.write([_note_about(person)])
+        """Store the name that a person has now, so that they cannot hide by changing it."""
+        earlier = next(iter(self.known(person.key)), None)
+        addresses = earlier.earlier_addresses if earlier else ()
+        if earlier and not earlier.has_chosen_name and "@" in earlier.name:
+            if person.has_chosen_name or person.name == earlier.name:
+                # Anybody can ask the provider for an ID token without their address.
+                return
+            addresses = tuple(dict.fromkeys([*addresses, earlier.name.casefold()]))
+        known = KnownPerson(person.issuer, person.subject, person.name)
+        known = msgspec.structs.replace(known, earlier_addresses=addresses[-_MAX_ADDRESSES:])
+        self._notes.write([_note_about(known)])
 
     def remember_if_new(self, person: VerifiedIdentity) -> None:
         """Store a person's name, unless one is known."""
         self._notes.add_if_new(_note_about(person))
 
-    def known(self) -> list[VerifiedIdentity]:
-        """Return everybody who has signed in or was removed, sorted by name."""
-        people = (msgspec.json.decode(n.body, type=VerifiedIdentity) for n in self._notes.read())
+    def known(self, key: str = "") -> list[KnownPerson]:
+        """Return who has signed in or was removed, sorted by name; only one for their `key`."""
+        notes = self._notes.read(containing=key)
+        people = (msgspec.json.decode(note.body, type=KnownPerson) for note in notes)
         return sorted(people, key=lambda person: person.name)
 
     def removals(self, person: VerifiedIdentity) -> Removals:
@@ -119,7 +141,7 @@ class People:
 
     def remove(self, person: VerifiedIdentity, user: str) -> None:
         """End a person's tokens, and refuse new ones."""
-        self.remember(person)
+        self.remember_if_new(person)
         removal = f"{PERSON_PREFIX}{person.key}-{secrets.token_hex(4)}"
         with self._state.transaction() as database:
             owner_log.add(database, Step.REVOKE, removal, user, person.name)

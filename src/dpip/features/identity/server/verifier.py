@@ -34,6 +34,8 @@ KEY_TYPES = {
 """The allowed algorithms. With a symmetric one, the issuer's public key could sign a token."""
 CLOCK_SKEW = 60
 """Seconds by which an issuer's clock may be ahead."""
+MAX_SUBJECT = 2000
+"""Bytes of the claim `sub`. OIDC allows 255, but CI systems put the name of a branch into it."""
 LONGEST_OUTAGE = 24 * 3600.0
 """Seconds for which the last keys are used while their issuer does not answer."""
 
@@ -162,4 +164,7 @@ class IdTokenVerifier:
             raise jwt.ExpiredSignatureError("Signature has expired")
         if not claims["sub"]:
             raise jwt.MissingRequiredClaimError("sub")
+        # It is stored. `encode` also refuses half a surrogate pair, which JSON can have.
+        if len(claims["sub"].encode()) > MAX_SUBJECT:
+            raise jwt.InvalidTokenError("the claim sub is too long")
         return claims
