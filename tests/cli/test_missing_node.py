@@ -110,6 +110,8 @@ def test_a_new_terminal_says_when_the_person_has_to_sign_in_again(user: Path) ->
     mark.touch()
     assert in_terminal().count(b"To sign in again, run `dpip join`.") == 1
     assert run("/bin/sh", "-ec", f". {user}/.profile").stderr == ""
+    kill_node()
+    assert in_terminal().count(b"To sign in again, run `dpip join`.") == 1
 
 
 def test_a_shell_leaves_the_start_to_the_service_manager(

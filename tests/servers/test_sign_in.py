@@ -52,7 +52,7 @@ def test_a_token_begins_and_ends_at_once_on_every_server(team: Team, company: Co
     assert not may_read(company.server, of_person)
 
 
-def test_made_up_tokens_form_no_queue_in_front_of_a_real_one(company: Company) -> None:
+def test_hundreds_of_made_up_tokens_take_one_query(company: Company) -> None:
     tokens, real = IdentityTokens(company.server.node.stored.state), token_digest(company.mint())
     digests = [*(token_digest(f"made-up-{number}") for number in range(600)), real]
 

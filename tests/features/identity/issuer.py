@@ -111,7 +111,8 @@ class Issuer(ThreadingHTTPServer):
     def _tokens(self, fields: Fields) -> tuple[int, Fields]:
         code = fields.get("code") or fields.get("device_code") or fields["refresh_token"]
         if errors := self._grants.get(code, {}).get("errors"):
-            return 400, {"error": errors.pop(0)}
+            error = errors.pop(0)
+            return 503 if error == "temporarily_unavailable" else 400, {"error": error}
         if self.is_person_disabled or (grant := self._grants.pop(code, None)) is None:
             return 400, {"error": "invalid_grant", "error_description": f"{code} is not active"}
         if fields["grant_type"] != "refresh_token":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import os
 import shutil
 import time
 from contextlib import closing
@@ -17,8 +18,12 @@ from tests.servers.teams import download, get, versions
 from tests.timeouts import expiring
 
 from dpip.base.errors import PortTaken
+from dpip.base.invitation import Invitation
 from dpip.base.system.files import is_private
+from dpip.features.published.remotes import TeamGatewayHttp
 from dpip.home import Home
+from dpip.ipfs.errors import Unavailable
+from dpip.ipfs.remote import HttpRequest
 
 pytestmark = pytest.mark.process
 EAGER = expiring(renewal=0, renewal_retry=0, renewal_after_refusal=0)
@@ -66,12 +71,12 @@ def test_a_url_without_the_path_of_a_reverse_proxy_is_corrected(company: Company
     assert f"run `dpip join {company.url}/python`" in company.refusal("laptop", "join", company.url)
 
 
-def test_the_device_flow_slows_down_when_it_is_told_to(company: Company) -> None:
-    company.issuer.device_errors = ["slow_down", "authorization_pending"]
+def test_the_device_flow_slows_down_when_it_is_told_to_or_fails(company: Company) -> None:
+    company.issuer.device_errors = ["slow_down", "authorization_pending", "temporarily_unavailable"]
     clock = Mock(wraps=time, sleep=Mock())
     with patch("dpip.features.identity.client.flows.time", clock):
         company.join("laptop", "--no-browser")
-    assert [call.args[0] for call in clock.sleep.call_args_list] == [0.1, 5.1, 5.1]
+    assert [call.args[0] for call in clock.sleep.call_args_list] == [0.1, 5.1, 5.1, 10.1]
 
 
 def test_without_a_refresh_token_access_lasts_one_day(company: Company) -> None:
@@ -299,6 +304,20 @@ def test_an_address_that_has_passed_to_somebody_else_removes_only_them(company: 
     said = company.attempt("server", "team", "remove", ALICE).stderr
     assert "smith@acme.example can still sign in" in said
     assert [may_read(company.server, secret) for secret in (first, second)] == [True, False]
+    company.run("server", "team", "remove", "smith@acme.example")
+    company.run("server", "team", "remove", "--undo", ALICE)
+    assert "nobody" in company.refusal("server", "team", "remove", "--undo", ALICE)
+
+
+def test_no_earlier_address_is_forgotten(company: Company) -> None:
+    with patch("dpip.features.identity.server.trust._MAX_ADDRESSES", 1):
+        secret = company.join()
+        company.issuer.person["email"] = "second@acme.example"
+        company.run("laptop", "team", "token")
+        company.issuer.person["email"] = "third@acme.example"
+        assert "too often" in company.refusal("laptop", "team", "token")
+    company.run("server", "team", "remove", ALICE)
+    assert not may_read(company.server, secret)
 
 
 def test_a_removal_warns_of_other_clients(company: Company) -> None:
@@ -399,6 +418,16 @@ def test_a_token_from_a_sign_in_is_sent_only_over_verified_https(company: Compan
     assert "https" in company.refusal("laptop", *over_http.split())
 
 
+def test_blocks_are_fetched_from_the_team_only_over_verified_https(company: Company) -> None:
+    team = Mock(invitation=Invitation(company.url, "0" * 64, company.join()), is_connected=True)
+    with (
+        patch.dict(os.environ, UNVERIFIED),
+        closing(TeamGatewayHttp(team)) as gateway,
+        pytest.raises(Unavailable, match="CERTIFICATE_VERIFY_FAILED"),
+    ):
+        gateway.send(HttpRequest("GET", "/healthz"), 100)
+
+
 def test_other_administration_points_to_the_server(company: Company) -> None:
     company.join()
     company.start("laptop")
@@ -438,6 +467,18 @@ def test_a_laptop_says_that_it_has_a_blocked_release(company: Company, subject: 
     assert f"downloaded by {ALICE} at" in company.run("server", "rules", "who-has", subject)
     assert "alarms" not in company.run("server", "status")
     company.run("server", "block", "--undo", subject)
+    assert "alarms" not in company.run("laptop", "status")
+
+
+def test_an_alarm_ends_if_its_block_was_lifted_while_no_node_ran(company: Company) -> None:
+    laptop = company.start("laptop")
+    assert versions(laptop, "lamp")
+    assert download(laptop, LAMP)[0] == 200
+    company.run("laptop", "block", "lamp", "--why", "steals keys")
+    assert "already downloaded" in company.run("laptop", "status")
+    laptop.stop()
+    company.run("laptop", "block", "--undo", "lamp")
+    company.start("laptop")
     assert "alarms" not in company.run("laptop", "status")
 
 

@@ -315,7 +315,7 @@ def _split(target: str) -> tuple[Origin, str]:
 def _note(report: ProxyReport, host: str, response: ResponseStart) -> None:
     """Add what the node says in a response."""
     if _STALE in response.headers:
-        # A team server may well be reached, and refuse the node. Only the node knows which it is.
+        # Do not say that a team server was not reached: it may have refused the node.
         report.stale.add(OWN_NODE if OWN_SOURCE.encode() in response.headers else host)
     notes = {
         WITHHELD_RELEASES: report.withheld,

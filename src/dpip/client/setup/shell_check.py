@@ -3,7 +3,7 @@
 After `dpip setup`, pip and uv fail without the node. The script has to work when dpip itself is
 gone, so it is written for sh, and `shell_files.py` has the line that runs it (decision 60).
 
-    the node runs                        nothing happens, and no Python is started
+    the node runs                        no Python is started
     it does not                          it is started
     dpip is gone, and had no rules       uv is released from the node, and a note says so
     dpip is gone, and may have had some  the tools keep failing, and a note says how to undo that
@@ -38,7 +38,7 @@ say_only_once() {
 }
 
 ask_to_sign_in() {
-    # Only a person can do that. Some shells run this for each script too.
+    # Without a terminal nobody would read the note, and it would only fill logs.
     test -e "$renewal_refused_mark" && test -t 2 || return
     say_only_once
     say "Your access to the team cannot be renewed. To sign in again, run \`dpip join\`." \

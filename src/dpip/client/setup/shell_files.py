@@ -21,7 +21,7 @@ SCRIPT_NAME = "dpip.sh"
 CHECK_NAME = "dpip-check.sh"
 """The script of `shell_check.py`, which is beside the other one."""
 LAST_SHELL_NAME = "dpip-check.last"
-"""A file that this check writes beside itself, but only after dpip was uninstalled."""
+"""A file that this check writes beside itself, but only when it shows a note."""
 
 
 def script_path(scope: str, environ: Mapping[str, str]) -> Path:

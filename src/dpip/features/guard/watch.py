@@ -121,11 +121,12 @@ class Watch:
             due |= self._with_alarm(NoticeKind.BLOCKED_SERVED)
         if (blocks := self._guard.policy.blocks) != self._blocks:
             due |= self._requested_with(set(blocks).symmetric_difference(self._blocks or ()))
-            self._blocks = blocks
         for name in due:
             alarms = [*self._already_served(name), *self._guard.alarms(name)]
             for alarm in self.history.set_alarms(name, alarms, time.time()):
                 log.warning("alarm: %s", alarm.message)
+        # Only now, so that a round that has failed is repeated.
+        self._blocks = blocks
         if len(self._reviewed) > MAX_REVIEWED:
             self._reviewed.clear()
         self._reviewed |= due

@@ -21,6 +21,8 @@ from dpip.simple.client import ask, body
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from dpip.base.http.connection_settings import ConnectionSettings
+
 T = TypeVar("T")
 MAX_RESPONSE = 2**20
 MAX_REASON = 600
@@ -58,14 +60,16 @@ class JsonResponse(NamedTuple):
                 raise SignInUnavailable(f"{self.url} has sent an invalid answer: {error}") from None
         failure = self._failure()
         reason = failure.message or failure.error_description or failure.error
-        if self.secret:
-            reason = reason.replace(self.secret, "****")
         # A refusal without a reason is probably from a proxy, or from the login page of a hotel.
         is_refusal = bool(reason) and 400 <= self.status < 500 and self.status != 429
         raise (refused if is_refusal else SignInUnavailable)(
-            f"{self.url} answers: {printable(reason[:MAX_REASON]) or f'status {self.status}'}",
-            hint=printable(failure.hint[:MAX_REASON]) or None,
+            f"{self.url} answers: {self._shown(reason) or f'status {self.status}'}",
+            hint=self._shown(failure.hint) or None,
         )
+
+    def _shown(self, text: str) -> str:
+        masked = text.replace(self.secret, "****") if self.secret else text
+        return printable(masked[:MAX_REASON])
 
     def _failure(self) -> _Failure:
         with suppress(msgspec.DecodeError, ValueError, RecursionError):
@@ -76,18 +80,18 @@ class JsonResponse(NamedTuple):
 class JsonClient:
     """Sends requests to the service at `url`, and to the endpoints that it names.
 
-    pip's proxy and certificates apply, but not its `trusted-host`, unless `always_verify` is off.
+    pip's proxy and certificates apply, but not its `trusted-host`, unless a `connection` has it.
     No redirect is followed, and a service at a public address cannot lead to a private one.
     `token` is sent as a bearer token. Methods raise SignInUnavailable.
     """
 
-    def __init__(self, url: str, token: str = "", *, always_verify: bool = True) -> None:
+    def __init__(
+        self, url: str, token: str = "", connection: ConnectionSettings | None = None
+    ) -> None:
         self._url = url
         # Never those of netrc or the keyring, which are for package indexes.
         self._credentials = FixedCredentials(url, f"Bearer {token}" if token else None)
-        self._connection = connection_settings()
-        if always_verify:
-            self._connection = self._connection._replace(trusted_hosts=())
+        self._connection = connection or connection_settings()._replace(trusted_hosts=())
 
     def get(self, url: str) -> JsonResponse:
         """Request a document."""

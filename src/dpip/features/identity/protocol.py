@@ -15,6 +15,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.addresses import is_loopback
 
 if TYPE_CHECKING:
+    from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.invitation import Invitation
 
 AUDIENCE_PATH = "/_/oidc/audience"
@@ -97,6 +98,14 @@ class TokenResponse(msgspec.Struct, frozen=True):
 def is_from_sign_in(invitation: Invitation) -> bool:
     """Return whether a member has signed in, and was not invited."""
     return invitation.token.startswith(TOKEN_PREFIX)
+
+
+def connection_for(token: str, connection: ConnectionSettings) -> ConnectionSettings:
+    """Return the settings with which a dpip token may be sent.
+
+    Signing in needs verified HTTPS, so pip's `trusted-host` must not expose its tokens later.
+    """
+    return connection._replace(trusted_hosts=()) if token.startswith(TOKEN_PREFIX) else connection
 
 
 def sign_in_hint(invitation: Invitation) -> str:

@@ -83,16 +83,17 @@ class VerifiedIdentity(msgspec.Struct, frozen=True):
     def is_called(self, name: str) -> bool:
         """Return whether this is the subject, or the name in any case and without its suffix.
 
-        The suffix alone decides too, because records have the user names of earlier times.
+        Any name with the suffix matches too, because the person may have had another user name.
         """
         own = self.name.casefold()
         is_own = name.casefold() in {own, own.removesuffix(self.suffix)}
         return is_own or name == self.subject or name.endswith(self.suffix)
 
     @property
-    def has_chosen_name(self) -> bool:
-        """Whether the name is one that the person may have chosen, and not a verified address."""
-        return self.name.endswith(self.suffix)
+    def has_verified_address(self) -> bool:
+        """Whether the name is an address that the provider has verified."""
+        # Somebody who was removed before their first sign-in has only their subject as a name.
+        return "@" in self.name and not self.name.endswith(self.suffix)
 
     @property
     def suffix(self) -> str:

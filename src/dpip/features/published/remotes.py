@@ -14,6 +14,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import origin, without_credentials
+from dpip.features.identity.protocol import connection_for
 from dpip.features.published import kubo
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.ipfs.errors import Unavailable
@@ -23,6 +24,7 @@ from dpip.ipfs.remote import Answer, GatewayClient
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.features.team.client import TeamClient
     from dpip.ipfs.remote import HttpRequest, Remote
     from dpip.settings import Settings
@@ -65,9 +67,12 @@ class GatewayHttp:
         with self._lock:
             if self._transport is None:
                 self._transport = Transport(
-                    [self._given], connection_settings(), timeout=TIMEOUT, attempts=ATTEMPTS
+                    [self._given], self._connection(), timeout=TIMEOUT, attempts=ATTEMPTS
                 )
             return self._transport
+
+    def _connection(self) -> ConnectionSettings:
+        return connection_settings()
 
 
 class TeamGatewayHttp(GatewayHttp):
@@ -84,6 +89,9 @@ class TeamGatewayHttp(GatewayHttp):
             raise Unavailable(self._team.why_not().message)
         # Any index can link to the blocks of a private file, which would then be public here.
         return super().send(replace(request, headers={**request.headers, PUBLIC_ONLY: "1"}), limit)
+
+    def _connection(self) -> ConnectionSettings:
+        return connection_for(self._team.invitation.token, super()._connection())
 
 
 def open_remotes(settings: Settings, urls: Iterable[str], *more: Remote) -> list[Remote]:

@@ -24,7 +24,7 @@ from dpip.base.http.credentials import FixedCredentials
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.system.clock import clock_offset, is_recent
 from dpip.features.identity.client.renewal import AccessRenewal
-from dpip.features.identity.protocol import SignInUnavailable, is_from_sign_in
+from dpip.features.identity.protocol import SignInUnavailable, connection_for, is_from_sign_in
 from dpip.features.team import protocol
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.simple.client import IndexClient, ask, body
@@ -268,10 +268,8 @@ class TeamClient:
         """Return a transport for one query."""
         if self._connection is None:
             self._connection = await asyncio.to_thread(connection_settings)
-        url, connection = self.invitation.url, self._connection
-        if is_from_sign_in(self.invitation):
-            # Signing in needs verified HTTPS, so pip's trusted-host must not expose its token.
-            connection = connection._replace(trusted_hosts=())
+        url = self.invitation.url
+        connection = connection_for(self.invitation.token, self._connection)
         transport = partial(AsyncTransport, url, connection, pool=self._pool)
         if not self._files:
             credentials = FixedCredentials(url, self._credentials["Authorization"])

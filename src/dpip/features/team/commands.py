@@ -68,7 +68,7 @@ if TYPE_CHECKING:
 Result = tuple[dict[str, Any], list[str]]
 _UV_IN_JOBS = (
     "warning: in the later steps of this job, plain uv bypasses the team's blocks and private"
-    " names; use `dpip run -- uv`, or first run `dpip setup --uv file`"
+    " names; use `dpip run -- uv`, or run `dpip setup --uv file` after this command"
 )
 
 
@@ -176,6 +176,7 @@ def _join(args: argparse.Namespace) -> Result:
         # Tools that were set up before still need the credentials, or those of a new invitation.
         record.is_for_team = record.is_for_team or wants_setup
         # The later steps of a job read no startup file, so plain uv would bypass the rules there.
+        # But the key in the file stops an old uv, and jobs with an invitation may still have one.
         uv_way = UvWay.FILE if signed_in and signed_in.is_job else None
         as_service = wants_setup and not args.no_service
         done = setup.set_up(settings.load(), record, as_service=as_service, uv_way=uv_way)
@@ -206,7 +207,8 @@ def _storing_sign_in(
     loaded: Settings, invitation: Invitation, signed_in: sign_in.SignedIn | None
 ) -> Iterator[None]:
     """Keep the stored sign-in in step with the setting `team`, which the caller changes."""
-    if invitation.text == loaded.team:
+    if invitation.text == loaded.team and is_from_sign_in(invitation):
+        # It was given as an invitation, and the refresh token still belongs to it.
         yield
         return
     # Before the setting, so that an interrupted command leaves no member that never renews.

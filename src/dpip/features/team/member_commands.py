@@ -19,6 +19,7 @@ import msgspec
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.http.pip_config import connection_settings
 from dpip.base.invitation import Invitation, is_server_url
 from dpip.base.system.session import has_browser
 from dpip.base.units import moment
@@ -30,7 +31,12 @@ from dpip.client import changes
 from dpip.client.servers import on_the_server
 from dpip.features.identity.client.sign_in import upload_token
 from dpip.features.identity.json_client import JsonClient
-from dpip.features.identity.protocol import TOKEN_PREFIX, SignInUnavailable, is_from_sign_in
+from dpip.features.identity.protocol import (
+    TOKEN_PREFIX,
+    SignInUnavailable,
+    connection_for,
+    is_from_sign_in,
+)
 from dpip.features.private import yanks
 from dpip.features.private.packages import NoSuchFile, YankRefused
 from dpip.features.private.yanks import YankRequest, YankResult
@@ -148,11 +154,9 @@ def _yank_at_server(request: YankRequest, args: argparse.Namespace, loaded: Sett
         # In another network, the address may lead to a stranger, who must not get the token.
         asyncio.run(_ask(invitation, loaded, AskKey()))
         token = token or upload_token(loaded.home, invitation).token
-    # Signing in needs verified HTTPS, so neither --url nor pip's trusted-host may expose its token.
-    needs_https = token.startswith(TOKEN_PREFIX)
-    if needs_https and not url.startswith("https://"):
+    if token.startswith(TOKEN_PREFIX) and not url.startswith("https://"):
         raise UsageError("a token from a sign-in needs the server's https URL")
-    client = JsonClient(url, token, always_verify=needs_https)
+    client = JsonClient(url, token, connection_for(token, connection_settings()))
     try:
         response = client.post(url + yanks.PATH, request)
         is_missing = response.error_code == NoSuchFile.slug

@@ -5,6 +5,7 @@ See `client/changes.py`.
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
@@ -39,10 +40,10 @@ def remove_person(databases: Databases, name: str, user: str, issuer: str = "") 
     removed = _people_named(state, name, issuer)
     if issuer:
         revoked = []
-    elif exact := [person for person in removed if person.name.casefold() == wanted]:
+    elif exact := _with_present_name(removed, name):
         # One verified address at two providers is one person.
         removed = exact
-    elif former := [person for person in removed if "@" in name and not person.has_chosen_name]:
+    elif former := [person for person in removed if "@" in name and person.has_verified_address]:
         # Nobody has this address now, but these have had it. An invitation may have it too.
         _require_at_most_one(former, name)
         removed = former
@@ -70,8 +71,9 @@ def remove_person(databases: Databases, name: str, user: str, issuer: str = "") 
         raise NoSuchToken(f"no person, invitation or token has the name {name!r}", hint=hint)
     # Some providers, such as Entra ID, give a person another subject for each client.
     clients = {(rule.issuer, rule.client_id) for rule in trust_rules(state) if rule.client_id}
+    not_removed = Counter(at for at, _ in clients) - Counter(each.issuer for each in removed)
     return {
-        "may_still_sign_in": len(removed) < len(clients),
+        "may_still_sign_in": bool(not_removed),
         "removed": msgspec.to_builtins(removed),
         "revoked": list(map(asdict, revoked)),
         "similar": list(map(asdict, similar)),
@@ -83,6 +85,7 @@ def readmit_person(databases: Databases, name: str, user: str, issuer: str = "")
     """Let `NAME` sign in again; return the fields of the `readmitted`. Raises UsageError."""
     people = People(databases.state)
     named = _people_named(databases.state, name, issuer)
+    named = _with_present_name(named, name) or named
     removed = [person for person in named if people.removals(person).in_force]
     if not removed:
         hint = "`dpip team` lists the removed people. For a revoked invitation, make a new one"
@@ -91,6 +94,11 @@ def readmit_person(databases: Databases, name: str, user: str, issuer: str = "")
     _require_at_most_one(removed, name)
     people.readmit(removed[0], user)
     return {"readmitted": msgspec.to_builtins(removed)}
+
+
+def _with_present_name(people: Sequence[VerifiedIdentity], name: str) -> list[VerifiedIdentity]:
+    """Return those who have a name now. They are meant before anybody who has had it."""
+    return [person for person in people if person.name.casefold() == name.casefold()]
 
 
 def _require_at_most_one(people: Sequence[VerifiedIdentity], name: str) -> None:

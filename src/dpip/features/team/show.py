@@ -136,7 +136,7 @@ def _remove(home: Path, args: argparse.Namespace) -> None:
             "warning: nobody has signed in with this subject. Check that it is the claim sub, which"
             " at most providers is an ID, and not an address or a user name\n"
         )
-    if removed["may_still_sign_in"] and not removed["similar_people"]:
+    if removed["may_still_sign_in"] and (removed["removed"] or not removed["similar_people"]):
         where = "another of your providers or clients" if removed["removed"] else "your provider"
         sys.stderr.write(
             f"warning: if they have an account at {where}, they can still sign in\n"

@@ -5,6 +5,8 @@ from __future__ import annotations
 import hmac
 import queue
 import threading
+import time
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
 from typing import Any
@@ -32,13 +34,17 @@ class CallbackServer(ThreadingTCPServer):
     def wait_for_code(self, seconds: float) -> str:
         """Return the authorization code. Raises SignInFailed."""
         threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
+        deadline, result = time.monotonic() + seconds, None
         try:
-            result = self.results.get(timeout=seconds)
-        except queue.Empty:
-            hint = "run the command again; if the browser is on another machine, add --no-browser"
-            raise SignInFailed("the browser has not returned in time", hint=hint) from None
+            while result is None and time.monotonic() < deadline:
+                # In short steps, because Ctrl-C does not interrupt a wait on Windows.
+                with suppress(queue.Empty):
+                    result = self.results.get(timeout=0.2)
         finally:
             self.shutdown()
+        if result is None:
+            hint = "run the command again; if the browser is on another machine, add --no-browser"
+            raise SignInFailed("the browser has not returned in time", hint=hint)
         if isinstance(result, SignInFailed):
             raise result
         return result

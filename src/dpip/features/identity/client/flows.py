@@ -132,15 +132,14 @@ class ProviderClient:
                 response = self._request_tokens(
                     _DEVICE_GRANT, device_code=device.device_code, code_verifier=verifier
                 )
+                if response.error_code == "slow_down":
+                    interval += _SLOW_DOWN
+                elif response.error_code != "authorization_pending":
+                    return response.decode(ProviderTokens)
             except SignInUnavailable as error:
                 # The person may be halfway through, and should not have to begin again.
                 _say(f"warning: {error.message}; trying again")
                 interval += _SLOW_DOWN
-                continue
-            if response.error_code == "slow_down":
-                interval += _SLOW_DOWN
-            elif response.error_code != "authorization_pending":
-                return response.decode(ProviderTokens)
         raise SignInFailed("the code was not entered in time", hint="run the command again")
 
     def _request_tokens(self, grant_type: str, **fields: str) -> JsonResponse:

@@ -84,8 +84,8 @@ class IdentityTokens(TokenSource):
         self._state = state
         self._people = People(state)
         self._copies: dict[str, _Copy] = {}
-        # Anybody can make up tokens, which must neither occupy all threads nor form a queue in
-        # front of real ones. So one query runs at a time, and the next is for all who wait.
+        # Anybody can make up tokens. So that they neither occupy all threads nor delay real ones
+        # for long, one query runs at a time, and the next is for hundreds of those that wait.
         self._looking_up = asyncio.Lock()
         self._next_lookup: _Lookup | None = None
 

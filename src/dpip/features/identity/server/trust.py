@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.features.identity.protocol import IdentityRefused
 from dpip.features.identity.rules import TrustRule, VerifiedIdentity, check_rule
 from dpip.simple.routing import PRIVATE, normalize_route
 from dpip.store.state import owner_log
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
 _COLUMNS = ("id", "name", "issuer", "client_id", "claims", "projects")
 
 _MAX_ADDRESSES = 20
+"""Earlier addresses of one person. None is forgotten, so a further one is refused."""
 
 
 class NoSuchTrustRule(DpipError):
@@ -110,16 +112,23 @@ class People:
         self._notes = Notes(state, PERSON_NOTES)
 
     def remember(self, person: VerifiedIdentity) -> None:
-        """Store the name that a person has now, so that they cannot hide by changing it."""
+        """Store a person's name, and keep their earlier addresses. Raises IdentityRefused.
+
+        Otherwise they could hide from `dpip team remove` by changing their name.
+        """
         earlier = next(iter(self.known(person.key)), None)
-        addresses = earlier.earlier_addresses if earlier else ()
-        if earlier and not earlier.has_chosen_name and "@" in earlier.name:
-            if person.has_chosen_name or person.name == earlier.name:
+        addresses: tuple[str, ...] = ()
+        if earlier is not None and earlier.has_verified_address:
+            if person.name == earlier.name:
+                return
+            if not person.has_verified_address:
                 # Anybody can ask the provider for an ID token without their address.
                 return
-            addresses = tuple(dict.fromkeys([*addresses, earlier.name.casefold()]))
-        known = KnownPerson(person.issuer, person.subject, person.name)
-        known = msgspec.structs.replace(known, earlier_addresses=addresses[-_MAX_ADDRESSES:])
+            addresses = tuple(dict.fromkeys([*earlier.earlier_addresses, earlier.name.casefold()]))
+            if len(addresses) > _MAX_ADDRESSES:
+                message = f"{earlier.name} has changed their address too often"
+                raise IdentityRefused(message, hint="go back to that address, or use a new account")
+        known = KnownPerson(person.issuer, person.subject, person.name, earlier_addresses=addresses)
         self._notes.write([_note_about(known)])
 
     def remember_if_new(self, person: VerifiedIdentity) -> None:
