@@ -27,6 +27,7 @@ JOB = {
     "repository": "acme/tool",
     "repository_owner": "acme",
     "environment": "release",
+    "sha": "3f9c1a2b7d" * 4,
 }
 Fields = dict[str, Any]
 

@@ -169,3 +169,26 @@ def test_common_mistakes_in_a_rule_are_pointed_out(company: Company) -> None:
     said = company.attempt("server", "private", "trust", "add", "ml", *options).stderr
     assert f"calls itself {company.issuer.url!r}" in said
     assert "needs --client-id" in said
+
+
+def test_the_logs_say_who_was_refused_and_what_a_rule_has_allowed(company: Company) -> None:
+    company.trust_jobs()
+    company.publish()
+    for owner in ("evil", "other"):
+        claims = {"sub": f"repo:{owner}/x", "repository_owner": owner, "repository": f"{owner}/x"}
+        post(company.server, MINT, {"token": company.job_token(**claims)})
+    secret = company.mint(environment=None)
+    upload(company.server, secret, TOOL)
+    post(company.server, "/yank", {"subject": "acme-tool==1.0"}, Authorization=f"Bearer {secret}")
+    company.server.stop()
+    log = (company.server.home / "node.log").read_text()
+    for text in ("(repo:evil/x at", "(repo:other/x at", "an upload by ci (", "a yank by ci ("):
+        assert text in log
+    assert "may upload acme-tool" in company.run("server", "private", "log")
+
+
+def test_the_web_page_says_how_people_join(company: Company) -> None:
+    company.trust_jobs()
+    assert b"dpip join INVITATION" in get(company.server, "/")[1]
+    company.trust_people()
+    assert f"dpip join {company.url}".encode() in get(company.server, "/")[1]

@@ -17,7 +17,7 @@ from tests.simple.fixture_index import wheel
 
 pytestmark = pytest.mark.process
 SYSTEMS = pytest.mark.parametrize("system", ["github", "gitlab"])
-PIPELINE = "release (repo:acme/tool:environment:release)"
+PIPELINE = "release (repo:acme/tool:environment:release) at commit 3f9c1a2b7d3f"
 
 
 def for_company(text: str, company: Company) -> str:
@@ -180,18 +180,19 @@ def test_a_job_whose_hour_has_passed_is_told_so(company: Company) -> None:
 @pytest.mark.full
 def test_an_invited_job_is_warned_of_plain_uv(company: Company) -> None:
     variables = {"CI": "true", "DPIP_INDEX_URL": "", "PIP_CONFIG_FILE": "", "XDG_CONFIG_HOME": ""}
+    invitation = company.run("server", "invite", "ci")
     company.run("server", "block", "lamp", "--why", "steals keys")
     company.callback(company.shell, "dpip node stop")
     done = company.shell(
         f"""
         dpip config set port {free_port()}
         dpip config set index_url {company.index.url}
-        dpip join {company.run("server", "invite", "ci")} --no-service
-        dpip setup --uv file --no-service
+        dpip join {invitation} --no-service
+        dpip join {invitation} --no-service --uv file
         ! uv pip install --target site lamp
         """,
         **variables,
     )
     assert done.returncode == 0, done.stderr
-    assert "plain uv bypasses" in done.stdout
+    assert done.stdout.count("plain uv bypasses") == 1
     assert "steals keys" in done.stderr

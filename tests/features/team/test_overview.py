@@ -41,7 +41,7 @@ async def test_the_server_knows_who_has_the_current_rules(office: Office) -> Non
     tokens = PrivatePackages(office.server.stored.state)
     for token in tokens.tokens():
         tokens.drop_token(token.id)
-    assert await states() == ["invitation ended"] * 2
+    assert await states() == ["access ended"] * 2
 
 
 @in_office()

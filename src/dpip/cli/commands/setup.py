@@ -67,14 +67,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--dry-run", action="store_true", help="Only print what would change")
     parser.add_argument("--port", type=int, help="Port of the node (default: one that is free)")
+    add_uv_option(parser)
+    parser.add_argument("--no-service", action="store_true", help=NO_SERVICE_HELP)
+    add_json(parser)
+
+
+def add_uv_option(parser: argparse.ArgumentParser) -> None:
+    """Declare `--uv`, whose value is that of a `UvWay`."""
     parser.add_argument(
         "--uv",
         choices=[way.value for way in UvWay],
         help="Configure uv with environment variables (default), or only in the file uv.toml."
         f" That needs no shell, but {FILE_STOPS}",
     )
-    parser.add_argument("--no-service", action="store_true", help=NO_SERVICE_HELP)
-    add_json(parser)
 
 
 def run(args: argparse.Namespace) -> int:

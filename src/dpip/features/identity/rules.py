@@ -160,6 +160,9 @@ def identity_of(claims: Claims, rules: Sequence[TrustRule]) -> VerifiedIdentity:
     issuer, subject = claims["iss"], claims["sub"]
     if not rules[0].client_id:
         name = f"{main_rule_name(rules)} ({shown(subject)})"
+        # The subject is often the same for all releases. GitHub and GitLab name the commit too.
+        if re.fullmatch(r"[0-9a-f]{40,64}", commit := shown(claims.get("sha"))):
+            name += f" at commit {commit[:12]}"
         return VerifiedIdentity(issuer, subject, name, is_person=False)
     if _has_verified_email(claims) and re.fullmatch(_PLAIN_ADDRESS, claims["email"]):
         return VerifiedIdentity(issuer, subject, claims["email"])

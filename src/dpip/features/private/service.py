@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -12,7 +13,7 @@ from dpip.base.handlers.requests import GET, POST, header, read_json
 from dpip.base.handlers.responses import uncached_json
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.private import changes, yanks
-from dpip.features.private.packages import ImportedFile, PrivatePackages, PrivatePages
+from dpip.features.private.packages import ImportedFile, PrivatePackages, PrivatePages, YankRefused
 from dpip.features.private.public_names import has_project, listed_by
 from dpip.features.private.recovery import reserve_unlisted_names
 from dpip.features.private.uploads import PrivateUploads
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
     from dpip.node.core import NodeCore
     from dpip.node.foundation import Foundation
 
+log = logging.getLogger(__name__)
 SAVE_INTERVAL = 3.0
 PAGE_AGE = 1.0
 """Seconds for which the page of a private package is served without reading it again."""
@@ -159,8 +161,12 @@ class PrivateService(Service):
             await self._apply_yank(result.release)
             return result
 
-        # If the client hangs up, what was stored must still be applied.
-        return uncached_json(msgspec.to_builtins(await asyncio.shield(yank())))
+        try:
+            # If the client hangs up, what was stored must still be applied.
+            return uncached_json(msgspec.to_builtins(await asyncio.shield(yank())))
+        except YankRefused as error:
+            log.warning("refused a yank by %s: %s", token.owner, error.message)
+            raise
 
     async def _apply_yank(self, release: str) -> None:
         project = release.partition("==")[0]

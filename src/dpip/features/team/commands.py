@@ -68,7 +68,7 @@ if TYPE_CHECKING:
 Result = tuple[dict[str, Any], list[str]]
 _UV_IN_JOBS = (
     "warning: in the later steps of this job, plain uv bypasses the team's blocks and private"
-    " names; use `dpip run -- uv`, or run `dpip setup --uv file` after this command"
+    " names; use `dpip run -- uv`, or join with `--uv file`"
 )
 
 
@@ -89,6 +89,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         add("--no-browser", action="store_true", help="Sign in by typing a code on another device")
         add("--provider", metavar="URL", help="The identity provider, if the team has several")
         add("--no-setup", action="store_true", help="Do not make plain pip and uv use the node")
+        setup.add_uv_option(parser)
         add("--no-service", action="store_true", help=setup.NO_SERVICE_HELP)
     add_json(parser)
 
@@ -141,6 +142,8 @@ def own_url(loaded: Settings, listening: str) -> str:
 def _join(args: argparse.Namespace) -> Result:
     # The node that is started below must not take it from here: `leave` could not undo that.
     from_variable = os.environ.pop(VARIABLE, None)
+    if args.uv and args.no_setup:
+        raise UsageError("--uv and --no-setup cannot be used together")
     loaded = settings.load()
     invitation, signed_in = _get_invitation(args, from_variable, loaded)
     answer, confirmed_at = _current_or_stored_rules(invitation, loaded)
@@ -175,9 +178,7 @@ def _join(args: argparse.Namespace) -> Result:
     if not args.no_setup:
         # Tools that were set up before still need the credentials, or those of a new invitation.
         record.is_for_team = record.is_for_team or wants_setup
-        # The later steps of a job read no startup file, so plain uv would bypass the rules there.
-        # But the key in the file stops an old uv, and jobs with an invitation may still have one.
-        uv_way = UvWay.FILE if signed_in and signed_in.is_job else None
+        uv_way = _uv_way(args.uv, signed_in)
         as_service = wants_setup and not args.no_service
         done = setup.set_up(settings.load(), record, as_service=as_service, uv_way=uv_way)
         lines += _about_tools(done)
@@ -200,6 +201,15 @@ def _join(args: argparse.Namespace) -> Result:
         "overridden": overridden,
         "has_other_index": has_other_index and not switches_index,
     }, lines
+
+
+def _uv_way(chosen: str | None, signed_in: sign_in.SignedIn | None) -> UvWay | None:
+    """Return how `dpip join` sets up uv; None for the default of `dpip setup`."""
+    if chosen:
+        return UvWay(chosen)
+    # The later steps of a job read no startup file, so plain uv would bypass the rules there.
+    # But the key in the file stops an old uv, and jobs with an invitation may still have one.
+    return UvWay.FILE if signed_in and signed_in.is_job else None
 
 
 @contextmanager

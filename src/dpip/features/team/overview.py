@@ -53,7 +53,7 @@ class Member(msgspec.Struct, frozen=True):
     def state(self) -> str:
         """Whether the rules reach it, in words."""
         if not self.is_invited:
-            return "invitation ended"
+            return "access ended"
         if self.has_current_rules is None:
             return "using its last rules"
         return "current" if self.has_current_rules else "outdated"

@@ -36,14 +36,14 @@ if TYPE_CHECKING:
     import argparse
     from pathlib import Path
 
-_HEAD = ("invitation", "machine", "last contact", "version", "rules")
+_HEAD = ("name", "machine", "last contact", "version", "rules")
 _HEAD_OF_SERVERS = ("server", "version", "age of rules", "rules")
 _STYLES = {
     "current": "green",
     "outdated": "bold yellow",
     "not answering": "bold yellow",
     "ahead of the database": "bold yellow",
-    "invitation ended": "dim",
+    "access ended": "dim",
 }
 
 

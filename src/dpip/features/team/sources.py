@@ -60,7 +60,9 @@ class TeamIndex(FilesByUrl):
             raise self.client.why_not()
         answer = await self.client.ask(AskPage(name, etag=known.etag if known else None))
         if not isinstance(answer, PageAnswer):
-            raise ProjectNotFound(f"{name} is a name of the team, whose node has no such project")
+            raise ProjectNotFound(
+                f"{name} is reserved by the team, but its server has no such project"
+            )
         if answer.response.status == 304 and known is not None:
             return Fetched(None, known, index_url=self.url)
         # Its links are relative, and only the member knows by which URL it reaches the node.

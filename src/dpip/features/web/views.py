@@ -18,6 +18,7 @@ from dpip.client.setup.plain_tools import FIRST_UV_TEXT
 from dpip.client.setup.setup import uv_values, uv_variables
 from dpip.client.setup.shell_files import script_lines
 from dpip.features.guard.rules import WITHHELD
+from dpip.features.identity.server.trust import trust_rules
 from dpip.features.mirror.sync import queue
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.overview import about_members
@@ -92,6 +93,7 @@ class Views:
         values = {"problems": problems, **_address(url)}
         values["uv_files"] = await self.run(_uv_files, url, core.defaults.public_hosts)
         values["first_uv"] = FIRST_UV_TEXT
+        values["sign_in_url"] = await self.run(self._sign_in_url, url)
         if visitor.is_reader:
             alarms, members = [], []
             team = self._team.membership.describe() if self._team.membership else None
@@ -174,6 +176,14 @@ class Views:
             "known": await self.run(self._visible, visitor, needs),
             **_address(url),
         }
+
+    def _sign_in_url(self, url: str) -> str:
+        """Return the URL for `dpip join` if people can sign in here, and else ""."""
+        # The page must also open on a damaged home.
+        with suppress(DpipError):
+            if any(rule.client_id for rule in trust_rules(self._core.stored.state)):
+                return self._core.settings.public_url.rstrip("/") or url
+        return ""
 
     async def network(self, visitor: Visitor) -> View:
         """Show upstream and the peers, those first that have sent most."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.simple.upload import TokenPermissions, TokenStore, UploadReceiver
+
+log = logging.getLogger(__name__)
 
 
 class UploadServer:
@@ -59,6 +62,9 @@ class UploadServer:
             # twine shows the status line, and with --verbose the body as it is.
             headers = {"content-type": "text/plain; charset=utf-8"}
             if isinstance(error, UploadForbidden):
+                # Only the holder of a token can add lines to the log.
+                if (grant := self._grant(request)) is not None:
+                    log.warning("refused an upload by %s: %s", grant.owner, error.message)
                 headers["www-authenticate"] = 'Basic realm="dpip"'
             raise error.with_headers(headers) from None
         return PlainTextResponse("accepted (accepted)\n" + (warning and f"warning: {warning}\n"))
@@ -82,10 +88,9 @@ class UploadServer:
 
     def _require_token(self, request: Request) -> TokenPermissions:
         """Return the present permissions of a request's token. Raises UploadForbidden."""
-        secret = token_from_header(header(request, b"authorization") or "")
-        grant = self._tokens.grant(secret) if secret else None
-        if grant is None:
-            raise UploadForbidden("invalid token" if secret else "uploads require a token")
+        if (grant := self._grant(request)) is None:
+            has_token = _secret_in(request)
+            raise UploadForbidden("invalid token" if has_token else "uploads require a token")
         if grant.projects == frozenset():
             hint = "use one from `dpip team token`, or from `dpip private token add` on the server"
             if grant.pipeline:
@@ -95,3 +100,10 @@ class UploadServer:
                 )
             raise UploadForbidden("this token is read-only", hint=hint)
         return grant
+
+    def _grant(self, request: Request) -> TokenPermissions | None:
+        return self._tokens.grant(secret) if (secret := _secret_in(request)) else None
+
+
+def _secret_in(request: Request) -> str | None:
+    return token_from_header(header(request, b"authorization") or "")

@@ -23,7 +23,7 @@ from dpip.features.identity.protocol import (
     SignInOptions,
     TokenRequest,
 )
-from dpip.features.identity.rules import identity_of, matching_rules
+from dpip.features.identity.rules import identity_of, matching_rules, shown
 from dpip.features.identity.server.trust import add_trust_rule, remove_trust_rule, trust_rules
 from dpip.node.access.error_answers import error_response
 from dpip.node.access.policy import Access, Route, nothing_at
@@ -112,18 +112,20 @@ class IdentityService(Service):
     async def _exchange(self, request: Request, *, may_upload: bool) -> Response:
         self._core.stored.home.require_primary("signing in")
         wanted = await read_json(request, TokenRequest, MAX_REQUEST)
-        client = client_address(request)
+        client = caller = client_address(request)
         try:
             claims = await self._load_verifier().verify(wanted.token.strip(), self._issuers())
+            caller = f"{client} ({shown(claims['sub'])} at {claims['iss']})"
             of_issuer = [rule for rule in trust_rules(self._state) if rule.issuer == claims["iss"]]
             rules = matching_rules(of_issuer, claims, self._audience)
             issued = await self._tokens.issue(
                 identity_of(claims, rules), rules, may_upload=may_upload, secret=wanted.renew
             )
         except IdentityRefused as error:
-            # With one cause for each address, nobody can flood the log.
-            cause = {"cause": f"{error.slug} {client}"}
-            log.warning("refused a sign-in from %s: %s", client, error.message, extra=cause)
+            # With one cause for each caller, nobody can flood the log. Many may share an address,
+            # so those whom an issuer vouches for count separately.
+            cause = {"cause": f"{error.slug} {caller}"}
+            log.warning("refused a sign-in from %s: %s", caller, error.message, extra=cause)
             raise
         if wanted.renew is None:
             rights = f"may upload {', '.join(issued.projects)}" if issued.projects else "only reads"

@@ -85,10 +85,13 @@ def add_trust_rule(databases: Databases, fields: dict[str, Any], user: str) -> d
     row = (rule.id, rule.name, rule.issuer, rule.client_id, claims, json.dumps(projects))
     with databases.state.transaction() as database:
         if database.execute("SELECT 1 FROM trust_rules WHERE name=?", (rule.name,)).fetchone():
-            hint = f"to change it, run `dpip private trust remove {rule.name}` first"
+            hint = f"choose another name, or first run `dpip private trust remove {rule.name}`"
             raise UsageError(f"there is already a trust rule {rule.name!r}", hint=hint)
         database.execute(insert_into("trust_rules", _COLUMNS), row)
-        detail = f"{rule.name}, for {claims} of {rule.issuer}"
+        # The log outlasts the rule, so it has all that the rule gives.
+        client = f" (client {rule.client_id})" if rule.client_id else ""
+        rights = f"may upload {', '.join(projects)}" if projects else "read-only"
+        detail = f"{rule.name}, for {claims} of {rule.issuer}{client}, {rights}"
         owner_log.add(database, Step.TRUST, rule.id, user, detail)
     return fields
 
