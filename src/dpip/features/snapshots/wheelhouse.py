@@ -212,12 +212,16 @@ def _refuse_repositories(records: Iterable[FileRecord]) -> None:
 def _version_of(package: PlannedPackage) -> str:
     """Return the valid version of a package. Raises NotForWheelhouse."""
     releases = filter(None, (release_of(file.filename) for file in package.files))
-    version = parse_version(package.version) or next((each for _, each in releases), None)
+    of_files = [each for _, each in releases]
+    version = parse_version(package.version) or next(iter(of_files), None)
     if version is None:
         raise NotForWheelhouse(
             f"the version of {package.name} is known only after a build",
             hint=f"leave it out with --exclude {package.name}, and bring a wheel of it",
         )
+    if len(set(of_files)) == 1 and parse_version(of_files[0].public) == version:
+        # For a wheel at a URL, pdm.lock says 2.0 although the file has the version 2.0+cpu.
+        return str(of_files[0])
     return str(version)
 
 
