@@ -15,6 +15,7 @@ from tests.air_gap.projects import LOCK, SOURCES, project
 from tests.air_gap.world import Machine, World, follow_advice
 from tests.parity.indexes import Member, Wheel
 from tests.parity.tools import program_of
+from tests.ports import free_port
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 SEEDS = [
@@ -107,7 +108,8 @@ def test_the_advice_names_the_python_of_the_closed_machine(world: World) -> None
 def test_a_laptop_has_the_seeds_and_can_follow_the_advice(world: World) -> None:
     world.pypi.wheels += [*SEEDS, tool("1.0")]
     laptop = world.connected("laptop")
-    offline = "dpip node stop; dpip node start --offline"
+    # Another test may have the default port, and `node start` takes no other by itself.
+    offline = f"dpip node stop; dpip node start --offline --port {free_port()}"
     laptop.run(f"echo desk > requirements.txt; dpip prefetch; {offline}")
     laptop.run("dpip run -- uv pip install --upgrade setuptools wheel")
     assert laptop.installed() == {f"{x} 99 by PyPI" for x in ("setuptools", "wheel", "packaging")}

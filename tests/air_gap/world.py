@@ -281,6 +281,7 @@ class World(contextlib.ExitStack):
 
 def follow_advice(output: str, connected: Machine, closed: Machine) -> None:
     """Make the snapshot that a failed command has advised, and use it on the closed machine."""
-    [advice] = re.findall("not available offline: .*`(dpip snapshot create .*) FILE`", output)
-    connected.run(f"{advice} ../../advised.car")
+    commands = "run (?:`(dpip prefetch .*)` and then )?`(dpip snapshot create .*) FILE`"
+    [(first, create)] = re.findall(f"not available offline: .*{commands}", output)
+    connected.run(f"{first}\n{create} ../../advised.car")
     closed.run("dpip snapshot use ../../advised.car")

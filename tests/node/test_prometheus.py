@@ -47,6 +47,8 @@ SERIES = {
     "DpipClockWrong": {"dpip_time_seconds": "3600+60x20"},
 }
 """Faults that take long or need root, as the series that they cause."""
+ALSO_FIRING = {"DpipRoutesUnreadable": ["DpipProblem"], "DpipDiskUnusable": ["DpipProblem"]}
+"""These faults are known problems too, and have lasted long enough for the general alert."""
 
 
 @contextmanager
@@ -137,7 +139,10 @@ def test_the_other_alerts_fire(tmp_path: Path) -> None:
                 {
                     "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
                     "eval_time": "20m",
-                    "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1}],
+                    "exp_samples": [
+                        {"labels": f'{{alertname="{name}"}}', "value": 1}
+                        for name in [alert, *ALSO_FIRING.get(alert, [])]
+                    ],
                 }
             ],
         }

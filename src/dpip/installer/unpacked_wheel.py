@@ -253,11 +253,17 @@ def clone(source: str, destination: str) -> os.stat_result:
                 fcntl.ioctl(new, getattr(fcntl, "FICLONE", _FICLONE), file)
             finally:
                 os.close(new)
-        elif sys.platform != "darwin" or _clonefile()(*map(os.fsencode, (source, destination)), 0):
+        elif not _clone_on_macos(source, destination):
             raise OSError(f"cannot clone {source}")
         return os.fstat(file)
     finally:
         os.close(file)
+
+
+def _clone_on_macos(source: str, destination: str) -> bool:
+    """Return whether a clone was created; on any other system, none is."""
+    paths = os.fsencode(source), os.fsencode(destination)
+    return sys.platform == "darwin" and _clonefile()(*paths, 0) == 0
 
 
 @functools.lru_cache(maxsize=None)  # noqa: UP033 - for Python 3.8
