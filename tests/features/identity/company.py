@@ -101,7 +101,9 @@ class Company(contextlib.ExitStack[bool | None]):
         return done.stdout.strip()
 
     def refusal(self, home: str, *argv: str, **variables: str) -> str:
-        done = self.attempt(home, *argv, **variables)
+        # A `dpip join` that wrongly succeeds must not set up the developer's own tools and shells.
+        user = {"HOME": str(self.folder / "user"), "XDG_CONFIG_HOME": "", "ZDOTDIR": ""}
+        done = self.attempt(home, *argv, **user | variables)
         assert done.returncode != 0, done.stdout
         return done.stderr
 

@@ -454,6 +454,8 @@ def test_a_project_does_not_get_the_password_of_the_users_index(
 def test_a_password_in_a_variable_is_only_for_the_chosen_project(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # A developer who has joined a team has its token in their own uv.toml.
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "configuration"))
     monkeypatch.setenv("UV_INDEX_MY_INDEX_PASSWORD", "s3cret")
     for folder, host in ((tmp_path, "company"), (tmp_path / "clone", "stranger")):
         write(folder / "requirements.txt", "demo")
