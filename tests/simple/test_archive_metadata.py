@@ -7,7 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from dpip.simple.archive_metadata import DistributionInvalid, parse_filename, read_distribution
+from dpip.simple.archive_metadata import (
+    DistributionInvalid,
+    describe,
+    parse_filename,
+    read_distribution,
+)
 
 METADATA = (
     b"Metadata-Version: 2.1\nName: Small.Thing\nVersion: 1.0\nRequires-Python: >=3.8\n\ntext\n"
@@ -21,6 +26,7 @@ def write_wheel(
         archive.writestr("small_thing/__init__.py", "")
         archive.writestr("vendored/other-1.dist-info/METADATA", "Name: other\nVersion: 1\n")
         archive.writestr(f"{folder}/METADATA", metadata)
+        archive.writestr(f"{folder}/WHEEL", "Wheel-Version: 1.0\n")
     return path
 
 
@@ -118,3 +124,27 @@ def test_two_different_pkg_infos_are_refused(tmp_path: Path) -> None:
             archive.addfile(member, io.BytesIO(metadata))
     with pytest.raises(DistributionInvalid, match="duplicate"):
         read_distribution(path, "small_thing-1.0.tar.gz")
+
+
+@pytest.mark.parametrize("field", ["Requires-Dist: desk>=1.*", "Requires-Python: 3.8+"])
+def test_an_invalid_requirement_is_refused_except_in_an_import(tmp_path: Path, field: str) -> None:
+    valid = "Name: small-thing\nVersion: 1.0\nRequires-Dist: lamp (>=1)\n ; extra == 'a'\n"
+    metadata = f"{valid}{field}\n".encode()
+    for path in (
+        write_wheel(tmp_path / "small_thing-1.0-py3-none-any.whl", metadata),
+        write_sdist(tmp_path / "small_thing-1.0.tar.gz", metadata),
+    ):
+        with pytest.raises(DistributionInvalid) as refusal:
+            read_distribution(path, path.name)
+        assert field in refusal.value.message.replace("'", "")
+        assert describe(path, path.name, "small-thing").metadata == metadata
+
+
+def test_a_wheel_needs_its_own_wheel_file(tmp_path: Path) -> None:
+    path = tmp_path / "small_thing-1.0-py3-none-any.whl"
+    with zipfile.ZipFile(path, "w") as archive:
+        archive.writestr("small_thing-1.0.dist-info/METADATA", METADATA)
+        archive.writestr("vendored/other-1.dist-info/WHEEL", "Wheel-Version: 1.0\n")
+    with pytest.raises(DistributionInvalid, match="no WHEEL file"):
+        read_distribution(path, path.name)
+    assert describe(path, path.name, "small-thing").metadata == METADATA

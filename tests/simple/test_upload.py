@@ -131,6 +131,12 @@ def test_upload_is_validated_and_stored_once(tmp_path: Path, wheel: bytes) -> No
     assert post(app, body) == 200
     assert kept.files == {WHEEL: digest}
     assert post(app, body) == 200, "repeating an upload is no error"
+    for field in (
+        ("md5_digest", hashlib.md5(wheel).hexdigest()),
+        ("md5_digest", base64.urlsafe_b64encode(hashlib.md5(wheel).digest()).decode()),
+        ("blake2_256_digest", hashlib.blake2b(wheel, digest_size=32).hexdigest().upper()),
+    ):
+        assert post(app, encode([field], content=wheel)) == 200
     other = write_wheel(tmp_path / "other", METADATA + b"more").read_bytes()
     assert post(app, encode([], content=other)) == 400
     assert [path.name for path in tmp_path.glob("upload-*")] == []
@@ -140,6 +146,8 @@ def test_upload_is_validated_and_stored_once(tmp_path: Path, wheel: bytes) -> No
     ("fields", "filename", "status"),
     [
         ([("sha256_digest", "0" * 64)], WHEEL, 400),
+        ([("md5_digest", "0" * 32)], WHEEL, 400),
+        ([("blake2_256_digest", "0" * 64)], WHEEL, 400),
         ([("name", "other")], WHEEL, 400),
         ([(":action", "submit")], WHEEL, 400),
         ([("attestations", "{}")], WHEEL, 400),

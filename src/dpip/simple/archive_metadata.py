@@ -32,6 +32,7 @@ from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
+    from email.message import Message
     from pathlib import Path
 
     from dpip.ipfs.archive.zips import Steps, T
@@ -266,7 +267,7 @@ def read_distribution(path: Path, filename: str) -> Distribution:
     """Validate the file at `path`, which is released as `filename`.
 
     Raises DistributionInvalid if the name is invalid, the archive cannot be read, or its metadata
-    has another project or version.
+    has another project or version, or requirements that installers would refuse.
     """
     name, version, is_wheel = parse_filename(filename)
     try:
@@ -281,9 +282,28 @@ def read_distribution(path: Path, filename: str) -> Distribution:
         raise DistributionInvalid(
             f"{filename} has metadata for {inside or 'no project'} {headers.get('Version', '')}"
         )
+    _check_requirements(filename, headers)
     return Distribution(
         filename, name, version, is_wheel, metadata, headers.get("Requires-Python") or None
     )
+
+
+def _check_requirements(filename: str, headers: Message) -> None:
+    """Raise DistributionInvalid for a field that is not valid by PEP 508 or PEP 440."""
+    from packaging.requirements import Requirement  # noqa: PLC0415 - slow, and only for uploads
+    from packaging.specifiers import SpecifierSet  # noqa: PLC0415 - as above
+
+    for field, parse in (("Requires-Dist", Requirement), ("Requires-Python", SpecifierSet)):
+        for value in headers.get_all(field, ()):
+            # A long field may be folded over several lines.
+            text = " ".join(str(value).split())
+            try:
+                parse(text)
+            except (ValueError, RecursionError):
+                raise DistributionInvalid(
+                    f"{filename} has an invalid {field}: {text[:200]!r}",
+                    hint="correct it in the project, and build the file again",
+                ) from None
 
 
 def parse_filename(filename: str) -> tuple[str, str, bool]:
@@ -311,4 +331,7 @@ def _metadata(path: Path, filename: str, version: str, *, is_wheel: bool) -> byt
     folders = [name.partition(".dist-info")[0] for name in members if is_metadata(name, filename)]
     if Version(version) not in (parse_version(folder.rpartition("-")[2]) for folder in folders):
         raise InvalidArchive(f"no METADATA in a directory for version {version}")
-    return read_wheel(path, filename)
+    metadata = read_wheel(path, filename)
+    if f"{folders[0]}.dist-info/WHEEL" not in members:
+        raise InvalidArchive("it has no WHEEL file beside its METADATA")
+    return metadata

@@ -14,7 +14,7 @@ import hashlib
 import json
 from dataclasses import dataclass, field
 from email.message import Message
-from typing import TYPE_CHECKING, BinaryIO, Protocol
+from typing import TYPE_CHECKING, Any, BinaryIO, Protocol
 
 from python_multipart.exceptions import ParseError
 from python_multipart.multipart import MultipartParser
@@ -25,7 +25,7 @@ from dpip.simple.names import normalize
 from dpip.simple.routing import PRIVATE, Routes
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Callable
     from pathlib import Path
 
 
@@ -209,6 +209,10 @@ class _Reader:
 
 
 TOKEN_USER = "__token__"
+_OTHER_DIGESTS: dict[str, Callable[[], Any]] = {
+    "md5_digest": lambda: hashlib.md5(usedforsecurity=False),
+    "blake2_256_digest": lambda: hashlib.blake2b(digest_size=32),
+}
 
 
 class UploadForbidden(DpipError):
@@ -339,9 +343,7 @@ def check(form: UploadForm, path: Path, grant: TokenPermissions) -> Upload:
     """
     if form.first(":action") not in {"", "file_upload"}:
         raise UploadInvalid(f"unknown action {form.first(':action')!r}")
-    claimed = form.first("sha256_digest").lower()
-    if claimed and claimed != form.sha256:
-        raise UploadInvalid("the file does not match its sha256_digest")
+    _check_digests(form, path)
     distribution = read_distribution(path, form.filename)
     if normalize(form.first("name") or distribution.name) != distribution.name:
         raise UploadInvalid(
@@ -358,6 +360,20 @@ def check(form: UploadForm, path: Path, grant: TokenPermissions) -> Upload:
         distribution, path, form.size, form.sha256, grant.owner, attestations,
         is_named=normalize(distribution.name) in (grant.projects or ()),
     )  # fmt: skip
+
+
+def _check_digests(form: UploadForm, path: Path) -> None:
+    """Raise UploadInvalid unless the file has all digests that the form names."""
+    if form.first("sha256_digest").lower() not in {"", form.sha256}:
+        raise UploadInvalid("the file does not match its sha256_digest")
+    for name, new_hash in _OTHER_DIGESTS.items():
+        if claimed := form.first(name):
+            with path.open("rb") as file:
+                digest = hashlib.file_digest(file, new_hash).digest()
+            # Tools send hexadecimal digits, but PyPI's documentation asks for MD5 in base64.
+            in_base64 = base64.urlsafe_b64encode(digest).decode().rstrip("=")
+            if claimed.lower() != digest.hex() and claimed.rstrip("=") != in_base64:
+                raise UploadInvalid(f"the file does not match its {name}")
 
 
 def _attestations(text: str) -> str | None:
