@@ -458,3 +458,21 @@ def test_uvs_fourth_mode_is_refused_with_a_hint() -> None:
     with pytest.raises(UsageError, match="no symbolic links") as refusal:
         settings.coerce("link_mode", "symlink")
     assert "hardlink" in str(refusal.value.hint)
+
+
+@pytest.mark.full_except("hardlink")
+@pytest.mark.parametrize("link_mode", ["copy", "hardlink"])
+def test_force_reinstall_does_not_trust_size_and_time(
+    tmp_path: Path, index: FixtureIndex, link_mode: str
+) -> None:
+    with environment(tmp_path, index, link_mode) as sides:
+        install(sides, "bulb")
+        install(sides, "bulb")
+        assert install(sides, "--force-reinstall", "bulb") == 1
+        [path] = kept(sides)
+        before = path.stat()
+        path.write_text("WATTS = 60\n")
+        os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+        assert not sides.by_dpip("install", "--force-reinstall", "bulb").fallback_to_pip
+        for each in (sides.site / "bulb/wire.py", *kept(sides)):
+            assert each.read_text() == "WATTS = 40\n"

@@ -47,6 +47,10 @@ class WheelReuse:
         wanted = self._settings.link_mode
         self.link_mode = wanted if self._is_on and self._works(wanted, folder) else "copy"
         """How files really get from the cache into this destination."""
+        # People reinstall to repair an environment, whose damage may have come from the cache.
+        self._checks_hashes = bool(examined.options.get("force-reinstall"))
+        self._hashed: set[str] = set()
+        self._hashing = threading.Lock()
         self._lock = threading.Lock()
         self._used: dict[str, int] = {}
         """The bytes of the entries that this install has found or added, by SHA-256."""
@@ -78,7 +82,14 @@ class WheelReuse:
 
     def find(self, sha256: str, filename: str) -> UnpackedWheel | None:
         """Return the files of a wheel if they are kept."""
-        files = self.cache.unpacked(sha256, self.link_mode) if self._is_on and sha256 else None
+        if not (self._is_on and sha256):
+            return None
+        if self._checks_hashes:
+            with self._hashing:
+                if sha256 not in self._hashed:
+                    self.cache.discard_if_changed(sha256)
+                    self._hashed.add(sha256)
+        files = self.cache.unpacked(sha256, self.link_mode)
         # The wheel has been checked against its name, so under another one it is checked again.
         if files is None or files.summary.filename != filename:
             return None

@@ -155,6 +155,15 @@ class InstallCache:
             if path.suffix != _SEEN:
                 self._delete(path)
 
+    def discard_if_changed(self, wheel: str) -> None:
+        """Hash the unpacked files of a wheel and of its variants; delete all if one has changed."""
+        try:
+            for path in self._list(wheel):
+                if path.suffix != _SEEN:
+                    UnpackedWheel(str(path)).verify(with_hashes=True)
+        except FilesChanged:
+            self._delete_with_bytecode(self.unpacked_folder / wheel)
+
     def note_install(self, wheel: str) -> bool:
         """Note that a wheel is installed; return whether it has been before."""
         mark = self.unpacked_folder / f"{wheel}{_SEEN}"
