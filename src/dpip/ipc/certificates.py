@@ -7,6 +7,9 @@ pretend to be an index only to these tools, for a few days, and only with access
 In a home with rules, the proxy must see all requests of package tools, also to hosts that no file
 names. Then each command has an authority for all hosts, whose key exists only in its memory.
 
+A command that runs other programs, such as a notebook server, may last for months. It too keeps the
+key of its authority in memory, and with that replaces a certificate before it expires.
+
 On macOS and Windows, pip hands the certificates to the system. They follow Apple's "Requirements
 for trusted certificates" and RFC 5280, on which Microsoft's verifier is based.
 See https://pip.pypa.io/en/latest/topics/https-certificates/
@@ -22,9 +25,10 @@ from datetime import UTC, datetime
 from hashlib import sha256
 from ipaddress import ip_address, ip_network
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.cache_directory import replace
+from dpip.base.system.clock import is_recent
 from dpip.base.system.roots import system_roots
 
 if TYPE_CHECKING:
@@ -37,6 +41,11 @@ DAY = 24 * 3600.0
 VALID = 14 * DAY
 """Seconds for which a certificate is valid. It is used for half of them, so that it outlasts the
 command."""
+AUTHORITY_VALID = 3650 * DAY
+"""The same for an authority. Its key is never written, and so ends with its process."""
+_ISSUED = b"Issued: "
+"""Begins a line before the PEM blocks, with seconds since the epoch. Parsing the certificate would
+be slow, and the time of its file changes when a home is copied."""
 _BEGIN = b"-----BEGIN CERTIFICATE-----"
 _END = b"-----END CERTIFICATE-----"
 
@@ -67,30 +76,75 @@ class ProxyCertificates:
     """The certificates of one proxy, in `directory`. Thread-safe.
 
     `path` has the one for `hosts`, as `certificate_for` writes it. With a `cache`, the certificate
-    of an earlier command may do. Without one, other hosts get theirs when they are needed.
+    of an earlier command may do. Without one, certificates are renewed, and with `for_all_hosts`
+    other hosts get theirs when they are needed.
     """
 
-    def __init__(self, hosts: Collection[str], directory: Path, cache: Path | None) -> None:
+    def __init__(
+        self,
+        hosts: Collection[str],
+        directory: Path,
+        cache: Path | None,
+        *,
+        for_all_hosts: bool = True,
+    ) -> None:
+        self._hosts = hosts
         self._directory = directory
-        self._authority = None if cache else Authority(only=None)
-        self.path = certificate_for(hosts, directory, cache) if cache else self._issue(hosts)
-        self._contexts: dict[str, ssl.SSLContext] = {}
+        self._authority = None
+        if cache:
+            self.path = certificate_for(hosts, directory, cache)
+        else:
+            self._authority = Authority(only=None if for_all_hosts else hosts)
+            self.path = self._issue(hosts)
+        self._contexts: dict[str, _LoadedCertificate] = {}
         self._lock = threading.Lock()
 
-    def context(self, other_host: str = "") -> ssl.SSLContext:
-        """Return the context for a TLS server. Raises OSError, and ValueError for a bad name."""
+    def context(self, other_host: str = "") -> ssl.SSLContext | None:
+        """Return the context for a TLS server; None if it has expired, and cannot be renewed.
+
+        Raises OSError, and ValueError for a bad name.
+        """
         with self._lock:
-            if other_host not in self._contexts:
-                context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-                context.load_cert_chain(self._issue([other_host]) if other_host else self.path)
-                self._contexts[other_host] = context
-            return self._contexts[other_host]
+            if not other_host and "" not in self._contexts:
+                self._contexts[""] = _load(self.path)
+            loaded = self._contexts.get(other_host)
+            if loaded is not None and loaded.is_valid:
+                return loaded.context
+            if self._authority is None:
+                return None
+            hosts = [other_host] if other_host else self._hosts
+            loaded = self._contexts[other_host] = _load(self._issue(hosts))
+            return loaded.context
 
     def _issue(self, hosts: Collection[str]) -> Path:
-        assert self._authority is not None, "the proxy answers only for known hosts"
+        assert self._authority is not None
         path = self._directory / _file_name(hosts)
         _write(path, self._authority.issue(hosts))
         return path
+
+
+class _LoadedCertificate(NamedTuple):
+    context: ssl.SSLContext
+    issued_at: float
+
+    @property
+    def is_valid(self) -> bool:
+        # It is valid from the day before. Its last day is left as a margin.
+        return is_recent(self.issued_at - DAY, VALID)
+
+
+def _load(path: Path) -> _LoadedCertificate:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(path)
+    return _LoadedCertificate(context, _issued_at(path.read_bytes()))
+
+
+def _issued_at(content: bytes) -> float:
+    """Return when `Authority.issue` has made a certificate; 0 if it does not say."""
+    try:
+        return float(content.partition(b"\n")[0].removeprefix(_ISSUED))
+    except ValueError:
+        return 0.0
 
 
 def _file_name(hosts: Collection[str]) -> str:
@@ -108,7 +162,9 @@ def _cached(path: Path, now: float) -> bytes | None:
         content = path.read_bytes()
     except OSError:
         return None
-    return content if content.count(_END) == 2 else None
+    if content.count(_END) == 2 and is_recent(_issued_at(content), VALID / 2):
+        return content
+    return None
 
 
 def _write(path: Path, content: bytes) -> None:
@@ -173,7 +229,7 @@ class Authority:
             x509.SubjectAlternativeName(_names(hosts, ip_address)),
             x509.ExtendedKeyUsage([x509.oid.ExtendedKeyUsageOID.SERVER_AUTH]),
         )
-        return secret + certificate + self._certificate
+        return b"%s%d\n" % (_ISSUED, time.time()) + secret + certificate + self._certificate
 
     def _sign(
         self, owner: ec.EllipticCurvePrivateKey, subject: x509.Name, *extensions: x509.ExtensionType
@@ -182,13 +238,14 @@ class Authority:
         from cryptography.hazmat.primitives import hashes, serialization
 
         of_owner, of_authority, now = owner.public_key(), self._key.public_key(), time.time()
+        lifetime = AUTHORITY_VALID if owner is self._key else VALID
         builder = x509.CertificateBuilder(
             self._name,
             subject,
             of_owner,
             x509.random_serial_number(),
             datetime.fromtimestamp(now - DAY, UTC),
-            datetime.fromtimestamp(now + VALID, UTC),
+            datetime.fromtimestamp(now + lifetime, UTC),
         )
         for extension in extensions:
             is_optional = isinstance(extension, x509.SubjectAlternativeName | x509.ExtendedKeyUsage)

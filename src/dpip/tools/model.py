@@ -293,10 +293,14 @@ class CommandLine:
         """Return whether a program is among its first arguments, as in `timeout 60 pdm sync`."""
         return any(Path(arg).stem in programs for arg in self.argv[:3])
 
+    @property
+    def runs_other_programs(self) -> bool:
+        """Whether it is more than a package tool at its own work, as a script or `uv run` is."""
+        return "run" in self.argv or self.begins_with("uvx") or not self.tool.is_known
+
     def may_start(self, tool: Tool) -> bool:
         """Return whether it is a command of a tool, or may run that, as any script can."""
-        runs_others = "run" in self.argv or self.begins_with("uvx")
-        return runs_others or self.tool is tool or not self.tool.is_known
+        return self.runs_other_programs or self.tool is tool
 
 
 def option_values(command: Sequence[str], *options: str) -> Iterator[str]:

@@ -17,7 +17,7 @@ from tests.node import installers
 from tests.node.nodes import dpip, node
 from tests.node.uploading import token, upload
 from tests.programs import require
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.__main__ import main
@@ -198,18 +198,28 @@ def test_no_file_vanishes_because_of_a_route(home: Path) -> None:
         assert "vanished" not in command(home, "status")
 
 
-@pytest.mark.parametrize("change", ["another upstream", "a closed index"])
+@pytest.mark.parametrize(
+    ("change", "there"),
+    [
+        ("another upstream", NEW),
+        ("another upstream", wheel("demo", "1.0", size=9)),
+        ("another upstream", wheel("lamp", "1.0")),
+        ("a closed index", NEW),
+        ("a closed index", wheel("demo", "1.0", size=9)),
+    ],
+)
 def test_no_file_vanishes_because_another_index_has_its_project(
-    home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: str
+    home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: str, there: Archive
 ) -> None:
+    name = there.filename.partition("-")[0]
     with node(home) as running:
         assert ask(running.url + path_of(OLD))[0] == 200
     with FixtureIndex() as other:
-        other.add("demo", NEW)
+        other.add(name, there)
         flags = ["--index-url", other.url]
         if change == "a closed index":
             with node(tmp_path / "publisher", *flags) as publisher:
-                assert ask(publisher.url + path_of(NEW))[0] == 200
+                assert ask(publisher.url + path_of(there))[0] == 200
             root = command(tmp_path / "publisher", "index", "publish", "--json")["root"]
             car = str(tmp_path / "index.car")
             command(tmp_path / "publisher", "ipfs", "car", "export", root, "-o", car)
@@ -218,7 +228,8 @@ def test_no_file_vanishes_because_another_index_has_its_project(
         else:
             monkeypatch.setenv("DPIP_INDEX_URL", other.url)
         with node(home) as running:
-            assert filenames(running.url, "demo") == [NEW.filename]
+            assert filenames(running.url, name) == [there.filename]
+            assert OLD.sha256.encode() not in ask(f"{running.simple}demo/")[1]
             assert "vanished" not in command(home, "rules", "explain", "demo")
             assert "vanished" not in command(home, "status")
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import time
 from typing import TYPE_CHECKING
+from unittest.mock import patch
 
 import pytest
 from tests.node.nodes import node
+from tests.waiting import until
 
 from dpip.features.published import ipfs_content
 from dpip.features.published.own_index import renew
@@ -121,3 +123,15 @@ def test_a_running_node_renews(tmp_path: Path) -> None:
     with node(tmp_path, "--offline") as running:
         running.run_tasks("IPNS renewal")
         assert records.get(key.name).expires >= now + 47 * HOUR
+
+
+def test_a_node_renews_as_soon_as_it_wakes_up(tmp_path: Path) -> None:
+    settings, now = Settings(home=tmp_path), time.time_ns()
+    key, records = ipfs_content.keys(settings).get("self"), ipfs_content.records(settings)
+    publish(settings, key, now, lifetime=HOUR)
+    with node(tmp_path, "--offline") as running:
+        running.schedule_tasks("IPNS renewal")
+        until(lambda: records.get(key.name).expires >= now + 47 * HOUR)
+        later = now + 100 * HOUR
+        with patch("time.time_ns", return_value=later), patch("time.time", lambda: later / 1e9):
+            until(lambda: records.get(key.name).expires > later)

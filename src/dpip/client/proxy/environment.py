@@ -88,9 +88,9 @@ def through_node(
 
     def prepare(folder: Path) -> ProxyCertificates:
         hosts = {host for _, host, _ in proxy.known_places}
-        certificates = ProxyCertificates(
-            hosts, folder, None if proxy.takes_all_hosts else directory
-        )
+        # A kept certificate saves time at the start, but cannot be renewed.
+        cache = None if proxy.takes_all_hosts or proxy.may_run_long else directory
+        certificates = ProxyCertificates(hosts, folder, cache, for_all_hosts=proxy.takes_all_hosts)
         for own, name in copies.items():
             (folder / f"{name}.pem").write_bytes(_trusted(name, own, certificates.path))
         return certificates

@@ -102,10 +102,13 @@ class Proxy:
         has_rules: bool = False,
         exempt: Collection[str] | None = None,
         expects_tools: bool = True,
+        may_run_long: bool = False,
         named_files: NamedFiles | None = None,
         locked: LockedHashes | None = None,
     ) -> None:
         self.node = node
+        self.may_run_long = may_run_long
+        """Whether the command may outlast a certificate, as a notebook server does."""
         self.checks_user = False
         """For a password that other users may see: on Linux, they are refused all the same."""
         self.expects_any_url = False

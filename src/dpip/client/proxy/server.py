@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 MAX_CONNECTIONS = 512
 ACCEPT_RETRY_DELAY = 0.05
 """Seconds after a connection could not be accepted, as for lack of file descriptors."""
+_EXPIRED = "dpip's certificate for this command has expired; restart the command"
 
 
 class ProxyServer:
@@ -32,7 +33,7 @@ class ProxyServer:
     def __init__(self, proxy: Proxy, certificates: ProxyCertificates) -> None:
         self._proxy = proxy
         self._certificates = certificates
-        self._context = certificates.context()
+        certificates.context()  # loaded while the tool starts
         self._free_slots = threading.BoundedSemaphore(MAX_CONNECTIONS)
         """The connections that may still be accepted."""
         self._timeouts = Timeouts.from_environment()
@@ -94,11 +95,17 @@ class ProxyServer:
         # A company may have its npm registry on the host of its index, so both must hold.
         if not (proxy.guards(place) and is_tool(proxy, client, request)):
             serve_tunnel(proxy, client, place, request)
-        elif place in proxy.indexes or not proxy.takes_all_hosts:
-            serve_index(proxy, client, place, self._context)
+            return
+        if place in proxy.indexes or not proxy.takes_all_hosts:
+            context = self._certificates.context()
         else:
             # The command's certificate names only the hosts that were known at its start.
-            serve_index(proxy, client, place, self._certificates.context(place[1]))
+            context = self._certificates.context(place[1])
+        if context is None:
+            proxy.report.node_errors.add(_EXPIRED)
+            client.sendall(own_response(503, _EXPIRED))
+        else:
+            serve_index(proxy, client, place, context)
 
     def _admits(self, client: socket.socket, request: ProxiedRequest) -> bool:
         expected = basic(USER, self._proxy.password).encode()

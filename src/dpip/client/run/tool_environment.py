@@ -134,6 +134,7 @@ def environment_through_node(
             exempt=direct if takes_all_hosts else None,
             # A wrong "no" costs the cache, and the rules. A wrong "yes" may fail another program.
             expects_tools=command.tool.is_known or has_rules,
+            may_run_long=command.runs_other_programs,
             named_files=files,
             locked=_locked_hashes(command, loaded, [*links, *(each.url for each in extra)]),
         )

@@ -14,6 +14,7 @@ from prometheus_client.core import GaugeMetricFamily
 
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
+from dpip.base.system.clock import is_recent
 from dpip.base.system.processes import start_time
 from dpip.features.guard.alarms import ALARMS
 from dpip.features.guard.copies.copies import Copy
@@ -21,6 +22,7 @@ from dpip.features.guard.copies.judge import RulesJudge
 from dpip.features.guard.copies.uv_sweeper import UvSweeper
 from dpip.features.guard.feeds.advisories import NoOsvData
 from dpip.features.guard.feeds.feeds import local_place
+from dpip.features.guard.feeds.overdue import MAX_FEED_AGE
 from dpip.features.guard.policy.events import SignedRuleEvents
 from dpip.features.guard.policy.policy import ClientActivity
 from dpip.features.guard.policy.store import add_ruling
@@ -72,6 +74,7 @@ class GuardService(Service, Explainer):
         self._reviewing, self._publishing = asyncio.Lock(), asyncio.Lock()
         self._locked: dict[tuple[int, str | None], tuple[float, frozenset[str]]] = {}
         """By process ID and start time of a command: since when it has locked which hashes."""
+        self._fetching_feeds: asyncio.Task[None] | None = None
         self._downloaded: set[str] = set()
         self.guards = rules.guards
         self.guard = rules.guards.main
@@ -133,10 +136,14 @@ class GuardService(Service, Explainer):
         supervisor.start("guard: caches of uv", self._sweeper.sweep_if_due, every=INTERVAL)
         # Another server of the team may add a feed later.
         if self.policy.settings.osv_feeds or self._core.stored.state.is_in_postgres:
+            self.policy.overdue_feeds.start_fetch = self._start_fetching_feeds
             supervisor.start("guard: OSV feeds", self._follow_feeds, longest_backoff=60.0)
 
     async def aclose(self) -> None:
         """Save the last activity and close the history."""
+        if self._fetching_feeds is not None:
+            self._fetching_feeds.cancel()
+            await asyncio.wait([self._fetching_feeds])
         await asyncio.to_thread(self._close)
 
     def _close(self) -> None:
@@ -241,6 +248,7 @@ class GuardService(Service, Explainer):
         """Return the warnings about files that the caller got since a time of `time.time`.
 
         `alarms` are about malware that was served earlier. Each is returned to one command only.
+        `feeds` are sentences about the feeds that are overdue.
         """
         core, began = self._core, time.monotonic() - (time.time() - float(since))
         await core.pages.writes.wait_for_urgent(began, core.settings.timeouts.deletion_check)
@@ -252,7 +260,8 @@ class GuardService(Service, Explainer):
         # A full disk must not keep the warnings from the user.
         with contextlib.suppress(DpipError):
             alarms = await asyncio.to_thread(self.watch.untold_alarms)
-        return {"warnings": warnings, "alarms": alarms}
+        feeds = self.policy.overdue_feeds.warnings()
+        return {"warnings": warnings, "alarms": alarms, "feeds": feeds}
 
     # What `NodeJudge` asks. Each copy is given as the fields of `Copy`.
 
@@ -337,18 +346,34 @@ class GuardService(Service, Explainer):
 
     async def _follow_feeds(self) -> None:
         """Load the feeds as often as pages expire, and when a local one changes."""
-        loaded, due = None, 0.0
+        loaded, loaded_at = None, 0.0
         while True:
             settings = self.policy.settings
             places = {feed: local_place(settings.home, feed) for feed in settings.osv_feeds}
             states = {feed: place and state(str(place)) for feed, place in places.items()}
-            if states and (states != loaded or time.monotonic() > due):
-                try:
-                    await self._load_feeds()
-                finally:
-                    self.policy.feeds_tried.set()
-                loaded, due = states, time.monotonic() + max(settings.page_max_age, INTERVAL)
+            interval = min(max(settings.page_max_age, INTERVAL), MAX_FEED_AGE / 2)
+            if states and (states != loaded or not is_recent(loaded_at, interval)):
+                if self._fetching_feeds is not None:
+                    # One that a request has started may have read a file before its change.
+                    await asyncio.wait([self._fetching_feeds])
+                await self._start_fetching_feeds()
+                loaded, loaded_at = states, time.time()
             await asyncio.sleep(INTERVAL / 2)
+
+    def _start_fetching_feeds(self) -> asyncio.Task[None]:
+        """Return the task that loads the feeds: the running one, or else a new one."""
+
+        def note_end(task: asyncio.Task[None]) -> None:
+            if not task.cancelled():
+                task.exception()  # If only requests have waited, `_follow_feeds` reports it later.
+            policy = self.policy
+            policy.overdue_feeds.note_attempt(was_awaited=not policy.feeds_tried.is_set())
+            policy.feeds_tried.set()
+
+        if self._fetching_feeds is None or self._fetching_feeds.done():
+            self._fetching_feeds = asyncio.create_task(self._load_feeds())
+            self._fetching_feeds.add_done_callback(note_end)
+        return self._fetching_feeds
 
     async def _load_feeds(self) -> None:
         """Run `dpip rules osv update`: in this process, a large feed would slow down requests."""

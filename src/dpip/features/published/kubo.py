@@ -19,6 +19,7 @@ from urllib.parse import unquote
 from filelock import FileLock, Timeout
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.system.clock import is_recent
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
 from dpip.features.published.indexes import UNFINISHED, Subscription, ipns_names
@@ -147,9 +148,9 @@ class KuboConnection:
     def _is_due(self) -> bool:
         if time.monotonic() < self._rest_until:
             return False
-        if not self._engine.is_known() or time.monotonic() > self._full_at:
+        if not self._engine.is_known() or not is_recent(self._full_at, FULL_INTERVAL):
             self._engine.forget()
-            self._synced, self._full_at = None, time.monotonic() + FULL_INTERVAL
+            self._synced, self._full_at = None, time.time()
         return self._state() != self._synced
 
     def _sync(self) -> None:

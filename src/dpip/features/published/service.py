@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from dpip.base.system.clock import is_recent
 from dpip.features.peers.events.index_heads import IndexHeads
 from dpip.features.published import ipfs_content
 from dpip.features.published.content_routing import own_provider
@@ -72,6 +73,7 @@ class PublishedService(Service):
             time.time_ns,
         )
         """The heads that this node tells its peers about, and takes from them."""
+        self._renewed_at = 0.0
         self._provider: RoutingPeer | None = None
         self.routes = [
             Route(f"/ipfs{AND_BELOW}", None, Access.BLOCKS, self._gateway),
@@ -134,7 +136,7 @@ class PublishedService(Service):
     def start(self, url: str) -> None:
         """Start the background tasks."""
         supervisor = self._core.supervisor
-        supervisor.start("IPNS renewal", self._renew_records, every=RENEWAL_INTERVAL)
+        supervisor.start("IPNS renewal", self._renew_records, every=RELOAD_INTERVAL)
         supervisor.start("changes of followed indexes", self._apply_changes, every=RELOAD_INTERVAL)
         self.followed.start_search()
         self._core.downloader.after_storing(self._keeping.note_download)
@@ -184,9 +186,11 @@ class PublishedService(Service):
             await self.followed.refresh()
 
     async def _renew_records(self) -> None:
-        await asyncio.to_thread(
-            renew, self._core.settings, self._core.stored.blocks, time.time_ns()
-        )
+        # By the wall clock, because records expire while the machine sleeps.
+        if not is_recent(self._renewed_at, RENEWAL_INTERVAL):
+            began, core = time.time(), self._core
+            await asyncio.to_thread(renew, core.settings, core.stored.blocks, time.time_ns())
+            self._renewed_at = began
 
     def _router(self, view: View) -> Handler:
         access, records = self._core.access, ipfs_content.records(self._core.settings)

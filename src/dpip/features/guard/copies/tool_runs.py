@@ -82,7 +82,9 @@ def _print_warnings(admin: Admin, since: float) -> set[str]:
     """Print the node's warnings about the files that it has served; return their projects."""
     answer = admin.get("warnings", since=since)
     sys.stderr.writelines(f"dpip: warning: {line}\n" for line in _described(answer["warnings"]))
-    # A node of an older release sends none.
+    # A node of an older release sends none of these.
+    for line in answer.get("feeds", ()):
+        sys.stderr.write(f"dpip: warning: {line}; to try again, run `dpip rules osv update`\n")
     for alarm in answer.get("alarms", ()):
         sys.stderr.write(f"dpip: alarm: {alarm['message']}; {alarm['hint']}\n")
     return {each["project"] for each in answer["warnings"]}

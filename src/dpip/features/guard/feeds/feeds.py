@@ -7,6 +7,7 @@ empty, truncated or unreachable never lifts a block.
 from __future__ import annotations
 
 import io
+import time
 import zipfile
 import zlib
 from hashlib import blake2b
@@ -26,6 +27,7 @@ from dpip.features.guard.feeds.advisories import (
     NoOsvData,
     copy_of,
     in_database,
+    note_fetch,
     read_copy,
 )
 from dpip.features.guard.feeds.osv import decode_advisory
@@ -63,15 +65,24 @@ def update(
     home: Path, feed: str, transport: Transport, *, force: bool = False, shared: State | None = None
 ) -> FeedCopy:
     """Load a feed if it has changed; with `shared`, for all servers of a team. Raises NoOsvData."""
+    began = time.time()
+    loaded = _update(home, feed, transport, force=force, shared=shared)
+    note_fetch(copy_of(home, feed), began)
+    return loaded
+
+
+def _update(
+    home: Path, feed: str, transport: Transport, *, force: bool, shared: State | None
+) -> FeedCopy:
     target = copy_of(home, feed)
     place = local_place(home, feed)
+    prepare(home)
+    prepare(target.parent)
     if shared is not None:
         if not team_config.file_digest(shared, in_database(target)):
             target.unlink(missing_ok=True)  # The database was restored, and needs it again.
         elif place is not None and not place.exists():
             return read_copy(target, shared)  # Another server has the file, which is enough.
-    prepare(home)
-    prepare(target.parent)
     try:
         with FileLock(target.with_suffix(".lock")):
             try:

@@ -19,7 +19,8 @@ from dpip.base.errors import DpipError
 from dpip.base.quantities import parse_duration
 from dpip.base.units import moment
 from dpip.features.guard import alarms
-from dpip.features.guard.feeds.advisories import Advisories
+from dpip.features.guard.feeds.advisories import Advisories, copy_of, last_fetch
+from dpip.features.guard.feeds.overdue import OverdueFeeds
 from dpip.features.guard.policy.first_seen import first_seen
 from dpip.features.guard.policy.quarantines import QuarantineScope
 from dpip.features.guard.policy.store import RuleLog, team_rules, team_serial
@@ -90,6 +91,7 @@ class GuardPolicy:
         self.locked: frozenset[str] = frozenset()
         """The hashes in the lock files of the commands that are running."""
         self._version = 0
+        self.overdue_feeds = OverdueFeeds()
         self.feeds_tried = asyncio.Event()
         if self.advisories.is_complete:
             self.feeds_tried.set()
@@ -158,24 +160,30 @@ class GuardPolicy:
         with self._reloading:
             if (settings := with_team_settings(self.settings, self._stored)) != self.settings:
                 self._use_settings(settings)
-            self.advisories.reload()
-            self.quarantines.reload()
-            position = self.log.position()
-            serial = team_serial(self._stored)
-            # In a restored database, the same position may stand for other entries.
-            log_state = (self._stored.copy_id(), position)
-            state = (log_state, self.advisories.version, self.locked, serial, settings)
-            if state == self._state:
-                return
-            if serial != self.team_serial:
-                self.team, self.team_serial = team_rules(self._stored), serial
-                self.add_quarantines_of_team(self.team.quarantines)
-            own = [r for r in self.log.latest() if self.trusts(r.issuer)]
-            self._use([*own, *map(_from_team, self.team.rule_entries)])
-            for entry in self.log.entries(self._position):
-                log.warning("%s", describe(entry))
-            self._position, self._state = position, state
-            self._version += 1
+            # Read first and used last, so that no request takes old records for current ones.
+            times = {feed: last_fetch(copy_of(settings.home, feed)) for feed in settings.osv_feeds}
+            self._reload_rules(settings)
+            self.overdue_feeds.fetched_at = times
+
+    def _reload_rules(self, settings: Settings) -> None:
+        self.advisories.reload()
+        self.quarantines.reload()
+        position = self.log.position()
+        serial = team_serial(self._stored)
+        # In a restored database, the same position may stand for other entries.
+        log_state = (self._stored.copy_id(), position)
+        state = (log_state, self.advisories.version, self.locked, serial, settings)
+        if state == self._state:
+            return
+        if serial != self.team_serial:
+            self.team, self.team_serial = team_rules(self._stored), serial
+            self.add_quarantines_of_team(self.team.quarantines)
+        own = [r for r in self.log.latest() if self.trusts(r.issuer)]
+        self._use([*own, *map(_from_team, self.team.rule_entries)])
+        for entry in self.log.entries(self._position):
+            log.warning("%s", describe(entry))
+        self._position, self._state = position, state
+        self._version += 1
 
     def quarantines_for_team(self) -> list[Quarantine]:
         """Return upstream's quarantines, without its URL and the files that it never listed."""
@@ -201,10 +209,12 @@ class GuardPolicy:
         return self.version, time.monotonic() // self.settings.timeouts.file_decision
 
     async def wait_for_feeds(self) -> None:
-        """Wait until a new node has tried to load its feeds."""
+        """Wait until a new node has tried to load its feeds, or any node its overdue ones."""
         if not self.feeds_tried.is_set():
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self.feeds_tried.wait(), self.settings.timeouts.first_feeds)
+        elif not self.settings.offline:
+            await self.overdue_feeds.wait(self.settings.timeouts.first_feeds)
 
     def _use(self, rule_entries: list[RuleEntry]) -> None:
         by_name: dict[str, list[RuleEntry]] = {}

@@ -1,0 +1,89 @@
+"""Feeds after a sleep, which moves only the wall clock."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from tests.clock import WallClock
+from tests.features.guard.records import record
+from tests.node.nodes import dpip, dpip_process, node, node_process
+from tests.servers.teams import versions
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.features.guard.feeds.overdue import OverdueFeeds
+from dpip.features.guard.service import GuardService
+
+HOUR = 3600.0
+
+
+def test_requests_wait_once_in_an_outage() -> None:
+    feeds, fetches = OverdueFeeds(), list[asyncio.Task[None]]()
+    feeds.fetched_at = {"https://me:secret@osv.example/all.zip?key=secret": 100 * HOUR}
+
+    def start_hanging() -> asyncio.Task[None]:
+        fetches.append(asyncio.create_task(asyncio.sleep(HOUR)))
+        return fetches[-1]
+
+    async def waits_at(hour: float) -> int:
+        fetches.clear()
+        with patch("time.time", return_value=hour * HOUR):
+            await asyncio.gather(feeds.wait(0), feeds.wait(0))
+            feeds.note_attempt(was_awaited=False)
+        return len(fetches)
+
+    feeds.start_fetch = start_hanging
+    expected = {111.9: 0, 112.1: 1, 112.9: 0, 113.7: 0, 160: 1, 160.1: 0}
+    assert {hour: asyncio.run(waits_at(hour)) for hour in expected} == expected
+    [warning] = feeds.warnings()
+    assert ("osv.example" in warning, "secret" in warning) == (True, False)
+
+
+@pytest.mark.process
+def test_an_offline_node_does_not_wait(tmp_path: Path) -> None:
+    (tmp_path / "feed.json").write_text(json.dumps(record("MAL-1", "worm", "1.0")))
+    variables: dict[str, Any] = {"DPIP_HOME": str(tmp_path), "DPIP_OSV_FEEDS": "feed.json"}
+    with patch("time.time", return_value=HOUR):
+        assert dpip("rules", "osv", "update", **variables).returncode == 0
+    with (
+        patch.object(GuardService, "_load_feeds", lambda _: asyncio.Event().wait()),
+        node(tmp_path, "--offline", **variables),
+    ):
+        assert "MAL-1" in dpip("rules", "explain", "worm==1.0", **variables).stdout
+
+
+@pytest.mark.full
+def test_malware_that_was_reported_during_sleep_is_blocked(tmp_path: Path) -> None:
+    clock, home, feed = WallClock(tmp_path / "clock"), tmp_path / "home", tmp_path / "feed.json"
+
+    def sleep_and_miss(*malicious: str) -> None:
+        feed.write_text(json.dumps(record("MAL-1", "lamp", *malicious)))
+        clock.advance(72)
+
+    with FixtureIndex() as index:
+        index.add("lamp", *(wheel("lamp", f"{number}.0") for number in (1, 2, 3)))
+        variables: dict[str, Any] = {
+            "PYTHONPATH": str(clock.folder),
+            "DPIP_HOME": str(home),
+            "DPIP_OSV_FEEDS": str(feed),
+            "PIP_INDEX_URL": index.url,
+        }
+        sleep_and_miss("9.0")
+        with node_process(home, **variables) as running:
+            assert versions(running, "lamp") == ["1.0", "2.0", "3.0"]
+            sleep_and_miss("3.0")
+            assert versions(running, "lamp") == ["1.0", "2.0"]
+        sleep_and_miss("2.0", "3.0")
+        with node_process(home, **variables) as running:
+            assert versions(running, "lamp") == ["1.0"]
+            install = ("install", "lamp", "--upgrade", f"--target={tmp_path / 'site'}")
+            assert "malware feed" not in dpip_process(*install, **variables).stderr
+            feed.unlink()
+            clock.advance(72)
+            done = dpip_process(*install, **variables)
+            assert "installed lamp-1.0" in done.stdout
+            assert f"warning: the malware feed {feed} was last fetched 72 h" in done.stderr
