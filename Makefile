@@ -98,8 +98,10 @@ dist: $(STAMP) ## Build wheels and source archives into dist/
 release: dist ## Build them, and test them in empty environments
 	$(BIN)/python -m pytest -n auto -q -m outside tests/release/test_wheels.py
 
-# Needs root, and Debian's buildah and mmdebstrap.
-test-image: $(STAMP) ## Build and run the container image
+# Needs root, on Debian.
+test-image: $(STAMP) ## Build the container image, and run it with both Compose files
+	.ci/peers/containers "$(TOOLS)"
+	.ci/peers/minio "$(TOOLS)"
 	DPIP_REQUIRE_PEERS=1 $(BIN)/python -m pytest -q -m outside tests/release/test_image.py
 
 types: types-dpip types-koinode ## Run mypy
@@ -241,10 +243,12 @@ lock: $(STAMP) ## Upgrade the files in locks/
 		case $$peer in koi-net-*) python=3.12;; *) python=3.11;; esac; \
 		$(RESOLVE) --python-version $$python -r $$input --output $(INTO)/peers/$$peer.txt || exit; \
 	done
-	mkdir -p $(INTO)/peers/helia
-	cd $(INTO)/peers/helia && rm -f package-lock.json && echo '{}' > package.json && \
+	for peer in helia=@helia/verified-fetch@8 oidc-provider=oidc-provider@9; do \
+		folder=$(INTO)/peers/$${peer%%=*}; mkdir -p $$folder; \
+		(cd $$folder && rm -f package-lock.json && echo '{}' > package.json && \
 		npm install --package-lock-only --omit-lockfile-registry-resolved --save-exact \
-		--legacy-peer-deps --no-audit --no-fund --loglevel=error @helia/verified-fetch@8
+		--legacy-peer-deps --no-audit --no-fund --loglevel=error $${peer#*=}) || exit; \
+	done
 
 # Say what `make lock` would change, and test with that, in an environment of its own.
 newest: ## Show what make lock would change

@@ -1,5 +1,5 @@
 # A node for a team: docker compose up --detach
-# Checked against the Compose schema; untried with a Docker engine. See docs/how-to/deploy.md.
+# Tested with Docker Compose on podman; untried with a Docker engine. See docs/how-to/deploy.md.
 services:
   dpip:
     build:

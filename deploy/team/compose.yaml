@@ -1,5 +1,5 @@
 # A team's server: two dpip servers behind nginx, with PostgreSQL and your bucket.
-# Checked against the Compose schema; untried with a Docker engine.
+# Tested with Docker Compose on podman; untried with a Docker engine.
 # See docs/how-to/several-servers.md for the variables, which come from your shell or from .env.
 #
 #   docker compose run --rm dpip-1 node migrate     # once, to create the team
@@ -19,6 +19,8 @@ x-dpip: &dpip
     DPIP_INDEX_URL:
     DPIP_TRUSTED_PROXIES: 10.0.0.0/8,172.16.0.0/12,192.168.0.0/16 # only nginx reaches the servers
     DPIP_STOP_TIMEOUT: 60s
+  networks:
+    default: { aliases: [dpip-servers] } # one name for all running servers, which nginx looks up
   stop_grace_period: 75s
   depends_on:
     postgres: { condition: service_healthy }
@@ -31,17 +33,25 @@ x-dpip: &dpip
 services:
   dpip-1:
     <<: *dpip
+    hostname: dpip-1
     volumes: ["cache-1:/var/lib/dpip"]
   dpip-2:
     <<: *dpip
+    hostname: dpip-2
     volumes: ["cache-2:/var/lib/dpip"]
   nginx:
     image: nginx:stable
     ports: ["8080:8080"]
-    volumes: ["./nginx.conf:/etc/nginx/conf.d/default.conf:ro"]
-    depends_on: # nginx looks up the servers' addresses only when it starts
-      dpip-1: { condition: service_started, restart: true }
-      dpip-2: { condition: service_started, restart: true }
+    volumes: ["./nginx-compose.conf:/etc/nginx/conf.d/default.conf:ro"]
+    # nginx has to be told the address of the DNS server, which differs between Docker and podman.
+    entrypoint:
+      - sh
+      - -ec
+      - |
+        awk '/^nameserver [0-9.]+$$/ { print "resolver", $$2, "valid=1s ipv6=off;"; exit }' \
+          /etc/resolv.conf > /etc/nginx/conf.d/resolver.conf
+        exec nginx -g 'daemon off;'
+    depends_on: [dpip-1, dpip-2]
     restart: unless-stopped
   postgres:
     image: postgres:17

@@ -160,6 +160,8 @@ class Home:
     log = _Entry("node.log")
     node_record = _Entry("node.json")
     node_lock = _Entry("node.lock")
+    server_id = _Entry("node.id")
+    """Tells this server of a team from the others. A restored backup is another server."""
     start_failure = _Entry("node.failed")
     """Why the last start in the background has failed. A node that gets ready removes it."""
     node_users = _Entry("node.users")
@@ -260,9 +262,9 @@ ENTRIES = frozenset(
 
 
 def belongs_to_process(path: Path) -> bool:
-    """Return whether a path, relative to a home, is a lock, or the record or a log of its node."""
-    of_node = map(str, (Home.node_record, Home.node_users, Home.start_failure, Home.log))
-    return path.suffix == ".lock" or str(path).startswith(tuple(of_node))
+    """Return whether a path, relative to a home, is a lock, or a record or a log of its node."""
+    of_node = (Home.node_record, Home.node_users, Home.server_id, Home.start_failure, Home.log)
+    return path.suffix == ".lock" or str(path).startswith(tuple(map(str, of_node)))
 
 
 def check_format(home: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -86,7 +87,10 @@ def test_stored_packages_are_served_and_new_ones_are_passed_on(
             assert "disk" in dpip("status", "--home", str(running.home)).stdout
             assert running.stop() == 0
             assert running.process.stderr is not None
-            assert running.process.stderr.read() == ""
+            for line in running.process.stderr:
+                assert re.match(r"\S+ \S+ (INFO|WARNING|ERROR) ", line), (
+                    "only the log, no traceback"
+                )
 
 
 @pytest.mark.parametrize("fault", ["half", "flipped"])

@@ -22,8 +22,9 @@ from dpip.cli.command_tree import parser_of
 from dpip.cli.commands.node.process import settings_in
 from dpip.compose import build
 from dpip.home import Home
+from dpip.ipc.starting import locked_home
 from dpip.node.admin.settings import Launch
-from dpip.node.run import locked_home, new_runner, serve_until_stopped
+from dpip.node.run import new_runner, serve_until_stopped
 from dpip.node.supervisor import Supervisor, Task
 
 if TYPE_CHECKING:

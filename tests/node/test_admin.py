@@ -125,7 +125,7 @@ def test_errors_are_the_same_with_and_without_a_node(running: AnyNode, tmp_path:
         control.admin(running.home).post("nothing")
 
 
-@patch.dict(os.environ, expiring(node_settling=0.1))
+@patch.dict(os.environ, expiring(node_start=0.1))
 def test_nothing_is_changed_behind_a_node_that_cannot_be_reached(tmp_path: Path) -> None:
     with home_lock(tmp_path), pytest.raises(client.NodeUnreachable):
         changes.change(tmp_path, set_route, pattern="demo", source="private")

@@ -1,13 +1,15 @@
 from __future__ import annotations
 
 import logging
+import subprocess
+import sys
 import time
 from pathlib import Path
 
 import pytest
 from tests.faults.test_background_work import ask
 from tests.faults.upstream import FaultyIndex
-from tests.node.nodes import node
+from tests.node.nodes import node, node_process
 from tests.simple.fixture_index import wheel
 
 from dpip.node.monitoring.logs import logging_to, write_repeats
@@ -80,3 +82,31 @@ def test_the_level_is_a_setting(tmp_path: Path) -> None:
         log.warning("not that bad")
         log.error("bad")
     assert lines(tmp_path / "log") == ["bad"]
+
+
+@pytest.mark.parametrize("flags", [[], ["--background"]])
+def test_only_a_node_in_the_foreground_logs_to_stderr(tmp_path: Path, flags: list[str]) -> None:
+    with node_process(tmp_path, "--offline", *flags) as running:
+        running.process.terminate()
+        further_output, errors = running.process.communicate()
+    in_file = (tmp_path / "node.log").read_text()
+    assert in_file.endswith(": stopped\n")
+    assert (further_output, errors) == ("", "" if flags else in_file)
+
+
+@pytest.mark.parametrize("reader", ["stopped", "gone"])
+def test_no_reader_of_stderr_can_stall_the_log(tmp_path: Path, reader: str) -> None:
+    script = """
+import logging, pathlib, sys
+from dpip.node.monitoring.logs import logging_to
+with logging_to(pathlib.Path(sys.argv[1]), "info", to_stderr=True):
+    for number in range(5000):
+        logging.info("%100d", number)
+"""
+    command = [sys.executable, "-c", script, str(tmp_path / "log")]
+    with subprocess.Popen(command, stderr=subprocess.PIPE) as process:
+        assert process.stderr is not None
+        if reader == "gone":
+            process.stderr.close()
+        assert process.wait() == 0
+    assert len(lines(tmp_path / "log")) == 5000

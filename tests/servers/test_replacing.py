@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
 import threading
@@ -484,3 +485,27 @@ def test_two_sets_of_rules_never_have_one_serial(team: Team, snapshot: Path) -> 
 def test_what_stays_with_one_server_says_so(team: Team) -> None:
     for argv in (("mirror", "init", "--allow=lamp"), ("index", "publish")):
         assert "belongs to this server alone" in team.attempt("one", *argv).stderr
+
+
+def test_a_new_container_with_the_same_volume_is_the_same_server(team: Team) -> None:
+    # The first cannot take itself off the list, as when it is killed.
+    with (
+        patch("socket.gethostname", return_value="3f9c1a"),
+        patch("dpip.store.state.postgres.servers.remove"),
+    ):
+        earlier = team.start("one")
+        earlier.run_tasks("watermark")
+        earlier.stop()
+    team.start("two").run_tasks("watermark")
+    assert "3f9c1a" in team.run("two", "team")
+    team.start("one").run_tasks("watermark")
+    assert "3f9c1a" not in team.run("two", "team")
+    assert len(team.json("two", "team")["servers"]) == 2
+
+
+def test_the_json_api_finds_an_upload_of_another_server(team: Team) -> None:
+    one, two = team.start("one"), team.start("two")
+    secret = team.publish(one)
+    _, answer = get(two, "/pypi/acme/json", secret)
+    assert "is not stored here" not in (two.home / "node.log").read_text()
+    assert "project_urls" in json.loads(answer)["info"], "it has read the wheel's metadata"

@@ -76,6 +76,7 @@ from dpip.ipc.process import (
     this_process,
     wait_for_lock,
 )
+from dpip.ipc.starting import announcing_slow_start, started_node
 from dpip.settings import (
     ENVIRONMENT_PREFIX,
     OF_COMMANDS,
@@ -147,8 +148,8 @@ class NotRestartable(DpipError):
 
 
 def running(home: Path) -> RunningNode:
-    """Return the running node of a home. Raises NotRunning."""
-    node = read_record(home)
+    """Return the running node of a home, once it has started. Raises NotRunning."""
+    node = started_node(home)
     if node is None:
         raise NotRunning(f"no node runs on {home}")
     return node
@@ -315,7 +316,7 @@ def _as_user(home: Path) -> Iterator[bool]:
             folder.mkdir(exist_ok=True)
             # The process that has the lock may have to stop one node and start another.
             seconds = timeouts.node_start + timeouts.node_stop
-            with _announcing_slow_start():
+            with announcing_slow_start():
                 stack.callback(wait_for_lock(folder / "users.lock", seconds))
             for path in folder.glob("*.pid"):
                 # That command has ended. The start time tells it from a later process with its ID.
@@ -442,26 +443,11 @@ def serves_others(home: Path) -> bool:
 
 def wait_for(home: Path, seconds: float | None = None) -> RunningNode | None:
     """Return the node of a home that another process is starting; None if it does not answer."""
-    with _announcing_slow_start():
+    with announcing_slow_start():
         for _ in attempts(seconds or Timeouts.from_environment().node_start, 0.05):
             if (node := _answering(home)) is not None:
                 return node
     return None
-
-
-@contextlib.contextmanager
-def _announcing_slow_start() -> Iterator[None]:
-    """Tell the user what the command is waiting for, if the block takes more than a moment."""
-    message = "dpip: starting the node, please wait\n"
-    seconds = Timeouts.from_environment().silent_node_start
-    timer = threading.Timer(seconds, sys.stderr.write, [message])
-    timer.start()
-    try:
-        yield
-    finally:
-        timer.cancel()
-        # The command may fork its proxy next, which is safe only without other threads.
-        timer.join()
 
 
 def start(
@@ -487,7 +473,7 @@ def start(
             **DETACHED,
         )
         # The node prints "ready URL" once it listens, or else an error as JSON, and ends.
-        with _announcing_slow_start():
+        with announcing_slow_start():
             ready = _line(child, Timeouts.from_environment().node_start)
         if ready is None:
             # It is not killed: plain pip and uv may need it, and a new one would be no faster.

@@ -19,6 +19,7 @@ from dpip.base.timeouts import Timeouts
 from dpip.ipc.messages import read_json, read_json_lines, request
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import attempts, is_locked, read_record, resume_if_suspended
+from dpip.ipc.starting import started_node
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
@@ -55,6 +56,10 @@ class Admin:
         A node locks its home before it reads anything. So after None, any node will see what was
         written before. Raises NodeUnreachable.
         """
+        try:
+            started_node(home)
+        except NotRunning as error:
+            raise NodeUnreachable(error.message, hint=error.hint) from None
         for _ in attempts(Timeouts.from_environment().node_settling, 0.05):
             if (node := read_record(home)) is not None and _is_listening(node.url):
                 return cls(home, node)

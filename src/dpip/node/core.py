@@ -98,6 +98,7 @@ class NodeCore:
             index.files_of,
             offline=settings.offline,
             metadata_peers=extensions.metadata_peers,
+            locate_upload=self._locate_upload if stored.state.is_in_postgres else None,
         )
         self.provenances = ProvenanceStore(catalog, index.files_of, offline=settings.offline)
         for follow_up in (self.files.check_metadata, self.provenances.prefetch):
@@ -107,6 +108,10 @@ class NodeCore:
         self.losses = LossWatch(stored, self.files.damaged, self.stop)
         self.problems = KnownProblems(settings, stored, index, self.supervisor, self.losses)
         self.maintenance = StoreMaintenance(settings, catalog)
+
+    async def _locate_upload(self, sha256: str) -> None:
+        if self.index.private_files.is_private(sha256):
+            await self.losses.require_intact(sha256)
 
     async def end_command(self, since: float) -> list[str]:
         """Store the files that a command has got; return what was not stored since its start.

@@ -30,6 +30,7 @@ from dpip.store.archives.content_store import ipfs_errors
 from dpip.store.checks.problems import Problem
 from dpip.store.checks.rebuild import compute_missing_cids
 from dpip.store.kept_pages import KeptPages
+from dpip.store.state.postgres.servers import id_of_home
 from dpip.store.state.rules_in_force import mark_for_shells
 
 if TYPE_CHECKING:
@@ -68,7 +69,8 @@ class Node:
     def prepare(self, url: str) -> None:
         """Tell the features at which `url` the node listens, before anybody else learns that."""
         if (database := self.stored.state.database) is not None:
-            database.describe_server(name=f"{socket.gethostname()}:{urlsplit(url).port}")
+            name = f"{socket.gethostname()}:{urlsplit(url).port}"
+            database.describe_server(name=name, home_id=id_of_home(self.stored.home))
         for service in self._services:
             service.prepare(url)
 

@@ -6,26 +6,23 @@ import asyncio
 import contextlib
 import gc
 import logging
-import os
 import sys
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from dpip.base.errors import AlreadyRunning, DpipError
+from dpip.base.errors import DpipError
 from dpip.base.system.allocator import use_one_heap
 from dpip.base.system.processes import on_stop_request
 from dpip.home import Home
 from dpip.ipc import process
-from dpip.ipc.process import home_lock
 from dpip.node.http.server import serve
 from dpip.node.monitoring.logs import logging_to
 from dpip.settings import load
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from contextlib import AbstractContextManager
 
     from dpip.node.admin.settings import Launch
     from dpip.node.lifecycle import Node
@@ -39,36 +36,21 @@ TRIM_INTERVAL = 15.0
 def run(settings: Settings, launch: Launch, build: Callable[[Settings, Launch], Node]) -> int:
     """Run the node of a home until it is asked to stop; return the exit code.
 
-    `build` is the composition root. Prints one line, `ready URL`, on standard output when the node
-    answers. Raises AlreadyRunning, PortTaken, HomeNotWritable, DiskFull.
+    Call it inside `locked_home`. `build` is the composition root. Prints one line, `ready URL`, on
+    standard output when the node answers. Raises PortTaken, HomeNotWritable and DiskFull.
     """
-    log_file = Home(settings.home).log
-    # Other users may have access to the home, but not to what the node writes.
-    before = os.umask(0o077)
-    try:
-        with locked_home(settings), logging_to(log_file, settings.log_level):
-            try:
-                _run_until_stopped(settings, launch, build)
-            except Exception as error:
-                # In the background, nobody sees standard error. Hints lead to `dpip node logs`.
-                log.error("the node ends: %s", error, exc_info=not isinstance(error, DpipError))  # noqa: TRY400
-                raise
-    finally:
-        os.umask(before)
+    # In the background, standard error is a deleted file that nobody reads or rotates. If it was
+    # closed at the start, its descriptor may belong to any file by now.
+    to_stderr = not launch.is_background and sys.__stderr__ is not None
+    with logging_to(Home(settings.home).log, settings.log_level, to_stderr=to_stderr):
+        try:
+            _run_until_stopped(settings, launch, build)
+        except Exception as error:
+            # The command prints the error by itself, but hints lead to `dpip node logs`.
+            is_bug = not isinstance(error, DpipError)
+            log.error("the node ends: %s", error, exc_info=is_bug, extra={"only_in_file": True})  # noqa: TRY400
+            raise
     return 0
-
-
-def locked_home(settings: Settings) -> AbstractContextManager[None]:
-    """Lock a home for one node. Raises AlreadyRunning, HomeTooOld, HomeNotWritable and DiskFull."""
-    home = Home(settings.home)
-    if home.is_secondary and settings.host in {"0.0.0.0", "::"}:
-        # Such as a second container on one volume. It would answer with another key than the first.
-        shared = home.shared
-        raise AlreadyRunning(
-            f"{shared.primary()} is using {shared.root}, so only its node may serve the network",
-            hint=f"stop that node first. If that machine is gone for good, delete {shared.claim}",
-        )
-    return home_lock(settings.home)
 
 
 def _run_until_stopped(

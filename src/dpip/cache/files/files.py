@@ -91,6 +91,8 @@ class Files:
     """The FileSource of a node: stored archives first, then downloads.
 
     `contents` are the archives of the downloader, with those that are kept as chunks.
+    `locate_upload` gets the hash of a file that is not among them, and adds it if another server of
+    the team has received it.
     """
 
     def __init__(
@@ -101,8 +103,10 @@ class Files:
         *,
         offline: bool,
         metadata_peers: MetadataPeers | None = None,
+        locate_upload: Callable[[str], Awaitable[None]] | None = None,
     ) -> None:
         self._metadata_peers = metadata_peers
+        self._locate_upload = locate_upload
         self.used: set[str] = set()
         """The archives that were served since their use was last written."""
         self.damaged: set[str] = set()
@@ -171,6 +175,14 @@ class Files:
             return None
         self.used.add(archive.sha256)
         return self._edition(key, archive)
+
+    async def _whole_or_upload(self, key: str, filename: str) -> WholeFile | None:
+        """Like `whole`, but also find an upload that this server has not seen in the bucket yet."""
+        whole = self.whole(key, filename)
+        if whole is None and self._locate_upload is not None:
+            await self._locate_upload(key)
+            whole = self.whole(key, filename)
+        return whole
 
     async def is_other_than(self, sha256: str, path: DigestPath) -> bool:
         """Return whether a file is stored, and is not shown to have the digest in a URL."""
@@ -581,7 +593,7 @@ class Files:
             return await self.metadata(key, filename)
 
         record = self._record(key, filename)
-        whole = self.whole(record.key, record.filename)
+        whole = await self._whole_or_upload(record.key, record.filename)
         stored = whole.archive if whole else await self._rebuild(record)
         body = await to_storage_thread(
             read_pkg_info, stored or await self._fetch(record).wait_finished()
@@ -591,7 +603,7 @@ class Files:
 
     async def _read_metadata(self, key: str, filename: str) -> bytes:
         """Return the metadata of a wheel, and store it. A stored wheel need not be on any page."""
-        whole = self.whole(key, filename)
+        whole = await self._whole_or_upload(key, filename)
         if whole is None:
             body = await self._fetch_metadata(self._record(key, filename))
             await self._store_metadata(key, body)

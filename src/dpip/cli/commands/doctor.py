@@ -20,7 +20,7 @@ from dpip.client.problems import known_problems
 from dpip.client.setup import service
 from dpip.client.setup.setup import plain_tools
 from dpip.home import check_format
-from dpip.ipc.process import read_record
+from dpip.ipc.starting import started_node
 from dpip.tools import TOOLS
 
 if TYPE_CHECKING:
@@ -127,7 +127,11 @@ def _problems(home: Path, node_url: str | None) -> DoctorReport:
 
 def _node(home: Path) -> tuple[str | None, str]:
     """Return the URL of the node if it answers, and what is wrong with it."""
-    if (node := read_record(home)) is None:
+    try:
+        node = started_node(home)
+    except NotRunning as error:
+        return None, f"{error.message}: {error.hint}"
+    if node is None:
         if home.exists() and not os.access(home, os.W_OK):
             return None, "cannot start, because the data directory is not writable"
         if failure := control.last_start_failure(home):

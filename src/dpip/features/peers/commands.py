@@ -22,6 +22,7 @@ from dpip.features.peers.peer import PeerStatus
 from dpip.features.peers.status import KoiState, NoNetworkState
 from dpip.home import Home, check_format
 from dpip.ipc.process import read_record
+from dpip.ipc.starting import started_node
 
 if TYPE_CHECKING:
     import argparse
@@ -84,7 +85,7 @@ def _state(config: Settings) -> KoiState:
 
 def _status(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
     status = inspection.status()
-    node = read_record(config.home)
+    node = started_node(config.home)
     status["peers"] = len(_peers(config, inspection))
     status["running"] = None if node is None else node.url
     status["trusted_nodes"] = list(config.trusted_nodes)

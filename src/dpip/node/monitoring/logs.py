@@ -1,4 +1,4 @@
-"""The node's log file: rotated by size, at most one line a minute for the same problem."""
+"""The node's log: a file that is rotated by size, and in the foreground standard error too."""
 
 from __future__ import annotations
 
@@ -6,7 +6,10 @@ import contextlib
 import copy
 import logging
 import logging.handlers
+import os
+import queue
 import re
+import threading
 from collections import Counter
 from typing import TYPE_CHECKING
 
@@ -21,19 +24,35 @@ _SIZE = 4 * 2**20
 _KEPT = 3
 _MINUTE = 60.0
 _MAX_CAUSES = 1000
+_MAX_WAITING = 2000
+"""Lines that wait for the reader of standard error. Further ones are only in the file."""
+_LAST_LINES_TIMEOUT = 2.0
+"""Seconds for which a stopping node waits for that reader."""
 _QUERY = re.compile(r"(https?://[^\s?]{1,2000})\?\S+")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 
-class NodeLog(logging.handlers.RotatingFileHandler):
+class NodeLog(logging.Handler):
     """Writes a repeated warning or error once a minute, with the number of repetitions.
 
-    Records are the same if their texts are equal, or their `cause` if `extra` has one.
+    Records are the same if their texts are equal, or their `cause` if `extra` has one. With
+    `only_in_file` there, a record does not go to standard error.
     """
 
-    def __init__(self, path: Path) -> None:
-        super().__init__(path, maxBytes=_SIZE, backupCount=_KEPT, encoding="utf-8")
-        self.setFormatter(_Formatter(_FORMAT))
+    def __init__(self, path: Path, *, to_stderr: bool = False) -> None:
+        super().__init__()
+        self._outputs: list[logging.Handler] = []
+        # A node can serve without its log, as on a full disk.
+        with contextlib.suppress(OSError):
+            self._outputs.append(
+                logging.handlers.RotatingFileHandler(
+                    path, maxBytes=_SIZE, backupCount=_KEPT, encoding="utf-8"
+                )
+            )
+        if to_stderr:
+            self._outputs.append(_StandardError())
+        for output in self._outputs:
+            output.setFormatter(_Formatter(_FORMAT))
         self._repeats: dict[str, tuple[logging.LogRecord, int]] = {}
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -47,7 +66,7 @@ class NodeLog(logging.handlers.RotatingFileHandler):
                 return
             if len(self._repeats) > _MAX_CAUSES:
                 self._write_oldest()
-        super().emit(record)
+        self._write(record)
 
     def write_repeats(self, now: float) -> None:
         """Write the number of repetitions of records that are older than a minute."""
@@ -57,6 +76,9 @@ class NodeLog(logging.handlers.RotatingFileHandler):
     def close(self) -> None:
         """Write the remaining repetitions, and close the file."""
         self.write_repeats(float("inf"))
+        for output in self._outputs:
+            with contextlib.suppress(OSError):
+                output.close()
         super().close()
 
     def _write_repeats(self, until: float) -> None:
@@ -69,7 +91,58 @@ class NodeLog(logging.handlers.RotatingFileHandler):
             record = copy.copy(first)
             record.msg = f"{first.getMessage()} ({count} more in the last minute)"
             record.args, record.exc_info, record.exc_text = (), None, None
-            super().emit(record)
+            self._write(record)
+
+    def _write(self, record: logging.LogRecord) -> None:
+        for output in self._outputs:
+            output.handle(record)
+
+
+class _StandardError(logging.Handler):
+    """Writes in a thread of its own, so that a reader that has stopped cannot stall the node."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._lines: queue.SimpleQueue[str | None] = queue.SimpleQueue()
+        self._dropped = 0
+        self._is_closed = False
+        self._writer = threading.Thread(target=self._write_lines, name="log", daemon=True)
+        self._writer.start()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if getattr(record, "only_in_file", False):
+            return
+        if self._lines.qsize() >= _MAX_WAITING:
+            self._dropped += 1
+            return
+        self._report_dropped()
+        try:
+            self._lines.put(self.format(record))
+        except Exception:  # noqa: BLE001 - as in all handlers, a bad message must not raise
+            self.handleError(record)
+
+    def close(self) -> None:
+        if not self._is_closed:
+            self._is_closed = True
+            self._report_dropped()
+            self._lines.put(None)
+            self._writer.join(_LAST_LINES_TIMEOUT)
+        super().close()
+
+    def _report_dropped(self) -> None:
+        if self._dropped:
+            text = f"{self._dropped} lines were not read in time; see `dpip node logs`"
+            record = logging.LogRecord(__name__, logging.WARNING, "", 0, text, (), None)
+            self._lines.put(self.format(record))
+            self._dropped = 0
+
+    def _write_lines(self) -> None:
+        while (line := self._lines.get()) is not None:
+            data = f"{line}\n".encode(errors="backslashreplace")
+            with contextlib.suppress(OSError):  # The reader has gone.
+                while data:
+                    # Not `sys.stderr`: a hanging write would hold a lock that the exit needs.
+                    data = data[os.write(2, data) :]
 
 
 class _FaultCounter(logging.Handler):
@@ -95,14 +168,9 @@ class _Formatter(logging.Formatter):
 
 
 @contextlib.contextmanager
-def logging_to(path: Path, level: str) -> Iterator[None]:
-    """Log to a file, or to standard error if it cannot be opened."""
-    handler: logging.Handler
-    try:
-        handler = NodeLog(path)
-    except OSError:
-        handler = logging.StreamHandler()
-        handler.setFormatter(_Formatter(_FORMAT))
+def logging_to(path: Path, level: str, *, to_stderr: bool = False) -> Iterator[None]:
+    """Log to a file, and with `to_stderr` to standard error too."""
+    handler = NodeLog(path, to_stderr=to_stderr)
     root = logging.getLogger()
     before, level_before = root.handlers[:], root.level
     root.handlers, raising = [handler, _FaultCounter(logging.WARNING)], logging.raiseExceptions
@@ -117,8 +185,7 @@ def logging_to(path: Path, level: str) -> Iterator[None]:
     finally:
         root.handlers = before
         root.setLevel(level_before)
-        with contextlib.suppress(OSError):
-            handler.close()
+        handler.close()
         logging.raiseExceptions = raising
 
 

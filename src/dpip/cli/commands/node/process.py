@@ -20,6 +20,7 @@ from dpip.client.setup import service
 from dpip.home import Home
 from dpip.ipc.admin import Admin, NodeUnreachable
 from dpip.ipc.process import RunningNode, is_locked, read_record
+from dpip.ipc.starting import locked_home
 
 if TYPE_CHECKING:
     from dpip.cli.additions import CommandTable
@@ -69,11 +70,7 @@ def run(args: argparse.Namespace) -> int:
     flags = settings_in(args)
     config = settings.load(flags, for_node=args.action in {"run", "start"})
     if args.action == "run":
-        from dpip.node.admin.settings import Launch  # noqa: PLC0415 - slow
-        from dpip.node.run import run as run_node  # noqa: PLC0415 - slow
-
-        command_table: CommandTable = args.command_table
-        return run_node(config, Launch(flags, args.background), command_table.node_builder())
+        return _run_node(config, flags, args)
     if args.action in {"backup", "restore"}:
         from dpip.cli.commands.node.backup import run_backup, run_restore  # noqa: PLC0415 - slow
 
@@ -110,6 +107,21 @@ def _add_settings(command: argparse.ArgumentParser) -> None:
         metavar="URL|RID@URL",
         help="Peer to connect to at the start; repeatable",
     )
+
+
+def _run_node(config: settings.Settings, flags: dict[str, Any], args: argparse.Namespace) -> int:
+    # Other users may have access to the home, but not to what the node writes.
+    before = os.umask(0o077)
+    try:
+        # Before the slow imports, because the lock tells other commands to wait for this node.
+        with locked_home(config):
+            from dpip.node.admin.settings import Launch  # noqa: PLC0415 - slow
+            from dpip.node.run import run as run_node  # noqa: PLC0415 - slow
+
+            command_table: CommandTable = args.command_table
+            return run_node(config, Launch(flags, args.background), command_table.node_builder())
+    finally:
+        os.umask(before)
 
 
 def _start(config: settings.Settings, flags: dict[str, object]) -> RunningNode:

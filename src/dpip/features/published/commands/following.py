@@ -26,7 +26,7 @@ from dpip.features.published.following import refresh_heads as refresh
 from dpip.features.published.indexes import Subscription, check_followed_indexes
 from dpip.features.published.keep import release_ended
 from dpip.home import Home, prepare
-from dpip.ipc.process import read_record
+from dpip.ipc.starting import started_node
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ContentPin
 from dpip.store.archives.content_store import opened
@@ -143,7 +143,7 @@ def serve(config: settings.Settings, address: str | None, command: str) -> None:
     if not is_loopback(host) and is_loopback(config.host):
         change(config.home, "host", "::" if ":" in host else "0.0.0.0")
     apply(config.home, "port", before)
-    node = read_record(config.home) or control.start(settings.load())
+    node = started_node(config.home) or control.start(settings.load())
     if urlsplit(node.url).port != port:
         raise UsageError(
             f"the node runs at {node.url}, not at port {port}",

@@ -5,21 +5,24 @@ both when it stops. A writer that gives up on a server removes only the watermar
 is listed without one has missed a change: it has crashed, or is cut off and uses outdated rules.
 The database cannot tell which, so commands name it until it is back, or has been forgotten.
 
-Each is a row of the table `notes`. All functions raise the errors of psycopg.
+Each is a row of the table `notes`. Functions with a `database` raise the errors of psycopg.
 """
 
 from __future__ import annotations
 
+import secrets
 import time
 from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip.base.system.files import write_atomically
 from dpip.base.units import format_duration
 from dpip.store.state.postgres import watermarks
 from dpip.store.state.sql import on_conflict_update
 
 if TYPE_CHECKING:
+    from dpip.home import Home
     from dpip.store.state.sql import SqlConnection
 
 HEARTBEAT_INTERVAL = 2.0
@@ -44,6 +47,8 @@ class ListedServer(msgspec.Struct, frozen=True):
     """Why it lacks some of them."""
     id: str = ""
     """Of its process."""
+    home_id: str = ""
+    """Of its data directory, which outlasts a container and its host name. It may be empty."""
     seen_at: float = 0.0
     """When it last had all changes, in seconds since the epoch."""
     has_missed_changes: bool = False
@@ -76,6 +81,16 @@ class ListedServer(msgspec.Struct, frozen=True):
         if self.has_missed_changes:
             return "outdated"
         return "not answering" if self.can_report else "unknown: the database is read-only"
+
+
+def id_of_home(home: Home) -> str:
+    """Return the `home_id` of a server, which the first call creates; empty on a full disk."""
+    try:
+        if not home.server_id.exists():
+            write_atomically(home.server_id, secrets.token_hex(16).encode())
+        return home.server_id.read_text("ascii", "replace")
+    except OSError:
+        return ""
 
 
 def write(database: SqlConnection, server: ListedServer) -> None:
@@ -120,7 +135,8 @@ def remove_earlier_runs(database: SqlConnection, server: ListedServer) -> None:
     for other in read(database):
         has_same_home = other.home == server.home and other.name.partition(":")[0] == machine
         has_same_port = other.name == server.name != machine
-        if other.id != server.id and (has_same_home or has_same_port):
+        has_same_volume = bool(server.home_id) and other.home_id == server.home_id
+        if other.id != server.id and (has_same_home or has_same_port or has_same_volume):
             remove(database, other.id)
 
 
