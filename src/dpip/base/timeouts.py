@@ -103,6 +103,8 @@ class Timeouts(NamedTuple):
     """For an identity provider or the team server to answer one request. Then the sign-in fails."""
     newer_keys: float = 2.0
     """For an issuer to confirm its keys. Then an ID token is verified with the last ones."""
+    userinfo: float = 5.0
+    """For an issuer to send the claims that an ID token lacks. Then only the token's own count."""
     sign_in: float = 600.0
     """For a person to sign in at the provider. Then `dpip join` fails."""
 
@@ -116,7 +118,7 @@ class Timeouts(NamedTuple):
 
     # Other work of the node
     first_feeds: float = 12.0
-    """For the first copy of the OSV feeds. Then requests are answered without it."""
+    """For the first copy of the OSV feeds, or an overdue one. Then requests go on without it."""
     refusal_reason: float = 5.0
     """For the page that tells why an install has failed. Then no reason is given."""
     web_search: float = 1.0

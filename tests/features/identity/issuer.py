@@ -22,6 +22,7 @@ from jwt.algorithms import ECAlgorithm
 
 CLIENT_ID = "dpip"
 RUNNER_SECRET = "of-the-runner"
+ACCESS_TOKEN = "for-userinfo"
 JOB = {
     "sub": "repo:acme/tool:environment:release",
     "repository": "acme/tool",
@@ -47,6 +48,14 @@ class Issuer(ThreadingHTTPServer):
         self.job: Fields = dict(JOB)
         self.is_down = self.is_person_disabled = False
         self.sends_refresh_tokens = True
+        self.needs_consent = False
+        """Whether a refresh token takes `prompt=consent`."""
+        self.userinfo: Fields = {}
+        """Claims that only the userinfo endpoint has."""
+        self.fixed_answers: dict[str, tuple[int, Any]] = {}
+        """The status and the body with which to answer a path, such as "/token"."""
+        self.authorizations: list[Fields] = []
+        """The query of each link that a browser has opened."""
         self.device_errors = ["authorization_pending"]
         """The answers in the device flow before the person has entered the code."""
         self.callback_fields: Fields = {}
@@ -57,6 +66,8 @@ class Issuer(ThreadingHTTPServer):
             "authorization_endpoint": f"{self.url}/authorize",
             "token_endpoint": f"{self.url}/token",
             "device_authorization_endpoint": f"{self.url}/device",
+            # On another host, as at Entra ID.
+            "userinfo_endpoint": f"http://localhost:{self.server_port}/acme/userinfo",
         }
         self.turn = threading.Lock()
         """While a test holds this, the issuer hangs."""
@@ -87,6 +98,10 @@ class Issuer(ThreadingHTTPServer):
     def answer(self, path: str, fields: Fields, authorization: str) -> tuple[int, Any]:
         self.requests.append(path)
         match "down" if self.is_down else path.removeprefix("/acme"):
+            case fixed if fixed in self.fixed_answers:
+                return self.fixed_answers[fixed]
+            case "/userinfo" if authorization == f"Bearer {ACCESS_TOKEN}":
+                return 200, self.person | self.userinfo
             case "/.well-known/openid-configuration":
                 return 200, self.metadata
             case "/keys":
@@ -95,6 +110,7 @@ class Issuer(ThreadingHTTPServer):
             case "/job" if authorization.lower() == f"bearer {RUNNER_SECRET}":
                 return 200, {"value": self.sign(self.job | {"aud": fields["audience"]})}
             case "/authorize":
+                self.authorizations.append(fields)
                 query = {"code": self._grant(fields), "state": fields["state"], "iss": self.url}
                 return 302, f"{fields['redirect_uri']}?{urlencode(query | self.callback_fields)}"
             case "/device":
@@ -122,10 +138,12 @@ class Issuer(ThreadingHTTPServer):
             assert grant.get("redirect_uri") == fields.get("redirect_uri")
             assert "offline_access" in grant["scope"]
         claims = {"aud": fields["client_id"], "nonce": grant.get("nonce")} | self.person
-        if not self.sends_refresh_tokens:
-            return 200, {"id_token": self.sign(claims)}
-        self.refresh_tokens.append(self._grant({}))
-        return 200, {"id_token": self.sign(claims), "refresh_token": self.refresh_tokens[-1]}
+        tokens = {"id_token": self.sign(claims), "access_token": ACCESS_TOKEN}
+        lacks_consent = self.needs_consent and grant.get("prompt") != "consent"
+        if lacks_consent or not self.sends_refresh_tokens:
+            return 200, tokens
+        self.refresh_tokens.append(self._grant({"prompt": grant.get("prompt")}))
+        return 200, tokens | {"refresh_token": self.refresh_tokens[-1]}
 
 
 class _Handler(BaseHTTPRequestHandler):

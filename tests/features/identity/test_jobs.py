@@ -8,7 +8,7 @@ import shlex
 
 import pytest
 from ruamel.yaml import YAML
-from tests.features.identity.company import HOST, LAMP, TOOL, Company
+from tests.features.identity.company import HOST, LAMP, TOOL, Company, post
 from tests.node.uploading import upload
 from tests.ports import free_port
 from tests.programs import ROOT, require
@@ -123,6 +123,18 @@ def test_finished_jobs_take_one_line_and_are_not_missed(company: Company) -> Non
     assert found.count("downloaded by CI jobs of release (repo:acme/tool)\n") == 1
     assert "downloaded by nightly at 127.0.0.1" in found
     assert "No answer" not in found
+
+
+def test_the_rules_of_the_guide_for_github(company: Company) -> None:
+    guide = (ROOT / "docs/how-to/trusted-publishing.md").read_text("utf-8").replace("\\\n", "")
+    for line in re.findall(r"(?m)^dpip (private trust add .*repository.*)", guide):
+        company.run("server", *shlex.split(line.replace("$issuer", company.issuer.url)))
+    company.issuer.job |= {"repository_owner_id": "1234", "ref": "refs/tags/v1.0"}
+    for of_stranger in ({"repository_owner_id": "666"}, {"event_name": "pull_request_target"}):
+        request = {"token": company.job_token(**of_stranger)}
+        assert post(company.server, "/_/oidc/join", request)[0] == 403
+    assert upload(company.server, company.mint(ref="refs/heads/main"), TOOL)[0] == 403
+    assert upload(company.server, company.mint(repository="Acme/Tool"), TOOL)[0] == 200
 
 
 def test_the_rules_of_the_guide_for_gitlab(company: Company) -> None:

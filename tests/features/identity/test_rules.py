@@ -8,7 +8,13 @@ import pytest
 
 from dpip.base.errors import UsageError
 from dpip.features.identity.protocol import IdentityRefused
-from dpip.features.identity.rules import TrustRule, check_rule, identity_of, matching_rules
+from dpip.features.identity.rules import (
+    TrustRule,
+    check_rule,
+    identity_of,
+    matching_rules,
+    with_userinfo,
+)
 
 ISSUER, HOST = "https://login.example", "packages.example"
 USUAL = {"iss": ISSUER, "sub": "1", "aud": HOST}
@@ -27,6 +33,7 @@ def rule(*claims: str, issuer: str = ISSUER, client_id: str = "") -> TrustRule:
         "email=*@acme.example",
         "sub=repo:acme/tool:*",
         "groups=developers",
+        "roles=developer",
     ],
 )
 def test_a_rule_that_names_an_owner_is_accepted(claims: str) -> None:
@@ -48,6 +55,8 @@ def test_a_rule_that_names_an_owner_is_accepted(claims: str) -> None:
         "sub=repo:acme*/tool:*",
         "sub=https://*",
         "groups=*",
+        "roles=dev*",
+        "tid=7",
     ],
 )
 def test_a_rule_that_strangers_could_match_is_refused(claims: str) -> None:
@@ -68,6 +77,9 @@ def test_an_issuer_needs_https(issuer: str) -> None:
     [
         ("groups=ml", {"groups": ["staff", "ml"]}),
         ("ref_protected=true", {"ref_protected": True}),
+        ("repository=acme/*", {"repository": "Acme/Tool"}),
+        ("repository_owner=ACME", {"repository_owner": "Acme"}),
+        ("event_name=pull_request_target", {"event_name": "pull_request_target"}),
         ("project_id=7", {"project_id": 7}),
         ("actor=renovate[bot]", {"actor": "renovate[bot]"}),
         ("email=*@kit.example", {"email": "Al@KIT.example", "email_verified": "true"}),
@@ -84,6 +96,10 @@ def test_claims_match_as_issuers_write_them(required: str, claims: dict[str, Any
         ("repository=acme/tool", {"repository": "acme/tool\n"}),
         ("repository=acm?/tool", {"repository": "acme/tool"}),
         ("groups=ml", {"groups": {"ml": False}}),
+        ("repository_owner=kit", {"repository_owner": "\N{KELVIN SIGN}it"}),
+        ("ref=refs/tags/v*", {"ref": "refs/tags/V1"}),
+        ("sub=1", {"event_name": "pull_request_target"}),
+        ("event_name=pull_request*", {"event_name": "pull_request_target"}),
         ("ref=*", {"ref": None}),
         ("email=*@kit.example", {"email": "a@kit.example", "email_verified": "false"}),
         ("email=*@kit.example", {"email": "a@\N{KELVIN SIGN}it.example", "email_verified": True}),
@@ -123,3 +139,44 @@ def test_a_name_cannot_imitate_a_line_of_a_log() -> None:
     claims = USUAL | {"email": forged, "email_verified": True, "preferred_username": forged}
     person = identity_of(claims, [rule(client_id="dpip")])
     assert person.name == f"ceo@acme.example__broken__see__{person.suffix}"
+
+
+@pytest.mark.parametrize(
+    ("claim", "issuer", "reason"),
+    [
+        ("tid=7*", ISSUER, "wildcard"),
+        ("other=7", ISSUER, "has no claim"),
+        ("tid=7", "https://token.actions.githubusercontent.com", "strangers"),
+        ("tid=7", "https://token.actions.githubusercontent.com/acme", "strangers"),
+        ("tid=7", "https://gitlab.com", "strangers"),
+        ("tid=7", "https://GitLab.com.:443/", "strangers"),
+    ],
+)
+def test_what_nobody_can_vouch_for(claim: str, issuer: str, reason: str) -> None:
+    with pytest.raises(UsageError, match=reason):
+        check_rule(rule(claim, issuer=issuer), vouched_claim="tid")
+
+
+OURS, THEIRS = {"email": "a@acme.example"}, {"email": "a@evil.example"}
+VERIFIED = {"email_verified": True}
+
+
+@pytest.mark.parametrize(
+    ("signed", "userinfo", "reason"),
+    [
+        (OURS, {}, "lacks the claim email_verified"),
+        (OURS, THEIRS | VERIFIED, "lacks the claim email_verified"),
+        (OURS, VERIFIED, "lacks the claim email_verified"),
+        (VERIFIED, OURS, "lacks the claim email_verified"),
+        (THEIRS | VERIFIED, OURS, "the claim email is a@evil"),
+        (OURS | {"email_verified": False}, OURS | VERIFIED, "not verified"),
+        ({}, OURS | VERIFIED | {"sub": "2"}, "another subject"),
+        ({}, OURS | VERIFIED | {"sub": None}, "another subject"),
+    ],
+)
+def test_userinfo_lets_no_unverified_address_in(
+    signed: dict[str, Any], userinfo: dict[str, Any], reason: str
+) -> None:
+    rules = [rule("email=*@acme.example")]
+    with pytest.raises(IdentityRefused, match=reason):
+        matching_rules(rules, with_userinfo(USUAL | signed, USUAL | userinfo), HOST)

@@ -40,8 +40,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--issuer", required=True, metavar="URL", help=text)
     text = "Required claim, such as repository=acme/tool; * is a wildcard; repeatable"
     add("--claim", action="append", default=[], type=_claim, metavar="NAME=VALUE", help=text)
+    text = "Accept the rule because no stranger can have its value of this claim, such as tid"
+    add("--vouch-for", default="", metavar="NAME", help=text)
     text = "For people: dpip's client ID at the issuer. Without it, the rule is for CI jobs"
     add("--client-id", default="", metavar="ID", help=text)
+    text = "For people: the port of the client's redirect URI, if the issuer accepts only that one"
+    add("--callback-port", default=0, type=_port, metavar="PORT", help=text)
     rights = adding.add_mutually_exclusive_group()
     text = "Allow uploads of this project, or of a prefix such as 'acme-*'; repeatable"
     rights.add_argument("--project", action="append", default=[], metavar="NAME", help=text)
@@ -57,6 +61,13 @@ def _claim(text: str) -> tuple[str, str]:
     if not (name and value and text.isprintable()):
         raise argparse.ArgumentTypeError(f"{text!r} is not NAME=VALUE")
     return name, value
+
+
+def _port(text: str) -> int:
+    # Only root may listen on the lower ones.
+    if not (text.isdecimal() and 1024 <= int(text) <= 65535):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a port from 1024 to 65535")
+    return int(text)
 
 
 def run(args: argparse.Namespace) -> int:
@@ -87,9 +98,16 @@ def _add(loaded: Settings, args: argparse.Namespace) -> None:
         "client_id": args.client_id,
         "claims": claims,
         "projects": args.project,
+        "callback_port": args.callback_port,
     }
     control.prepare_to_serve(loaded)
-    added = changes.change(loaded.home, add_trust_rule, fields=fields, user=changes.user_name())
+    added = changes.change(
+        loaded.home,
+        add_trust_rule,
+        fields=fields,
+        user=changes.user_name(),
+        vouched_claim=args.vouch_for,
+    )
     rule = msgspec.convert(added, TrustRule)
     rights = f"install, and upload {', '.join(rule.projects)}" if rule.projects else "install"
     line = f"Added {rule.name}: {_whom(rule)} with {_claims(rule)} may {rights}"
@@ -110,7 +128,7 @@ def _add(loaded: Settings, args: argparse.Namespace) -> None:
 def _warn_of_mistakes(rule: TrustRule) -> None:
     """Say now what people or jobs would find out later. The issuer may only be down for a while."""
     warnings = []
-    if not rule.client_id and rule.claims.keys() & {"groups", "email"}:
+    if not rule.client_id and rule.claims.keys() & {"groups", "roles", "email"}:
         warnings.append("this looks like a rule for people, which needs --client-id")
     try:
         discover(rule.issuer)
@@ -130,7 +148,7 @@ def _list(loaded: Settings, *, as_json: bool) -> None:
     rows = [
         (
             rule.name,
-            _whom(rule) + (f" (client {rule.client_id})" if rule.client_id else ""),
+            _whom(rule) + _client(rule),
             rule.issuer,
             _claims(rule),
             ", ".join(rule.projects) or "read-only",
@@ -145,6 +163,14 @@ def _list(loaded: Settings, *, as_json: bool) -> None:
 
 def _whom(rule: TrustRule) -> str:
     return "people" if rule.client_id else "CI jobs"
+
+
+def _client(rule: TrustRule) -> str:
+    if rule.callback_port:
+        return f" (client {rule.client_id}, port {rule.callback_port})"
+    if rule.client_id:
+        return f" (client {rule.client_id})"
+    return ""
 
 
 def _claims(rule: TrustRule) -> str:

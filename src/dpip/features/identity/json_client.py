@@ -1,4 +1,4 @@
-"""Small JSON requests that carry credentials. They block, so a node makes them in a thread."""
+"""Small JSON requests that carry credentials. Most block, so a node makes them in a thread."""
 
 from __future__ import annotations
 
@@ -58,11 +58,15 @@ class JsonResponse(NamedTuple):
                 return msgspec.json.decode(self.content, type=kind)
             except (msgspec.DecodeError, ValueError, RecursionError) as error:
                 raise SignInUnavailable(f"{self.url} has sent an invalid answer: {error}") from None
+        raise self.error(refused)
+
+    def error(self, refused: type[DpipError] = SignInFailed) -> DpipError:
+        """Return what `decode` raises for another status than 200."""
         failure = self._failure()
         reason = failure.message or failure.error_description or failure.error
         # A refusal without a reason is probably from a proxy, or from the login page of a hotel.
         is_refusal = bool(reason) and 400 <= self.status < 500 and self.status != 429
-        raise (refused if is_refusal else SignInUnavailable)(
+        return (refused if is_refusal else SignInUnavailable)(
             f"{self.url} answers: {self._shown(reason) or f'status {self.status}'}",
             hint=self._shown(failure.hint) or None,
         )
@@ -96,6 +100,11 @@ class JsonClient:
     def get(self, url: str) -> JsonResponse:
         """Request a document."""
         return asyncio.run(self._send(url, {}, None))
+
+    async def get_with_token(self, url: str, token: str) -> JsonResponse:
+        """Request a document with a bearer token, even from an endpoint on another host."""
+        response = await self._send(url, {"Authorization": f"Bearer {token}"}, None)
+        return response._replace(secret=token)
 
     def post(self, url: str, message: object) -> JsonResponse:
         """Send a message as JSON."""

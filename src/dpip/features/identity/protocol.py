@@ -63,11 +63,14 @@ class SignInUnavailable(DpipError):
 
 
 class ProviderChoice(msgspec.Struct, frozen=True):
-    """Where people sign in. With `needs_groups`, a rule matches on the claim `groups`."""
+    """Where people sign in, and whether rules match on the claims `groups` and `roles`."""
 
     issuer: str
     client_id: str
     needs_groups: bool = False
+    needs_roles: bool = False
+    callback_port: Annotated[int, msgspec.Meta(ge=0, le=65535)] = 0
+    """The port of the redirect URI that is registered at the provider; 0 if any will do."""
 
 
 class SignInOptions(msgspec.Struct, frozen=True):
@@ -84,6 +87,8 @@ class TokenRequest(msgspec.Struct, frozen=True):
 
     token: str
     renew: Secret | None = None
+    access_token: Annotated[str, msgspec.Meta(pattern=r"\A[ -~]*\Z")] = ""
+    """That which came with a person's ID token. The server needs it to ask for further claims."""
 
 
 class TokenResponse(msgspec.Struct, frozen=True):

@@ -16,6 +16,7 @@ class ProviderMetadata(msgspec.Struct, frozen=True):
     authorization_endpoint: str = ""
     token_endpoint: str = ""
     device_authorization_endpoint: str = ""
+    userinfo_endpoint: str = ""
     scopes_supported: list[str] | None = None
 
 
@@ -35,6 +36,7 @@ def discover(issuer: str) -> ProviderMetadata:
         metadata.authorization_endpoint,
         metadata.token_endpoint,
         metadata.device_authorization_endpoint,
+        metadata.userinfo_endpoint,
     )
     for endpoint in filter(None, endpoints):
         is_downgrade = issuer.startswith("https:") and not endpoint.startswith("https:")

@@ -3,7 +3,8 @@
 Many issuers are shared. GitHub signs a token for every repository in the world, with any audience
 that the job asks for. So a valid signature proves little, and a rule must name something that only
 the team has. A stranger's repository has a branch `main` too, and can be called `acme-evil/tool`.
-`_NARROWING` lists the claims and the wildcards that are known to keep strangers out.
+`_NARROWING` lists the claims and the wildcards that are known to keep strangers out. At an issuer
+of their own, administrators know more than that list, and can *vouch* for another claim.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import json
 import re
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
 
 import msgspec
 
@@ -47,10 +49,16 @@ _NARROWING = {
     "namespace_id": _EXACT,
     # Any issuer
     "groups": _EXACT,
+    "roles": _EXACT,
     "email": r"[^@]+@[^*@]+",
     "sub": rf"{_EXACT}|(repo|project_path):[^*/:]+/.*",
 }
 """A rule needs one of these claims, with a value that matches this regular expression."""
+_PUBLIC_ISSUERS = (".githubusercontent.com", ".github.com", ".gitlab.com")
+"""Domains at which anybody gets a token, and chooses most of its claims."""
+_CASE_INSENSITIVE = frozenset({"email", "repository", "repository_owner"})
+_EVENT_OF_STRANGERS = "pull_request_target"
+"""On GitHub, anybody's pull request starts this event, but its jobs have the owner's claims."""
 
 
 class TrustRule(msgspec.Struct, frozen=True):
@@ -65,6 +73,8 @@ class TrustRule(msgspec.Struct, frozen=True):
     """The value of each claim, in which `*` stands for any text."""
     projects: tuple[str, ...]
     """What may be uploaded, such as "tool" and "acme-*". Every token may read."""
+    callback_port: int = 0
+    """The port of the client's redirect URI; 0 for any. All rules of a client have the same."""
 
 
 class VerifiedIdentity(msgspec.Struct, frozen=True):
@@ -101,8 +111,12 @@ class VerifiedIdentity(msgspec.Struct, frozen=True):
         return f"#{self.key[:6]}"
 
 
-def check_rule(rule: TrustRule) -> None:
-    """Raise UsageError for a rule that is invalid, or that strangers could match."""
+def check_rule(rule: TrustRule, vouched_claim: str = "") -> None:
+    """Raise UsageError for a rule that is invalid, or that strangers could match.
+
+    `vouched_claim` names a claim of the rule of which the administrator says that no stranger can
+    have its value.
+    """
     if not re.fullmatch(r"\w[\w./-]{0,63}", rule.name):
         hint = "use letters, digits and hyphens, as in release or payments-team"
         raise UsageError(f"{rule.name!r} is not a valid name for a rule", hint=hint)
@@ -111,22 +125,54 @@ def check_rule(rule: TrustRule) -> None:
             "the issuer must be an https URL, without credentials or a query",
             hint="give it exactly as in the claim iss, such as https://gitlab.example",
         )
-    if not any(
-        name in _NARROWING and re.fullmatch(_NARROWING[name], value)
-        for name, value in rule.claims.items()
-    ):
+    if rule.callback_port and not rule.client_id:
+        raise UsageError("only a rule for people has a callback port", hint="add --client-id")
+    if vouched_claim:
+        _check_vouched_claim(rule, vouched_claim)
+    else:
+        _require_narrowing_claim(rule)
+
+
+def _require_narrowing_claim(rule: TrustRule) -> None:
+    for name, value in rule.claims.items():
+        if name in _NARROWING and re.fullmatch(_NARROWING[name], value):
+            return
+    hint = (
+        f"add --claim NAME=VALUE with one of: {', '.join(_NARROWING)}. A wildcard counts only"
+        " below an owner or a domain, as in repository=acme/* or email=*@acme.example"
+    )
+    if not _is_public_issuer(rule.issuer):
+        hint += ". If no stranger can have the value of another claim, add --vouch-for NAME"
+    message = f"this rule could match strangers who have an account at {rule.issuer}"
+    raise UsageError(message, hint=hint)
+
+
+def _check_vouched_claim(rule: TrustRule, name: str) -> None:
+    if _is_public_issuer(rule.issuer):
         raise UsageError(
-            f"this rule could match strangers who have an account at {rule.issuer}",
-            hint=f"add --claim NAME=VALUE with one of: {', '.join(_NARROWING)}. A wildcard counts"
-            " only below an owner or a domain, as in repository=acme/* or email=*@acme.example",
+            f"you cannot vouch for a claim of {rule.issuer}, where strangers choose their own",
+            hint="leave out --vouch-for, and require repository_owner_id or namespace_id",
         )
+    if name not in rule.claims:
+        hint = "write it as in --claim tid=VALUE --vouch-for tid"
+        raise UsageError(f"the rule has no claim {name!r} to vouch for", hint=hint)
+    if not re.fullmatch(_EXACT, rule.claims[name]):
+        hint = "add one rule for each value"
+        raise UsageError(f"you cannot vouch for the claim {name} with a wildcard", hint=hint)
 
 
-def matching_rules(rules: Sequence[TrustRule], claims: Claims, audience: str) -> list[TrustRule]:
-    """Return those of an issuer's rules that verified claims match: for people, or else for jobs.
+def _is_public_issuer(issuer: str) -> bool:
+    host = urlsplit(issuer).hostname or ""
+    return f".{host.rstrip('.')}".endswith(_PUBLIC_ISSUERS)
+
+
+def rules_for_audience(
+    rules: Sequence[TrustRule], claims: Claims, audience: str
+) -> list[TrustRule]:
+    """Return those of an issuer's rules that an ID token is for: of people, or else of jobs.
 
     `audience` is the server's host name, or empty if it does not know that. Raises IdentityRefused
-    if no rule matches.
+    if there is none.
     """
     audiences = _values(claims["aud"])
     # Another application may have got the token, and only name dpip as an audience. An ID token
@@ -147,6 +193,38 @@ def matching_rules(rules: Sequence[TrustRule], claims: Claims, audience: str) ->
             if expected
             else "set public_url on the server, whose host name is the audience",
         )
+    return candidates
+
+
+def missing_claims(rules: Iterable[TrustRule], claims: Claims) -> set[str]:
+    """Return the names of the claims that some rule needs, and that an ID token lacks."""
+    needed = {name for rule in rules for name in rule.claims}
+    if "email" in needed:
+        needed.add("email_verified")
+    return {name for name in needed if claims.get(name) is None}
+
+
+def with_userinfo(claims: Claims, userinfo: Claims) -> Claims:
+    """Add an issuer's userinfo to the claims of an ID token, which it never overrides.
+
+    Raises IdentityRefused if it is about somebody else (OpenID Connect Core 1.0, 5.3.2).
+    """
+    if userinfo.get("sub") != claims["sub"]:
+        message = "the issuer's userinfo is about another subject than the ID token"
+        raise IdentityRefused(message, hint="sign in again")
+    signed = {name: value for name, value in claims.items() if value is not None}
+    added = {name: value for name, value in userinfo.items() if name not in {"azp", "client_id"}}
+    # `email_verified` is only about the address beside it. People can change theirs in between.
+    if "email" not in signed:
+        signed.pop("email_verified", None)
+    elif signed["email"] != added.get("email"):
+        added.pop("email_verified", None)
+    return added | signed
+
+
+def matching_rules(rules: Sequence[TrustRule], claims: Claims, audience: str) -> list[TrustRule]:
+    """Return those of `rules_for_audience` that verified claims match. Raises IdentityRefused."""
+    candidates = rules_for_audience(rules, claims, audience)
     reasons = [_mismatches(rule, claims) for rule in candidates]
     if matching := [rule for rule, why_not in zip(candidates, reasons, strict=True) if not why_not]:
         return matching
@@ -199,16 +277,24 @@ def _mismatches(rule: TrustRule, claims: Claims) -> list[str]:
     for name, pattern in rule.claims.items():
         if not (values := _values(claims.get(name))):
             reasons.append(f"the ID token lacks the claim {name}")
+        elif name == "email" and claims.get("email_verified") is None:
+            reasons.append("the ID token lacks the claim email_verified")
         elif name == "email" and not _has_verified_email(claims):
             reasons.append("the issuer has not verified the e-mail address")
         elif not any(_matches(name, value, pattern) for value in values):
             reasons.append(f"the claim {name} is {shown(values)}")
+    is_from_stranger = _EVENT_OF_STRANGERS in _values(claims.get("event_name"))
+    if is_from_stranger and rule.claims.get("event_name") != _EVENT_OF_STRANGERS:
+        reasons.append(
+            f"strangers can start the event {_EVENT_OF_STRANGERS}, so a rule must name it in the"
+            " claim event_name"
+        )
     return reasons
 
 
 def _matches(name: str, value: str, pattern: str) -> bool:
     # Only in ASCII, or the Kelvin sign in a stranger's domain would pass for a "k".
-    if name == "email" and value.isascii():
+    if name in _CASE_INSENSITIVE and value.isascii() and pattern.isascii():
         value, pattern = value.lower(), pattern.lower()
     # To fnmatch, "?" and "[" would be wildcards too.
     return fnmatchcase(value, re.sub(r"[?\[]", r"[\g<0>]", pattern))

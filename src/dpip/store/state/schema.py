@@ -123,6 +123,10 @@ CREATE TABLE identity_tokens (
 ALTER TABLE uploads ADD COLUMN is_yanked_by_token INTEGER NOT NULL DEFAULT 0;
 """
 
+_FORMAT_8 = """
+ALTER TABLE trust_rules ADD COLUMN callback_port INTEGER NOT NULL DEFAULT 0;
+"""
+
 
 def _carry_over_from_cache(state: sqlite3.Connection, folder: Path) -> None:
     from dpip.store.state.from_cache import carry_over  # noqa: PLC0415 - slow, rarely needed
@@ -142,6 +146,7 @@ MIGRATIONS = {
     5: Migration(_FORMAT_5),
     6: Migration(_FORMAT_6),
     7: Migration(_FORMAT_7),
+    8: Migration(_FORMAT_8),
 }
 """By the format that each leads to."""
 

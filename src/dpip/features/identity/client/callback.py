@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import hmac
+import os
 import queue
+import secrets
 import threading
 import time
 from contextlib import suppress
@@ -19,17 +21,34 @@ PATH = "/callback"
 
 
 class CallbackServer(ThreadingTCPServer):
-    """Listens at `url` for the end of the sign-in with this `state`. A context manager."""
+    """Listens at `url` for the end of a sign-in, on any free port for 0. A context manager.
+
+    Raises SignInFailed if the port is taken.
+    """
 
     # Browsers open connections that they never use, and nothing may wait for those.
     daemon_threads = True
+    # Otherwise a sign-in would block its port for a minute. On Windows it does not, and there the
+    # option would take a port on which another program listens.
+    allow_reuse_address = os.name != "nt"
 
-    def __init__(self, state: str, issuer: str) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
+    def __init__(self, issuer: str, port: int) -> None:
+        try:
+            super().__init__(("127.0.0.1", port), _Handler)
+        except OSError as error:
+            raise SignInFailed(
+                f"cannot listen on port {port}, to which the browser returns: {error.strerror}",
+                hint="stop the program that uses this port, or add --no-browser",
+            ) from None
         self.url = f"http://127.0.0.1:{self.server_address[1]}{PATH}"
-        self.results: queue.Queue[str | SignInFailed] = queue.Queue()
-        self._state = state
         self._issuer = issuer
+        self.new_state()
+
+    def new_state(self) -> str:
+        """Return the `state` for a new sign-in, and accept no answer to an earlier one."""
+        self._state = secrets.token_urlsafe(24)
+        self.results: queue.Queue[str | SignInFailed] = queue.Queue()
+        return self._state
 
     def wait_for_code(self, seconds: float) -> str:
         """Return the authorization code. Raises SignInFailed."""

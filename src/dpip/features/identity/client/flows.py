@@ -5,6 +5,10 @@ authorization code flow, which returns to a port on this machine (RFC 8252). Thr
 that together: `state` the browser's return to this command, the PKCE verifier the code to this
 command (RFC 7636), and `nonce` the ID token to this sign-in. Without a browser, the person types a
 short code on another device (RFC 8628). Many companies turn that off, so it is not the default.
+
+A strict provider gives a refresh token only for `prompt=consent` (OpenID Connect Core 1.0, 11).
+Others need none, and would then show a page that only an administrator may confirm. Their metadata
+does not tell them apart, so dpip asks for consent only after it has got no refresh token without.
 """
 
 from __future__ import annotations
@@ -34,15 +38,17 @@ if TYPE_CHECKING:
     from dpip.features.identity.protocol import ProviderChoice
 
 _DEVICE_GRANT = "urn:ietf:params:oauth:grant-type:device_code"
+_NOT_YET = ("authorization_pending", "slow_down")
 _SLOW_DOWN = 5
 """Seconds that are added between requests if the provider asks for that (RFC 8628, 3.5)."""
 
 
 class ProviderTokens(msgspec.Struct, frozen=True):
-    """The tokens of a provider. Either may be missing."""
+    """The tokens of a provider. Any of them may be missing."""
 
     id_token: str = ""
     refresh_token: str = ""
+    access_token: str = ""
 
 
 class _DeviceCode(msgspec.Struct):
@@ -65,6 +71,27 @@ class ProviderClient:
 
     def sign_in(self, *, use_browser: bool) -> ProviderTokens:
         """Have the person sign in, with instructions on standard error."""
+        if not use_browser and self._metadata.device_authorization_endpoint:
+            return self._device_flow()
+        with CallbackServer(self._choice.issuer, self._choice.callback_port) as callback:
+            tokens = self._code_flow(callback, opens_browser=use_browser)
+            if tokens.refresh_token or "offline_access" not in self._scopes():
+                return tokens
+            _say("To keep you signed in, the provider may need your consent.")
+            try:
+                return self._code_flow(callback, opens_browser=use_browser, prompt="consent")
+            except (SignInFailed, SignInUnavailable) as error:
+                _say(f"warning: {error.message}")
+                return tokens
+
+    def refresh(self, refresh_token: str) -> ProviderTokens:
+        """Return new tokens. If they have a refresh token, the old one may no longer work."""
+        response = self._request_tokens("refresh_token", refresh_token=refresh_token)
+        # Some providers repeat the token in their error, which goes into the node's log.
+        return response._replace(secret=refresh_token).decode(ProviderTokens)
+
+    def _new_request(self) -> tuple[dict[str, str], str]:
+        """Return the fields with which both flows begin, and their PKCE verifier."""
         verifier = secrets.token_urlsafe(48)
         challenge = base64.urlsafe_b64encode(hashlib.sha256(verifier.encode()).digest())
         # Keycloak can require PKCE in the device flow too. Other providers ignore it there.
@@ -74,41 +101,38 @@ class ProviderClient:
             "code_challenge": challenge.decode().rstrip("="),
             "code_challenge_method": "S256",
         }
-        if not use_browser and self._metadata.device_authorization_endpoint:
-            return self._device_flow(request, verifier)
-        return self._code_flow(request, verifier, opens_browser=use_browser)
-
-    def refresh(self, refresh_token: str) -> ProviderTokens:
-        """Return new tokens. If they have a refresh token, the old one may no longer work."""
-        response = self._request_tokens("refresh_token", refresh_token=refresh_token)
-        # Some providers repeat the token in their error, which goes into the node's log.
-        return response._replace(secret=refresh_token).decode(ProviderTokens)
+        return request, verifier
 
     def _scopes(self) -> list[str]:
         # Without offline_access, a refresh token would not last for a weekend.
         wanted = ["email", "profile", "offline_access"]
         if (supported := self._metadata.scopes_supported) is not None:
-            # Some providers send groups only for this scope, and others refuse an unknown one.
-            wanted += ["groups"] if self._choice.needs_groups else []
+            # Some providers send these claims only for their scope; others refuse an unknown one.
+            if self._choice.needs_groups:
+                wanted.append("groups")
+            if self._choice.needs_roles:
+                wanted.append("roles")
             wanted = [scope for scope in wanted if scope in supported]
         return ["openid", *wanted]
 
     def _code_flow(
-        self, request: dict[str, str], verifier: str, *, opens_browser: bool
+        self, callback: CallbackServer, *, opens_browser: bool, prompt: str = ""
     ) -> ProviderTokens:
-        state, nonce = secrets.token_urlsafe(24), secrets.token_urlsafe(24)
+        request, verifier = self._new_request()
+        nonce = secrets.token_urlsafe(24)
+        request |= {"redirect_uri": callback.url, "state": callback.new_state(), "nonce": nonce}
+        if prompt:
+            request["prompt"] = prompt
         endpoint = self._metadata.authorization_endpoint
-        with CallbackServer(state, self._choice.issuer) as callback:
-            fields = {"redirect_uri": callback.url, "state": state, "nonce": nonce}
-            query = urlencode({"response_type": "code", **request, **fields})
-            link = endpoint + ("&" if "?" in endpoint else "?") + query
-            if opens_browser:
-                _say(f"If no browser opens, use this link, or add --no-browser:\n{link}")
-                # Some browsers return only when they are closed.
-                threading.Thread(target=webbrowser.open, args=[link], daemon=True).start()
-            else:
-                _say(f"The provider has no device flow. Open this link on this machine:\n{link}")
-            code = callback.wait_for_code(Timeouts.from_environment().sign_in)
+        query = urlencode({"response_type": "code", **request})
+        link = endpoint + ("&" if "?" in endpoint else "?") + query
+        if opens_browser:
+            _say(f"If no browser opens, use this link, or add --no-browser:\n{link}")
+            # Some browsers return only when they are closed.
+            threading.Thread(target=webbrowser.open, args=[link], daemon=True).start()
+        else:
+            _say(f"The provider has no device flow. Open this link on this machine:\n{link}")
+        code = callback.wait_for_code(Timeouts.from_environment().sign_in)
         tokens = self._request_tokens(
             "authorization_code", code=code, code_verifier=verifier, redirect_uri=callback.url
         ).decode(ProviderTokens)
@@ -116,7 +140,8 @@ class ProviderClient:
             raise SignInFailed("the ID token is from another sign-in: its nonce is wrong")
         return tokens
 
-    def _device_flow(self, request: dict[str, str], verifier: str) -> ProviderTokens:
+    def _device_flow(self) -> ProviderTokens:
+        request, verifier = self._new_request()
         try:
             response = self._http.post_form(self._metadata.device_authorization_endpoint, request)
             device = response.decode(_DeviceCode)
@@ -124,6 +149,11 @@ class ProviderClient:
             error.hint = "if your company allows no device flow, ask for an invitation instead"
             raise
         _say(printable(f"Open {device.verification_uri} and enter the code {device.user_code}"))
+        # Status 200 has spent the code, so asking again would not mend an invalid answer.
+        return self._poll(device, verifier).decode(ProviderTokens)
+
+    def _poll(self, device: _DeviceCode, verifier: str) -> JsonResponse:
+        """Return the first answer with status 200, which comes when the code has been entered."""
         deadline = time.monotonic() + Timeouts.from_environment().sign_in
         interval = max(device.interval, 0.1)
         while time.monotonic() + interval < deadline:
@@ -132,10 +162,12 @@ class ProviderClient:
                 response = self._request_tokens(
                     _DEVICE_GRANT, device_code=device.device_code, code_verifier=verifier
                 )
+                if response.status == 200 and response.error_code not in _NOT_YET:
+                    return response
                 if response.error_code == "slow_down":
                     interval += _SLOW_DOWN
                 elif response.error_code != "authorization_pending":
-                    return response.decode(ProviderTokens)
+                    raise response.error()
             except SignInUnavailable as error:
                 # The person may be halfway through, and should not have to begin again.
                 _say(f"warning: {error.message}; trying again")

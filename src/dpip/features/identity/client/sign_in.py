@@ -28,6 +28,7 @@ from dpip.simple.upload import token_digest
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from dpip.features.identity.client.flows import ProviderTokens
     from dpip.features.identity.protocol import ProviderChoice
 
 _ASK_FOR_INVITATION = "ask for an invitation, which `dpip invite NAME` prints on the server"
@@ -87,7 +88,7 @@ def sign_in(
     choice = _choose(url, options.providers, provider)
     _announce(url, choice)
     tokens = ProviderClient(choice).sign_in(use_browser=not no_browser and has_browser())
-    issued = _exchange(url, protocol.JOIN_PATH, TokenRequest(tokens.id_token))
+    issued = _exchange(url, protocol.JOIN_PATH, _request_with(tokens))
     if not tokens.refresh_token:
         sys.stderr.write(
             "warning: the provider has sent no refresh token, so you have to sign in each day\n"
@@ -110,8 +111,8 @@ def renew(home: Path, invitation: Invitation) -> None:
     file = SignInFile(home)
     with file.locked():
         try:
-            stored, id_token = _refresh(file, invitation)
-            request = TokenRequest(id_token, renew=invitation.token)
+            stored, tokens = _refresh(file, invitation)
+            request = _request_with(tokens, renew=invitation.token)
             issued = _exchange(invitation.url, protocol.JOIN_PATH, request)
         except SignInFailed:
             # If the file is for another invitation, the person has just signed in again.
@@ -125,11 +126,12 @@ def renew(home: Path, invitation: Invitation) -> None:
 
 def upload_token(home: Path, invitation: Invitation) -> TokenResponse:
     """Return a token with all rights of the job or the person that has signed in."""
-    if (id_token := id_token_of_job(invitation.url)) is None:
-        file = SignInFile(home)
-        with file.locked():
-            _, id_token = _refresh(file, invitation)
-    return _exchange(invitation.url, protocol.MINT_PATH, TokenRequest(id_token))
+    if id_token := id_token_of_job(invitation.url):
+        return _exchange(invitation.url, protocol.MINT_PATH, TokenRequest(id_token))
+    file = SignInFile(home)
+    with file.locked():
+        _, tokens = _refresh(file, invitation)
+    return _exchange(invitation.url, protocol.MINT_PATH, _request_with(tokens))
 
 
 def sign_out(invitation: Invitation, *, is_offline: bool) -> None:
@@ -145,8 +147,8 @@ def sign_out(invitation: Invitation, *, is_offline: bool) -> None:
     sys.stderr.write(f"warning: {url} could not end your earlier token; it expires within a day\n")
 
 
-def _refresh(file: SignInFile, invitation: Invitation) -> tuple[StoredSignIn, str]:
-    """Return the sign-in of a locked file, and a new ID token."""
+def _refresh(file: SignInFile, invitation: Invitation) -> tuple[StoredSignIn, ProviderTokens]:
+    """Return the sign-in of a locked file, and new tokens that include an ID token."""
     hint = protocol.sign_in_hint(invitation)
     stored = file.read(invitation)
     if stored is None or not stored.refresh_token:
@@ -161,7 +163,11 @@ def _refresh(file: SignInFile, invitation: Invitation) -> tuple[StoredSignIn, st
     file.write(stored)
     if not tokens.id_token:
         raise SignInFailed(f"{stored.provider.issuer} renews no ID tokens", hint=hint)
-    return stored, tokens.id_token
+    return stored, tokens
+
+
+def _request_with(tokens: ProviderTokens, renew: str | None = None) -> TokenRequest:
+    return TokenRequest(tokens.id_token, renew, tokens.access_token)
 
 
 def _exchange(url: str, path: str, request: TokenRequest) -> TokenResponse:

@@ -76,10 +76,12 @@ class SignInFile:
 
     def note_renewal(self, *, is_refused: bool) -> None:
         """Record for new shells whether the person has to sign in again. Call it in `locked`."""
-        if is_refused:
-            self._refused_mark.touch()
-        else:
-            self._refused_mark.unlink(missing_ok=True)
+        # It is only a reminder. A full disk must not hide what became of the renewal.
+        with suppress(OSError):
+            if is_refused:
+                self._refused_mark.touch()
+            else:
+                self._refused_mark.unlink(missing_ok=True)
 
     def replace(self, stored: StoredSignIn | None) -> StoredSignIn | None:
         """Store a new sign-in, or delete the present one for None. Returns the earlier one."""

@@ -20,11 +20,20 @@ from dpip.features.identity import protocol
 from dpip.features.identity.protocol import (
     IdentityRefused,
     ProviderChoice,
+    SignInFailed,
     SignInOptions,
+    SignInUnavailable,
     TokenRequest,
 )
-from dpip.features.identity.rules import identity_of, matching_rules, shown
+from dpip.features.identity.rules import (
+    identity_of,
+    matching_rules,
+    missing_claims,
+    rules_for_audience,
+    shown,
+)
 from dpip.features.identity.server.trust import add_trust_rule, remove_trust_rule, trust_rules
+from dpip.features.identity.server.userinfo import complete_claims
 from dpip.node.access.error_answers import error_response
 from dpip.node.access.policy import Access, Route, nothing_at
 from dpip.node.service import Service
@@ -37,6 +46,7 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.base.handlers.responses import Handler
+    from dpip.features.identity.rules import Claims, TrustRule
     from dpip.features.identity.server.tokens import IdentityTokens
     from dpip.features.identity.server.verifier import IdTokenVerifier
     from dpip.node.admin.application import Operations
@@ -101,10 +111,7 @@ class IdentityService(Service):
         return uncached_json({"audience": self._audience})
 
     async def _answer_options(self, _: Request) -> Response:
-        rules = [rule for rule in trust_rules(self._state) if rule.client_id]
-        clients = sorted({(rule.issuer, rule.client_id) for rule in rules})
-        with_groups = {(rule.issuer, rule.client_id) for rule in rules if "groups" in rule.claims}
-        providers = [ProviderChoice(*each, needs_groups=each in with_groups) for each in clients]
+        providers = _providers(trust_rules(self._state))
         url = self._core.settings.public_url.rstrip("/")
         options = SignInOptions(await self._team_key_id(), providers, url)
         return uncached_json(msgspec.to_builtins(options))
@@ -116,10 +123,9 @@ class IdentityService(Service):
         try:
             claims = await self._load_verifier().verify(wanted.token.strip(), self._issuers())
             caller = f"{client} ({shown(claims['sub'])} at {claims['iss']})"
-            of_issuer = [rule for rule in trust_rules(self._state) if rule.issuer == claims["iss"]]
-            rules = matching_rules(of_issuer, claims, self._audience)
+            all_claims, rules = await self._match(claims, wanted.access_token)
             issued = await self._tokens.issue(
-                identity_of(claims, rules), rules, may_upload=may_upload, secret=wanted.renew
+                identity_of(all_claims, rules), rules, may_upload=may_upload, secret=wanted.renew
             )
         except IdentityRefused as error:
             # With one cause for each caller, nobody can flood the log. Many may share an address,
@@ -131,6 +137,36 @@ class IdentityService(Service):
             rights = f"may upload {', '.join(issued.projects)}" if issued.projects else "only reads"
             log.info("%s at %s has got a token that %s", issued.name, client, rights)
         return uncached_json(msgspec.to_builtins(issued))
+
+    async def _match(self, claims: Claims, access_token: str) -> tuple[Claims, list[TrustRule]]:
+        """Return the claims, with the issuer's userinfo if rules need that, and the matching rules.
+
+        Raises IdentityRefused and SignInUnavailable.
+        """
+        issuer = claims["iss"]
+        of_issuer = [rule for rule in trust_rules(self._state) if rule.issuer == issuer]
+        rules = rules_for_audience(of_issuer, claims, self._audience)
+        for_people = [rule for rule in rules if rule.client_id]
+        endpoint = self._load_verifier().userinfo_endpoint(issuer)
+        failure = None
+        if endpoint and access_token and missing_claims(for_people, claims):
+            seconds = self._core.settings.timeouts.userinfo
+            try:
+                claims = await complete_claims(claims, endpoint, access_token, seconds)
+            except (SignInFailed, SignInUnavailable) as error:
+                # The ID token alone may be enough for another rule.
+                log.warning("cannot get userinfo from %s: %s", issuer, error.message)
+                failure = error
+        try:
+            return claims, matching_rules(rules, claims, self._audience)
+        except IdentityRefused as refusal:
+            if failure is None:
+                raise
+            message = f"{refusal.message}, and the server gets no userinfo: {failure.message}"
+            if isinstance(failure, SignInUnavailable):
+                # After a refusal, the person would be told to sign in again.
+                raise SignInUnavailable(message, hint="see the server's log") from None
+            raise IdentityRefused(message) from None
 
     async def _burn(self, request: Request) -> Response:
         await self._tokens.burn((await read_json(request, TokenRequest, MAX_REQUEST)).token)
@@ -153,6 +189,24 @@ class IdentityService(Service):
             detail = f"({'; '.join(failure.message for failure in failures)})"
             problem = Problem("sign-in", message, failures[0].hint, detail, is_degraded=True)
         self._core.problems.note("keys of issuers", problem)
+
+
+def _providers(rules: Sequence[TrustRule]) -> list[ProviderChoice]:
+    """Return the clients that the rules for people name."""
+    by_client: dict[tuple[str, str], list[TrustRule]] = {}
+    for rule in rules:
+        if rule.client_id:
+            by_client.setdefault((rule.issuer, rule.client_id), []).append(rule)
+    return [
+        ProviderChoice(
+            issuer,
+            client_id,
+            needs_groups=any("groups" in rule.claims for rule in of_client),
+            needs_roles=any("roles" in rule.claims for rule in of_client),
+            callback_port=of_client[0].callback_port,
+        )
+        for (issuer, client_id), of_client in sorted(by_client.items())
+    ]
 
 
 def _as_pypi_refuses(error: DpipError) -> ErrorResponse:

@@ -30,9 +30,10 @@ from dpip.store.state.sql import insert_into
 
 if TYPE_CHECKING:
     from dpip.store.databases import Databases
+    from dpip.store.state.sql import SqlConnection
     from dpip.store.state.state import State
 
-_COLUMNS = ("id", "name", "issuer", "client_id", "claims", "projects")
+_COLUMNS = ("id", "name", "issuer", "client_id", "claims", "projects", "callback_port")
 
 _MAX_ADDRESSES = 20
 """Earlier addresses of one person. None is forgotten, so a further one is refused."""
@@ -69,31 +70,52 @@ def trust_rules(state: State, ids: list[str] | None = None) -> list[TrustRule]:
         query += f" WHERE id IN ({','.join('?' * len(ids))})"
     rows = state.read(f"{query} ORDER BY name", *(ids or ()))
     return [
-        TrustRule(id_, name, issuer, client_id, json.loads(claims), tuple(json.loads(projects)))
-        for id_, name, issuer, client_id, claims, projects in rows
+        TrustRule(
+            id_, name, issuer, client_id, json.loads(claims), tuple(json.loads(projects)), port
+        )
+        for id_, name, issuer, client_id, claims, projects, port in rows
     ]
 
 
-def add_trust_rule(databases: Databases, fields: dict[str, Any], user: str) -> dict[str, Any]:
-    """Store a `TrustRule`, given its fields without the ID; return it. Raises UsageError."""
+def add_trust_rule(
+    databases: Databases, fields: dict[str, Any], user: str, vouched_claim: str = ""
+) -> dict[str, Any]:
+    """Store a `TrustRule`, given its fields without the ID; return it. Raises UsageError.
+
+    `vouched_claim` is explained at `check_rule`.
+    """
     projects = sorted({normalize_route(each, PRIVATE)[0] for each in fields["projects"]})
     # A new ID for the same name keeps the tokens of an earlier rule from coming back.
     fields = {"id": f"rule-{secrets.token_hex(4)}", **fields, "projects": projects}
     rule = msgspec.convert(fields, TrustRule)
-    check_rule(rule)
+    check_rule(rule, vouched_claim)
     claims = json.dumps(rule.claims)
     row = (rule.id, rule.name, rule.issuer, rule.client_id, claims, json.dumps(projects))
     with databases.state.transaction() as database:
         if database.execute("SELECT 1 FROM trust_rules WHERE name=?", (rule.name,)).fetchone():
             hint = f"choose another name, or first run `dpip private trust remove {rule.name}`"
             raise UsageError(f"there is already a trust rule {rule.name!r}", hint=hint)
-        database.execute(insert_into("trust_rules", _COLUMNS), row)
+        port = _share_callback_port(database, rule)
+        database.execute(insert_into("trust_rules", _COLUMNS), (*row, port))
         # The log outlasts the rule, so it has all that the rule gives.
         client = f" (client {rule.client_id})" if rule.client_id else ""
         rights = f"may upload {', '.join(projects)}" if projects else "read-only"
         detail = f"{rule.name}, for {claims} of {rule.issuer}{client}, {rights}"
+        if vouched_claim:
+            detail += f", vouching for the claim {vouched_claim}"
         owner_log.add(database, Step.TRUST, rule.id, user, detail)
-    return fields
+    return fields | {"callback_port": port}
+
+
+def _share_callback_port(database: SqlConnection, rule: TrustRule) -> int:
+    """Give the port of a new rule to all rules of its client, or else take theirs; return it."""
+    of_client, client = "WHERE issuer=? AND client_id=?", (rule.issuer, rule.client_id)
+    if rule.callback_port:
+        statement = f"UPDATE trust_rules SET callback_port=? {of_client}"
+        database.execute(statement, (rule.callback_port, *client))
+        return rule.callback_port
+    query = f"SELECT coalesce(max(callback_port), 0) FROM trust_rules {of_client}"
+    return int(database.execute(query, client).fetchone()[0])
 
 
 def remove_trust_rule(databases: Databases, name: str, user: str) -> None:

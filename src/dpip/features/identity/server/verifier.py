@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 import jwt
 import msgspec
 
+from dpip.base.system.clock import is_recent
 from dpip.features.identity.json_client import JsonClient
 from dpip.features.identity.protocol import IdentityRefused, SignInUnavailable
 from dpip.features.identity.provider import discover
@@ -53,6 +54,7 @@ class _IssuerKeys:
         self._keys: list[dict[str, Any]] = []
         self._fetched_at = self._tried_at = -inf
         self._fetching: asyncio.Task[None] | None = None
+        self.userinfo_endpoint = ""
         self.failure: SignInUnavailable | None = None
 
     async def find(self, key_id: str | None, algorithm: str) -> dict[str, Any] | None:
@@ -75,7 +77,7 @@ class _IssuerKeys:
         """Fetch the keys, unless that was just tried. After `seconds`, it goes on unawaited."""
         if self._fetching is None or self._fetching.done():
             # Anybody can make up the ID of a key, and must not flood the issuer through this node.
-            if time.monotonic() - self._tried_at < self._timeouts.issuer_retry:
+            if is_recent(self._tried_at, self._timeouts.issuer_retry):
                 return
             self._fetching = asyncio.create_task(self._update())
         await asyncio.wait([self._fetching], timeout=seconds)
@@ -87,16 +89,18 @@ class _IssuerKeys:
             log.warning("cannot get the keys of %s: %s", self._issuer, error.message)
             self.failure = error
         else:
-            self._fetched_at, self.failure = time.monotonic(), None
+            self._fetched_at, self.failure = time.time(), None
         finally:
-            self._tried_at = time.monotonic()
+            self._tried_at = time.time()
 
     def _fetch(self) -> list[dict[str, Any]]:
-        response = JsonClient(self._issuer).get(discover(self._issuer).jwks_uri)
+        metadata = discover(self._issuer)
+        self.userinfo_endpoint = metadata.userinfo_endpoint
+        response = JsonClient(self._issuer).get(metadata.jwks_uri)
         return response.decode(_KeySet, refused=SignInUnavailable).keys
 
     def _known(self, key_id: str | None, algorithm: str, max_age: float) -> dict[str, Any] | None:
-        if time.monotonic() - self._fetched_at >= max_age:
+        if not is_recent(self._fetched_at, max_age):
             return None
         suitable = (
             key
@@ -129,6 +133,12 @@ class IdTokenVerifier:
         except (jwt.PyJWTError, ValueError, TypeError, OverflowError, RecursionError) as error:
             message = f"the ID token is invalid: {shown(str(error))}"
             raise IdentityRefused(message, hint="request a new one, and send it whole") from None
+
+    def userinfo_endpoint(self, issuer: str) -> str:
+        """Return that of an issuer whose token was just verified; empty if it has none."""
+        if keys := self._keys.get(issuer):
+            return keys.userinfo_endpoint
+        return ""
 
     async def failures(self, issuers: Collection[str]) -> list[SignInUnavailable]:
         """Ask those of the issuers again that have failed, and return why they still do."""
