@@ -3,11 +3,11 @@
 import difflib
 import os
 import re
-import tomllib
 from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, cast, get_args
 
+from dpip.base import toml
 from dpip.base.errors import UsageError
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.invitation import Invitation
@@ -385,7 +385,7 @@ def has_database(home: Path) -> bool:
     if "database_url" in from_environment(os.environ):
         return True
     try:
-        return bool(tomllib.loads(Home(home).config.read_text("utf-8")).get("database_url"))
+        return bool(toml.parse(Home(home).config.read_text("utf-8")).get("database_url"))
     except (OSError, ValueError):
         return False
 
@@ -457,7 +457,7 @@ def from_file(path: Path) -> dict[str, Any]:
     if not path.is_file():
         return {}
     try:
-        values = tomllib.loads(path.read_text("utf-8"))
+        values = toml.parse(path.read_text("utf-8"))
     except (OSError, ValueError) as error:
         raise UsageError(f"cannot read {path}: {error}") from None
     for name in values:

@@ -14,6 +14,7 @@ from dpip.client.command.tool_settings import (
     has_own_certificates,
     own_proxy,
     tool_settings,
+    unknown_settings,
 )
 from dpip.client.proxy.report import ProxyReport
 from dpip.tools import package_tool
@@ -160,6 +161,41 @@ def test_a_proxy_is_found_wherever_uv_may_read_one(
         (tmp_path / name).write_text(text)
     found = own_proxy(ToolCommand(shlex.split(command), tmp_path, variables))
     assert (found and found[1]) in ({place, tmp_path / place} if place else {None})
+
+
+def test_a_proxy_is_found_in_toml_1_1(tmp_path: Path) -> None:
+    path = tmp_path / "pyproject.toml"
+    path.write_text("[tool]\nuv = {\n  https-proxy = 'http://p.invalid',\n}\n")
+    command = ToolCommand(["uv", "sync"], tmp_path, {})
+    assert (own_proxy(command), unknown_settings(command)) == (("uv", path), "")
+
+
+@pytest.mark.parametrize(
+    ("command", "file", "counts"),
+    [
+        ("uv sync", "pyproject.toml", True),
+        ("make install", "uv.toml", True),
+        ("uv sync --project root/member", "root/pyproject.toml", True),
+        ("uv run other/tool.py", "other/pyproject.toml", True),
+        ("uv sync --config-file other.toml", "other.toml", True),
+        ("uv run tool.py", "tool.py", True),
+        ("poetry install", "pyproject.toml", True),
+        ("pdm sync", "pdm.toml", True),
+        ("pixi install", "pixi.toml", True),
+        ("uv sync", "other/pyproject.toml", False),
+        ("uv sync", "Pipfile", False),
+        ("python -m pip install six", "pyproject.toml", False),
+    ],
+)
+def test_settings_that_cannot_be_parsed_are_not_taken_for_empty(
+    tmp_path: Path, command: str, file: str, counts: bool
+) -> None:
+    path = tmp_path / file
+    path.parent.mkdir(exist_ok=True)
+    path.write_text("# Nothing is set.\n")
+    assert not unknown_settings(ToolCommand(command.split(), tmp_path, {}))
+    path.write_text("# /// script\n# new := syntax\n# ///\nnew := syntax\n")
+    assert (str(path) in unknown_settings(ToolCommand(command.split(), tmp_path, {}))) == counts
 
 
 def test_each_kind_of_difference_has_one_printable_line() -> None:

@@ -1,15 +1,15 @@
 """Editing the TOML files of a home, keeping their comments, order and layout.
 
-Reading alone is left to `tomllib`, which is imported faster.
+Reading alone is left to `toml.py`, which is imported faster.
 """
 
-import tomllib
 from collections.abc import Mapping, MutableMapping
 from pathlib import Path
 from typing import Any
 
 import tomlkit
 
+from dpip.base import toml
 from dpip.base.errors import UsageError
 
 
@@ -31,11 +31,11 @@ def replace_values(table: MutableMapping[str, Any], values: Mapping[str, Any]) -
 
 
 def encode(document: Mapping[str, Any]) -> bytes:
-    """Return the bytes of a document. Raises UsageError if `tomllib` could not read them."""
+    """Return the bytes of a document. Raises UsageError if they could not be read again."""
     try:
         data = tomlkit.dumps(document).encode()
-        tomllib.loads(data.decode())
+        toml.parse(data.decode())
     except ValueError as error:
-        # tomlkit writes TOML 1.1, which has more escapes; arguments may be invalid Unicode.
+        # An argument may be invalid Unicode, for example.
         raise UsageError(f"cannot write this value to a TOML file: {error}") from None
     return data

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.resolver.formats.toml_document import TomlDocument, script_metadata
+from dpip.resolver.formats.toml_document import BadProject, TomlDocument, script_metadata
 from dpip.resolver.project.files import ProjectFiles, decode, repository_of
 from dpip.resolver.project.indexes import credentials_of, declared_indexes
 
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from dpip.resolver.formats.lock_parser import LockedPackage
 
 __all__ = [
+    "BadProject",
     "ProjectFiles",
     "TomlDocument",
     "credentials_of",

@@ -12,7 +12,6 @@ files of other tools, and `BuildSystem`, for what a pyproject.toml says about it
 from __future__ import annotations
 
 import re
-import tomllib
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -20,6 +19,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 from packaging.specifiers import SpecifierSet
 
+from dpip.base import toml
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import path_of
 from dpip.resolver.formats import pyproject, requirements_txt
@@ -139,7 +139,7 @@ def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:
         where: What error messages call the file.
     """
     try:
-        system = BuildSystem.of(tomllib.loads(text), where)
+        system = BuildSystem.of(toml.parse(text), where)
     except ValueError as error:
         raise UsageError(f"{where} is not valid TOML: {error}") from None
     backend = re.split(r"[.:]", system.backend)[0]

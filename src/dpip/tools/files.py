@@ -1,15 +1,17 @@
 """Reads the files of tools. One that is missing or invalid counts as empty: its tool reports that.
 
 They may be a stranger's, so their size is limited, and no value is trusted to have its usual type.
+A tool may understand a file that dpip does not. Where that matters, ask `why_not_understood`.
 """
 
 from __future__ import annotations
 
 import os
-import tomllib
 from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
+
+from dpip.base import toml
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -38,9 +40,28 @@ def read_toml(path: Path) -> Table:
 @lru_cache(16)
 def _parsed(text: str) -> Table:
     # A command looks into a pyproject.toml a dozen times before it starts its tool.
-    with suppress(ValueError, RecursionError):
-        return tomllib.loads(text)
+    with suppress(ValueError):
+        return toml.parse(text)
     return {}
+
+
+def why_not_understood(path: Path) -> str:
+    """Return why `read_toml` takes a file for empty although a tool may read it; else ""."""
+    if read_toml(path):
+        return ""
+    try:
+        if path.is_fifo():
+            return "it is a pipe"
+        if not path.is_file():
+            return ""
+        if path.stat().st_size > MAX_SIZE:
+            return "it is too large"
+        toml.parse(path.read_bytes().decode("utf-8-sig"))
+    except OSError:
+        return ""  # The tool cannot open it either.
+    except ValueError as error:
+        return str(error)
+    return ""
 
 
 def nearest(name: str, folder: Path) -> Path | None:

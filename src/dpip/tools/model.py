@@ -207,6 +207,12 @@ class Tool:
         """
         return None
 
+    def settings_files(self, command: CommandLine) -> Iterator[Path]:
+        """Yield the TOML files that may say where it gets packages from. Some may not exist."""
+        for name, _ in self.index_tables:
+            if path := nearest(name, command.project):
+                yield path
+
     def environments(self, command: CommandLine) -> Iterable[Path]:
         """Return where it may have installed, besides `.venv` and the folders that are named."""
         return ()

@@ -72,6 +72,10 @@ class _Pdm(Tool):
                 for_all_names = not source.get("include_packages")
                 yield NamedIndex(str(source.get("url")), self.name, for_all_names)
 
+    def settings_files(self, command: CommandLine) -> Iterator[Path]:
+        yield from super().settings_files(command)
+        yield from _configuration_files(command.project, command.environ)
+
     def has_own_certificates(self, command: CommandLine) -> bool:
         if not command.begins_with(self.name):
             return False
@@ -115,10 +119,14 @@ def named_locks(command: CommandLine) -> list[str]:
 
 def pdm_documents(folder: Path, environ: Mapping[str, str]) -> list[Table]:
     """Return pdm's own configuration: that of the user, then that of the project in a folder."""
+    return [read_toml(path) for path in _configuration_files(folder, environ)]
+
+
+def _configuration_files(folder: Path, environ: Mapping[str, str]) -> list[Path]:
     import platformdirs  # noqa: PLC0415 - most commands do without it
 
     of_user = environ.get("PDM_CONFIG_FILE") or platformdirs.user_config_path("pdm") / "config.toml"
-    return [read_toml(Path(of_user)), read_toml(folder / _OWN_FILE)]
+    return [Path(of_user), folder / _OWN_FILE]
 
 
 def pdm_sources(folder: Path, environ: Mapping[str, str]) -> Iterator[Table]:

@@ -10,7 +10,7 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from dpip.tools.files import PROJECT_FILE, Table, array, read_toml, table
+from dpip.tools.files import PROJECT_FILE, Table, array, nearest, read_toml, table
 from dpip.tools.model import CommandLine, NamedIndex, Tool
 
 if TYPE_CHECKING:
@@ -47,6 +47,11 @@ class _Pixi(Tool):
                 for requirement in table(target, "pypi-dependencies").values():
                     if url := table(requirement).get("index"):
                         yield NamedIndex(str(url), self.name)
+
+    def settings_files(self, command: CommandLine) -> Iterator[Path]:
+        for name in (self.project_file, PROJECT_FILE):
+            if path := nearest(name, command.project):
+                yield path
 
     def environments(self, command: CommandLine) -> list[Path]:
         folder, _ = self._workspace(command)

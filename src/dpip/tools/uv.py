@@ -130,6 +130,17 @@ class _Uv(Tool):
         files |= {path: table(each, "tool", "uv") for path, each in scripts.items()}
         return next((path for path, each in files.items() if _names_proxy(each)), None)
 
+    def settings_files(self, command: CommandLine) -> Iterator[Path]:
+        for settings in readings(command.argv, command.folder, command.environ):
+            yield from settings.files
+        # Only its contents would tell whether a pyproject.toml has settings, or a workspace.
+        starts = possible_folders(command.argv, command.folder, command.environ)
+        if command.tool is self:
+            starts.append(project_of(parse(command.argv), command.folder, command.environ))
+        for start in starts:
+            for folder in (start, *start.parents):
+                yield folder / PROJECT_FILE
+
     def environments(self, command: CommandLine) -> list[Path]:
         if command.tool is not self:
             return []

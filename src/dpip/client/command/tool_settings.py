@@ -10,8 +10,12 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import connection_settings, settings_on
+from dpip.client.command.command_files import read_text
+from dpip.resolver.project_files import BadProject, script_metadata
 from dpip.tools import TOOLS, user_agent
+from dpip.tools.files import why_not_understood
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -71,6 +75,22 @@ def own_proxy(command: ToolCommand) -> tuple[str, Path | str] | None:
         if place := tool.own_proxy(command, scripts):
             return tool.name, place
     return None
+
+
+def unknown_settings(command: ToolCommand) -> str:
+    """Return a sentence about a file with settings of a tool that dpip cannot parse; else ""."""
+    for tool in filter(command.may_start, TOOLS):
+        for path in dict.fromkeys(tool.settings_files(command)):
+            if reason := why_not_understood(path):
+                return f"{path} cannot be read: {reason}"
+    for path in command.files.scripts:
+        try:
+            script_metadata(read_text(path), str(path))
+        except BadProject as error:
+            return error.message
+        except UsageError:
+            continue  # Most scripts have no inline metadata.
+    return ""
 
 
 def _path(folder: Path, path: str) -> str:

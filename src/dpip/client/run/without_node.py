@@ -19,6 +19,7 @@ from dpip.client.command.pip_bypasses import BYPASSES, first_unknown, unsafe_opt
 from dpip.client.command.tool_settings import (
     ToolSettings,
     own_proxy,
+    unknown_settings,
 )
 from dpip.home import Home
 from dpip.settings import saved
@@ -51,6 +52,13 @@ def check_bypasses(
     if tool_and_file := own_proxy(command):
         message = "{} bypasses the node, because {} sets a proxy".format(*tool_and_file)
         _refuse_or_warn(loaded, additions, message, "use the variable HTTPS_PROXY instead")
+    # Such a file may set a proxy too. Without rules, it is left to the tool to accept or refuse it.
+    problem = unknown_settings(command)
+    if problem and additions.rules_in_force(loaded).forbids_bypass:
+        raise BypassesNode(
+            f"dpip cannot tell whether the command would bypass your rules, because {problem}",
+            hint="correct that file",
+        )
 
 
 def _check_pip_options(command: ToolCommand, loaded: Settings, additions: ToolAdditions) -> None:

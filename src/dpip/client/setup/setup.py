@@ -23,12 +23,11 @@ import os
 import re
 import subprocess
 import sys
-import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
-from dpip.base import output
+from dpip.base import output, toml
 from dpip.base.config_lines import add, add_line, add_more, prepend, restore
 from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import (
@@ -114,7 +113,7 @@ def toml_change(tool: str, path: Path, text: str, otherwise: str) -> ConfigChang
     `[[index]]`.
     """
     try:
-        tomllib.loads(text)
+        toml.parse(text)
     except ValueError:
         return ConfigChange(tool, reason=otherwise)
     return ConfigChange(tool=tool, path=path, text=text)

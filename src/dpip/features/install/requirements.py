@@ -7,12 +7,12 @@ plain is left to pip, and the options in files keep their order, on which pip's 
 from __future__ import annotations
 
 import re
-import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from dpip.base import toml
 from dpip.features.install.options import FOR_TAGS, FallbackToPip, GivenOption, parse_argv
 from dpip.resolver.formats.requirements_txt import logical_lines, parse_requirement, split_argv
 from dpip.resolver.installing import applies
@@ -103,7 +103,7 @@ class WantedPackages:
         path, colon, name = value.rpartition(":")
         if colon and Path(path).name != "pyproject.toml":
             raise FallbackToPip(f"the group {name} is not in a pyproject.toml")
-        groups = tomllib.loads(self._read(path or "pyproject.toml")).get("dependency-groups")
+        groups = toml.parse_as_pip(self._read(path or "pyproject.toml")).get("dependency-groups")
         if not isinstance(groups, dict):
             raise FallbackToPip("the project has no dependency groups")
         try:

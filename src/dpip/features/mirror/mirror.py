@@ -6,13 +6,12 @@ See `dpip.features.mirror.rules.config` for the configuration. Without it, a hom
 from __future__ import annotations
 
 import contextlib
-import tomllib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from filelock import FileLock, Timeout
 
-from dpip.base import toml_files
+from dpip.base import toml, toml_files
 from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.base.output import OutputFile
 from dpip.features.mirror.dependency_closure import find_closure
@@ -68,7 +67,7 @@ def read(home: Path) -> ConfiguredMirror:
     """Return the configuration of a home. Raises NoMirror, and UsageError naming the key."""
     path = Home(home).mirror_config
     try:
-        whole = tomllib.loads(path.read_text("utf-8"))
+        whole = toml.parse(path.read_text("utf-8"))
     except FileNotFoundError:
         raise NoMirror(f"no mirror configured in {home}") from None
     except (OSError, ValueError) as error:

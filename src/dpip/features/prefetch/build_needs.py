@@ -9,10 +9,10 @@ from __future__ import annotations
 import ast
 import configparser
 import re
-import tomllib
 import warnings
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.base import toml
 from dpip.resolver.formats import requirements_txt
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.without_builds import BuildSystem, build_requires
@@ -48,7 +48,7 @@ def build_needs(texts: Mapping[str, str], where: str) -> BuildNeeds:
     """Read those of the `BUILD_FILES` that a project has. Raises DpipError for invalid ones."""
     text = texts.get(PROJECT_FILE, "")
     requires = build_requires(text, where)
-    document = tomllib.loads(text)
+    document = toml.parse(text)
     system = BuildSystem.of(document, where)
     backend = re.split(r"[.:]", system.backend)[0]
     reasons = []

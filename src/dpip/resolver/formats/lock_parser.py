@@ -12,14 +12,13 @@ from __future__ import annotations
 
 import json
 import re
-import tomllib
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qsl, unquote
 
 import msgspec
-import tomli
 from msgspec.structs import replace
 
+from dpip.base import toml
 from dpip.base.errors import UsageError
 from dpip.resolver.locations import is_web_url
 from dpip.simple.names import normalize
@@ -28,10 +27,6 @@ from dpip.tools import format_of
 if TYPE_CHECKING:
     from collections.abc import Hashable, Iterable, Iterator, Mapping
 
-MAX_KEY_PARTS = 32
-"""The parser's time and memory grow with the square of the parts of a key such as `a.b.c`."""
-_KEY_PART = r"""[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*"|'[^'\n]*+')[ \t]*+"""
-_LONG_KEY = re.compile(rf"\.(?:{_KEY_PART}\.){{{MAX_KEY_PARTS - 1}}}")
 _SHA256 = re.compile("sha256:([0-9a-fA-F]{64})")
 REMOTE = re.compile(r"[\w+.-]+://|[^/]+@")
 """The beginning of a URL, or of a repository such as `git@git.example:project`."""
@@ -495,18 +490,10 @@ def _parse_pipenv(text: str) -> PipenvLock:
 # All formats
 
 
-def _load_toml(text: str, *, is_toml_1_0: bool = False) -> dict[str, Any]:
-    if _LONG_KEY.search(text):
-        raise ValueError(f"a key has more than {MAX_KEY_PARTS} parts")
-    # uv accepts TOML 1.1, such as an inline table on several lines. The `tomllib` of the Pythons
-    # that dpip supports does not.
-    return tomllib.loads(text) if is_toml_1_0 else tomli.loads(text)
-
-
 def parse_pylock(text: str) -> Pylock:
-    """Parse a pylock.toml, whatever its name is. Raises ValueError and RecursionError."""
+    """Parse a pylock.toml, whatever its name is. Raises ValueError."""
     try:
-        return msgspec.convert(_load_toml(text), Pylock)
+        return msgspec.convert(toml.parse(text), Pylock)
     except msgspec.ValidationError as error:
         raise ValueError(str(error)) from None
 
@@ -530,7 +517,7 @@ def select_as_pip(
     """Return the packages of a pylock.toml that pip installs in an environment.
 
     pip leaves it to `packaging.pylock` whether a lock is valid and which entries apply. So this
-    asks the same library, and raises ValueError or RecursionError for a lock that pip refuses.
+    asks the same library, and raises ValueError for a lock that pip refuses.
 
     Args:
         text: The contents of the file.
@@ -541,7 +528,7 @@ def select_as_pip(
     from packaging.tags import Tag  # noqa: PLC0415 - the same
 
     try:
-        lock = pylock.Pylock.from_dict(_load_toml(text, is_toml_1_0=True))
+        lock = pylock.Pylock.from_dict(toml.parse_as_pip(text))
         compatible = [Tag(*tag.split("-")) for tag in tags]
         chosen = list(lock.select(environment=markers, tags=compatible))  # type: ignore[arg-type]
     except (pylock.PylockValidationError, pylock.PylockSelectError) as error:
@@ -561,11 +548,11 @@ def parse(filename: str, text: str) -> UvLock | Pylock | PoetryLock | PdmLock | 
     try:
         match format_of(filename):
             case "uv":
-                return msgspec.convert(_load_toml(text), UvLock)
+                return msgspec.convert(toml.parse(text), UvLock)
             case "poetry":
-                return msgspec.convert(_load_toml(text), PoetryLock)
+                return msgspec.convert(toml.parse(text), PoetryLock)
             case "pdm":
-                return msgspec.convert(_load_toml(text), PdmLock)
+                return msgspec.convert(toml.parse(text), PdmLock)
             case "pipenv":
                 return _parse_pipenv(text)
             case "pylock" | "":

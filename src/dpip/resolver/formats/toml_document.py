@@ -1,17 +1,17 @@
 """TOML documents whose errors and values know their line.
 
-`tomllib` reports lines of syntax errors only. So a valid document is scanned once more, for
+The parser reports lines of syntax errors only. So a valid document is scanned once more, for
 brackets, commas and keys, which is enough to tell where each value begins.
 """
 
 from __future__ import annotations
 
 import re
-import tomllib
 from collections import deque
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from dpip.base import toml
 from dpip.base.errors import UsageError
 
 if TYPE_CHECKING:
@@ -51,8 +51,8 @@ class TomlDocument:
         self.name = name
         self._text = text
         try:
-            self.data = tomllib.loads(text)
-        except (ValueError, RecursionError) as error:
+            self.data = toml.parse(text)
+        except ValueError as error:
             raise BadProject(f"{name} is not valid TOML: {error}") from None
 
     @classmethod

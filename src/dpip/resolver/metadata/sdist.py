@@ -11,7 +11,6 @@ import errno
 import lzma
 import tarfile
 import tempfile
-import tomllib
 import zipfile
 import zlib
 from pathlib import Path
@@ -19,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
+from dpip.base import toml
 from dpip.base.unpack import unpack_tar
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.config import BuildOptions, IndexConfig
@@ -181,7 +181,7 @@ def _pyproject(files: Mapping[str, bytes], where: str) -> dict[str, Any]:
     if not files:
         raise BuildFailed(f"{where}: has neither pyproject.toml nor setup.py")
     try:
-        return tomllib.loads(files.get("pyproject.toml", b"").decode())
+        return toml.parse(files.get("pyproject.toml", b"").decode())
     except ValueError as error:
         raise BadMetadata(f"{where}: pyproject.toml: {error}") from None
 

@@ -166,6 +166,14 @@ def test_with_rules_pip_gets_only_options_that_are_known_to_be_safe(
     assert (done.returncode, message in done.stderr) == (2, True), done.stderr
 
 
+@pytest.mark.usefixtures("network")
+def test_with_rules_a_tool_does_not_run_with_settings_that_dpip_cannot_parse() -> None:
+    Path("pyproject.toml").write_text("new := syntax\n")
+    done = dpip("run", "--", str(require("uv")), "pip", "list")
+    assert done.returncode == 2
+    assert "dpip cannot tell whether the command would bypass your rules" in done.stderr
+
+
 def test_a_proxy_in_the_file_of_a_tool_is_refused_or_reported(
     network: Network, tmp_path: Path
 ) -> None:
