@@ -24,6 +24,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from tests import programs
 from tests.node import surroundings
 from tests.node.in_process import NodeThread
 
@@ -172,8 +173,22 @@ def _warnings_on_stderr() -> Iterator[None]:
 
 def dpip_process(*argv: str, **environ: str) -> Done:
     """Run `dpip` as a process."""
+    return _run([sys.executable, "-m", "dpip", *argv], environ)
+
+
+def dpip_without_root(*argv: str, **environ: str) -> Done:
+    """Run `dpip` as a process that has to obey the permissions of files, even if root runs it."""
+    command = [sys.executable, "-m", "dpip", *argv]
+    if sys.platform != "win32" and os.geteuid() == 0:
+        dropped = "-dac_override,-dac_read_search"
+        options = [f"--bounding-set={dropped}", f"--inh-caps={dropped}"]
+        command = [str(programs.require("setpriv")), *options, *command]
+    return _run(command, environ)
+
+
+def _run(command: Sequence[str], environ: dict[str, str]) -> Done:
     return subprocess.run(
-        [sys.executable, "-m", "dpip", *argv],
+        command,
         capture_output=True,
         text=True,
         check=False,

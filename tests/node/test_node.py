@@ -1,6 +1,5 @@
 from __future__ import annotations
 
-import ctypes
 import json
 import os
 import signal
@@ -13,14 +12,10 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip, node, node_process
+from tests.node.nodes import dpip, dpip_without_root, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.base.system.files import user_id
-
 pytestmark = pytest.mark.process
-
-PR_CAPBSET_DROP, CAP_DAC_OVERRIDE, CAP_DAC_READ_SEARCH = 24, 1, 2
 
 
 def get(url: str) -> bytes:
@@ -82,28 +77,10 @@ def test_a_taken_port_is_named(tmp_path: Path) -> None:
     assert (started.returncode, started.stderr) == (4, done.stderr)
 
 
-def without_rights_over_files() -> None:
-    """Drop root's right to ignore permissions, in a new child process."""
-    library = ctypes.CDLL(None, use_errno=True)
-    for capability in (CAP_DAC_OVERRIDE, CAP_DAC_READ_SEARCH):
-        if library.prctl(PR_CAPBSET_DROP, capability, 0, 0, 0):
-            raise OSError(ctypes.get_errno(), "prctl")
-
-
-@pytest.mark.skipif(
-    user_id() == 0 and not sys.platform.startswith("linux"), reason="root may write everywhere"
-)
 def test_a_read_only_home_is_named(tmp_path: Path) -> None:
     home = tmp_path / "home"
     home.mkdir(mode=0o555)
-    done = subprocess.run(
-        [sys.executable, "-m", "dpip", "node", "run", "--home", str(home), "--port", "0"],
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=90,
-        preexec_fn=without_rights_over_files if user_id() == 0 else None,
-    )
+    done = dpip_without_root("node", "run", "--home", str(home), "--port", "0")
     assert done.returncode == 3
     assert "DPIP_HOME" in done.stderr
     assert "Traceback" not in done.stderr

@@ -214,7 +214,7 @@ class Side:
         if "dpip: no node" in done.stderr:
             raise NoNode(done.stderr)
         # It would pass for the same failure as the plain tool's, or for a known difference.
-        if f'File "{DPIP}"' in done.stderr:
+        if "This is a fault of dpip" in done.stderr or f'File "{DPIP}"' in done.stderr:
             raise RuntimeError(f"dpip crashed:\n{done.stderr[-1000:]}")
         scripts = set(folder.glob("venv/bin/**/*")) - earlier_scripts
         return self._outcome(done, [path for path in scripts if path.is_file()])

@@ -11,6 +11,12 @@ from typing import Any, ClassVar, Literal, Self
 
 Side = Literal["ours", "theirs"]
 
+FAULT_NOTICE = (
+    "This is a fault of dpip {version}. To report it, see docs/how-to/troubleshooting.md in its"
+    " source code."
+)
+"""The line after a traceback."""
+
 
 class DpipError(Exception):
     """An error with a stable slug, a message, a hint and an exit code.

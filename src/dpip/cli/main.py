@@ -62,8 +62,15 @@ def _main_on_terminals(table: CommandTable) -> int:
     sys.stdout, sys.stderr = map(guarded, streams)
     try:
         return run_command_line(sys.argv[1:], table)
+    except Exception as error:  # noqa: BLE001 - it is printed below
+        fault = error
     finally:
         sys.stdout, sys.stderr = streams  # Python colours tracebacks by itself
+    from dpip.base.errors import FAULT_NOTICE
+
+    sys.excepthook(type(fault), fault, fault.__traceback__)
+    sys.stderr.write(f"{FAULT_NOTICE.format(version=__version__)}\n")
+    return 1
 
 
 def _exit_at_once(code: int) -> NoReturn:
@@ -100,8 +107,12 @@ def run_command_line(argv: Sequence[str], table: CommandTable) -> int:
 
 def _as_known_error(error: Exception, argv: Sequence[str]) -> DpipError | None:
     """Return an error that is the user's to fix, or None for a fault of dpip."""
+    import errno
+
     from dpip.base.errors import DpipError, UsageError
 
+    if isinstance(error, DpipError):
+        return error
     # A path may have any bytes, so arguments are not checked beforehand.
     if (
         isinstance(error, UnicodeEncodeError)
@@ -114,7 +125,21 @@ def _as_known_error(error: Exception, argv: Sequence[str]) -> DpipError | None:
         from dpip.home import unusable_sqlite
 
         return unusable_sqlite("was built without it")
-    return error if isinstance(error, DpipError) else None
+    # Even `Path.exists` raises these, so any command can meet them with a path of the user.
+    about_path = {errno.EACCES, errno.ELOOP, errno.ENAMETOOLONG}
+    if isinstance(error, OSError) and error.filename and error.errno in about_path:
+        return UsageError(f"cannot access {error.filename}: {error.strerror}")
+    if isinstance(error, FileNotFoundError) and not _has_working_directory():
+        return UsageError("the current directory has been deleted", hint="change to another one")
+    return None
+
+
+def _has_working_directory() -> bool:
+    try:
+        os.getcwd()  # noqa: PTH109 - `pathlib` is slow to import
+    except FileNotFoundError:
+        return False
+    return True
 
 
 def _leave_proxy() -> None:

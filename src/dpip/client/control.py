@@ -10,7 +10,8 @@ A node that the user has started, that plain pip and uv use after `dpip setup`, 
 machines, is shared and keeps its settings. A command whose `DPIP_*` variables differ is refused.
 
 A node with other code is restarted too, unless it is in use. A shared one only if it runs in the
-background, and is not of a later version.
+background, and is not of a later version. A background node whose Python or installation is gone is
+always restarted: it imports some modules only when it needs them, so any request may fail.
 
 Three things in the home let commands agree on this without talking to each other:
 
@@ -39,6 +40,7 @@ from urllib.parse import urlsplit
 from dpip import __version__
 from dpip.base.cache_directory import state
 from dpip.base.errors import (
+    FAULT_NOTICE,
     AlreadyRunning,
     DiskFull,
     DpipError,
@@ -168,7 +170,7 @@ def ensure_running(settings: Settings) -> RunningNode:
     """
     home, variables = settings.home, _inherited(os.environ)
     with _as_user(home) as has_other_users:
-        node = _settled(home)
+        node = _usable(home)
         if node and Home(home).has_secondaries():
             node = _caught_up(home, node, with_pages=not has_other_users)
         has_our_variables = node is not None and node.variables == variables
@@ -195,7 +197,18 @@ def ensure_running(settings: Settings) -> RunningNode:
 def start_if_missing(settings: Settings) -> RunningNode:
     """Return the running node as it is, or start one with the variables of this process."""
     with _as_user(settings.home):
-        return _settled(settings.home) or _start_on_any_port(settings, os.environ)
+        return _usable(settings.home) or _start_on_any_port(settings, os.environ)
+
+
+def _usable(home: Path) -> RunningNode | None:
+    """Like `_settled`, but first replace a node whose Python or installation is gone."""
+    node = read_record(home)
+    if node and node.has_lost_installation():
+        resume_if_suspended(home, node)
+        # It may have been about to stop.
+        with contextlib.suppress(NotRunning):
+            _successor(home, node)
+    return _settled(home)
 
 
 def _caught_up(home: Path, node: RunningNode, *, with_pages: bool) -> RunningNode | None:
@@ -238,15 +251,18 @@ def restart_if_outdated(home: Path) -> None:
     if (node := read_record(home)) is None or not is_outdated(node):
         return
     with using(home), _as_user(home) as has_other_users:
+        may_restart = not has_other_users or node.has_lost_installation()
         # Another command may have replaced it while this one waited for its turn.
-        if not has_other_users and read_record(home) == node:
+        if may_restart and read_record(home) == node:
             node = _successor(home, node)
     if warning := outdated_warning(read_record(home) or node):
         sys.stderr.write(f"warning: {warning}\n")
 
 
 def is_outdated(node: RunningNode) -> bool:
-    """Return whether a node runs an earlier version of dpip, or other code of this version."""
+    """Return whether a node runs an earlier version, other code of this one, or deleted code."""
+    if node.has_lost_installation():
+        return True
     if node.version == __version__:
         return not node.has_our_code()
     from packaging.version import Version  # noqa: PLC0415 - slow, rarely needed
@@ -260,6 +276,8 @@ def outdated_warning(node: RunningNode) -> str:
     """Return what to tell the user about an outdated node; "" if it is not."""
     if not is_outdated(node):
         return ""
+    if node.has_lost_installation():
+        return f"the node runs on a Python or a dpip that is no longer installed: {RESTART_HINT}"
     if node.version == __version__:
         return f"the node still runs another build of dpip {__version__}: {RESTART_HINT}"
     return f"the node still runs dpip {node.version}, not {__version__}: {RESTART_HINT}"
@@ -714,6 +732,7 @@ def _line(child: subprocess.Popen[bytes], timeout: float) -> str | None:
 
 def _failure(output: str, exit_code: int) -> DpipError:
     """Return the error that the child reported as JSON in its last line, or why it crashed."""
+    output = output.replace(FAULT_NOTICE.format(version=__version__), "")
     # Python may go on to complain about the objects that the failure has left half built.
     lines = output.partition("\nException ignored")[0].strip().splitlines()
     try:

@@ -10,9 +10,11 @@ import contextlib
 import functools
 import importlib.util
 import os
+import sys
 from hashlib import sha256
 from pathlib import Path
 
+from dpip import __version__
 from dpip.base.cache_directory import state
 
 _PACKAGES = ("dpip", "koinode")
@@ -33,6 +35,21 @@ def code_digest() -> str:
     for path in filter(os.path.isfile, (path for root in _roots() for path in _sources(root))):
         digest.update(Path(path).read_bytes())
     return digest.hexdigest()
+
+
+def installation_paths() -> list[str]:
+    """Return paths that exist for as long as the Python and the dpip of this process do."""
+    package = Path(__file__).parent.parent
+    paths = [
+        sys.executable,
+        # A new virtual environment in the same place may link to another Python.
+        os.path.realpath(sys.executable),
+        contextlib.__file__,
+        __file__,
+        # Another version in the same place has all of the above.
+        str(package.with_name(f"dpip-{__version__}.dist-info")),
+    ]
+    return list(filter(os.path.exists, paths))
 
 
 def _roots() -> list[str]:

@@ -20,7 +20,7 @@ from dpip.base.system.files import open_shared, remove, replace
 from dpip.base.system.locks import is_held, try_lock
 from dpip.base.system.processes import is_suspended, resume, start_time
 from dpip.home import Home, disk_errors, prepare
-from dpip.ipc.code import code_digest, code_state
+from dpip.ipc.code import code_digest, code_state, installation_paths
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -45,6 +45,12 @@ class RunningNode(NamedTuple):
     code_digest: str | None = None
     stop_timeout: float | None = None
     """The node's setting, in seconds. The command that stops it may have other variables."""
+    installation: list[str] | None = None
+    """Paths of its Python and of its dpip, all of which existed when it started."""
+
+    def has_lost_installation(self) -> bool:
+        """Return whether the Python or the dpip that the node runs on has been removed."""
+        return not all(map(os.path.exists, self.installation or ()))
 
     def has_our_code(self) -> bool:
         """Return whether the node runs the same code as this process."""
@@ -110,6 +116,7 @@ def node_record(home: Path, url: str, stop_timeout: float | None = None) -> Iter
         code_state=code_state(),
         code_digest=code_digest(),
         stop_timeout=stop_timeout,
+        installation=installation_paths(),
     )
     temporary = path.with_suffix(".tmp")
     with disk_errors(path):

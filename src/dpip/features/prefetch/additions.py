@@ -73,13 +73,13 @@ def find(home: Path, places: Sequence[Path]) -> list[FolderAdditions]:
     """Return the additions in and below the folders among `places`, and beside the files."""
     if not Home(home).has_state():
         return []
-    tops = [each.resolve() for each in places if each.is_dir()]
-    beside = {working_directory(each).resolve() for each in places if each.is_file()}
+    tops = [each.resolve() for each in filter(os.path.isdir, places)]
+    beside = {working_directory(each).resolve() for each in filter(os.path.isfile, places)}
     with Databases(home) as databases:
         rows = read_additions(databases.state)
     found: dict[Path, FolderAdditions] = {}
     for key, folder in rows:
-        if folder in beside or (any(map(folder.is_relative_to, tops)) and folder.is_dir()):
+        if folder in beside or (any(map(folder.is_relative_to, tops)) and os.path.isdir(folder)):  # noqa: PTH112 - it raises no error
             own = found.setdefault(folder, FolderAdditions(folder, [], set(), []))
             own.keys.append(key)
             _, kind, *fields = json.loads(key.removeprefix(ADDITION))

@@ -6,6 +6,7 @@ lets pip install that. So here they stand in for the text of the file.
 
 from __future__ import annotations
 
+import os
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -31,7 +32,9 @@ def is_environment_file(path: Path) -> bool:
 
 def has_pip_section(path: Path) -> bool:
     """Return whether a file in a project has the usual name, and may have packages for pip."""
-    return bool(re.fullmatch(_USUAL_NAME, path.name) and re.search(_PIP_SECTION, text_of(path)))
+    if not re.fullmatch(_USUAL_NAME, path.name):
+        return False
+    return not os.access(path, os.R_OK) or bool(re.search(_PIP_SECTION, text_of(path)))
 
 
 def pythons_of(path: Path) -> list[str]:

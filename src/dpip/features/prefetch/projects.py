@@ -6,9 +6,11 @@ them opens no URL.
 
 from __future__ import annotations
 
+import glob
 import hashlib
 import os
 import re
+import sys
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
@@ -22,6 +24,7 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.base.git_sources import GitSource, sources_in
 from dpip.base.http.pip_config import extra_index_urls
 from dpip.base.http.urls import index_root, split_credentials, without_credentials
+from dpip.cli.text import printable
 from dpip.client.command.project_indexes import (
     MAX_INDEXES,
     PROXIED_INDEX,
@@ -80,6 +83,8 @@ if TYPE_CHECKING:
     from dpip.resolver.search.facts import CandidateFile, Requirement
 
 MAX_FOLDERS = 200_000
+MAX_LISTED = 5
+"""Number of unreadable paths that the warning names."""
 MAX_DIGESTED = 50
 """Number of files of one kind that count for `Needs.digest` without being named anywhere."""
 _WITH_VERSION = re.compile("manylinux|musllinux|macosx")
@@ -323,7 +328,7 @@ def _python_doubts(project: LocalProject, tool: Tool, python: str, machine: Pyth
     if machine.chosen(tool) is None:
         return [f"the variable {tool.name.upper()}_PYTHON is not taken into account"]
     # uv would have to download it.
-    is_there = (project.folder / ".venv" / ENVIRONMENT).is_file() or machine.program(python)
+    is_there = os.access(project.folder / ".venv" / ENVIRONMENT, os.F_OK) or machine.program(python)
     return [] if is_there else [PYTHON_MISSING.format(minor(python))]
 
 
@@ -414,32 +419,80 @@ def _target(python: str | None, platform: str | None) -> Target:
 def find(places: Iterable[Path]) -> Iterator[LocalProject]:
     """Yield the projects below folders, and files that are given by name.
 
-    Hidden folders, virtual environments and wheelhouses are skipped. Raises UsageError for a place
-    that does not exist or has too many folders.
+    Hidden folders, virtual environments and wheelhouses are skipped. So is what the user may not
+    read, such as the volume of a database, with one warning. Raises UsageError for a place that
+    does not exist, cannot be read or has too many folders.
     """
+    unreadable: list[Path] = []
     for place in places:
-        if place.is_file():
+        _require_readable(place)
+        if place.is_dir():
+            yield from _search(place, unreadable)
+        elif not is_never_read(place):
             is_here = place.resolve().is_relative_to(Path.cwd())
-            if not is_never_read(place):
-                yield LocalProject(place, Path() if is_here else None)
-            continue
-        if not place.is_dir():
-            hint = f"to add a package, write --with {place}" if is_valid_name(str(place)) else ""
-            raise UsageError(f"{place}: no such file or directory", hint=hint)
-        for count, (name, folders, files) in enumerate(os.walk(place)):
-            if count == MAX_FOLDERS:
-                raise UsageError(
-                    f"{place} has more than {MAX_FOLDERS:,} folders",
-                    hint="name the folders with your projects",
-                )
-            folder = Path(name)
-            marks = (ENVIRONMENT, WHEELHOUSE_LIST)
-            inner = [each for each in folders for x in marks if (folder / each / x).is_file()]
-            hidden = {each for each in folders if each.startswith(".")}
-            folders[:] = sorted(set(folders) - IGNORED - hidden - set(inner))
-            yield from (
-                LocalProject(folder / each, place) for each in _named(folder, sorted(files))
+            yield LocalProject(place, Path() if is_here else None)
+    if unreadable:
+        _warn_of_unreadable(unreadable)
+
+
+def _require_readable(place: Path) -> None:
+    """Raise UsageError unless a path that the user has named is a readable file or folder."""
+    try:
+        place.stat()
+    except FileNotFoundError:
+        hint = f"to add a package, write --with {place}" if is_valid_name(str(place)) else ""
+        raise UsageError(f"{place}: no such file or directory", hint=hint) from None
+    except OSError as error:
+        raise UsageError(f"cannot read {place}: {error.strerror}") from None
+    if not (place.is_file() or place.is_dir()):
+        raise UsageError(f"{place} is neither a regular file nor a folder")
+    if not is_readable(place):
+        raise UsageError(f"cannot read {place}: Permission denied")
+
+
+def is_readable(path: Path) -> bool:
+    """Return whether the user may read a file, or the files of a folder."""
+    if not os.access(path, os.R_OK):
+        return False
+    # A folder may allow listing its files, but not opening them.
+    return os.access(path, os.X_OK) or not path.is_dir()
+
+
+def _search(place: Path, unreadable: list[Path]) -> Iterator[LocalProject]:
+    """Yield the projects below a folder, and add what cannot be read to `unreadable`."""
+    walk = os.walk(place, onerror=lambda error: unreadable.append(Path(error.filename)))
+    for count, (name, folders, files) in enumerate(walk):
+        if count == MAX_FOLDERS:
+            raise UsageError(
+                f"{place} has more than {MAX_FOLDERS:,} folders",
+                hint="name the folders with your projects",
             )
+        folder = Path(name)
+        if not is_readable(folder):
+            unreadable.append(folder)
+            folders.clear()
+            continue
+        folders[:] = sorted(each for each in folders if not _is_skipped(folder / each))
+        for each in _named(folder, sorted(files)):
+            if is_readable(folder / each):
+                yield LocalProject(folder / each, place)
+            else:
+                unreadable.append(folder / each)
+
+
+def _is_skipped(folder: Path) -> bool:
+    if folder.name in IGNORED or folder.name.startswith("."):
+        return True
+    # Unlike `Path.is_file`, this raises no error in a folder that cannot be read.
+    return any(map(os.path.isfile, (folder / ENVIRONMENT, folder / WHEELHOUSE_LIST)))
+
+
+def _warn_of_unreadable(paths: Iterable[Path]) -> None:
+    names = sorted({str(path) for path in paths})
+    listed = ", ".join(names[:MAX_LISTED])
+    if len(names) > MAX_LISTED:
+        listed += f" and {len(names) - MAX_LISTED} more"
+    sys.stderr.write(f"warning: skipped what cannot be read: {printable(listed)}\n")
 
 
 def _named(folder: Path, files: Sequence[str]) -> list[str]:
@@ -482,9 +535,10 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
     # A setup.py may read its requirements from any of these.
     for folder in (project.folder, *needs.built):
         for pattern in ("*.toml", PIPENV.project_file, "*requirements*.*", "requirements/*.*"):
-            for each in islice(folder.glob(pattern), MAX_DIGESTED):
+            # Unlike `Path.glob`, this raises no error for a folder that cannot be read.
+            for name in islice(glob.iglob(pattern, root_dir=folder), MAX_DIGESTED):  # noqa: PTH207
                 with suppress(UsageError):
-                    files.text(each)
+                    files.text(folder / name)
     needs.digest = _digest(sorted(set(files.texts.values())))
     needs.doubts = list(dict.fromkeys(needs.doubts))
     return needs

@@ -30,6 +30,7 @@ from dpip.client.run.tool_environment import environment_through_node
 from dpip.features.prefetch.conda import is_environment_file
 from dpip.features.prefetch.project_pythons import ENVIRONMENT
 from dpip.features.prefetch.project_tools import install_commands, working_directory
+from dpip.features.prefetch.projects import is_readable
 from dpip.resolver.inputs import ProjectFolder
 from dpip.resolver.project_files import ProjectFiles, repository_of
 from dpip.tools import package_tool
@@ -194,7 +195,7 @@ def _copy(task: InstallTask, target: Path) -> Path:
             if path.name in _NOT_COPIED
             or path == target.parent
             or os.path.isfile(path / ENVIRONMENT)  # noqa: PTH113 - this raises nothing
-            or not (path.is_symlink() or path.is_dir() or path.is_file())
+            or not (path.is_symlink() or _can_be_copied(path))
         }
 
     def copy_file(source: str, copy: str) -> None:
@@ -213,3 +214,7 @@ def _copy(task: InstallTask, target: Path) -> Path:
     copied = target / top.name
     shutil.copytree(top, copied, symlinks=True, ignore=ignored, copy_function=copy_file)
     return copied / folder.relative_to(top)
+
+
+def _can_be_copied(path: Path) -> bool:
+    return is_readable(path) and (path.is_dir() or path.is_file())

@@ -90,7 +90,7 @@ class ProjectFolder:
             folder
             for folder in islice(self._matches(), MAX_MEMBERS)
             if not any(fnmatch(str(folder), os.path.normpath(each)) for each in excluded)
-            and (folder / PROJECT_FILE).is_file()
+            and os.path.isfile(folder / PROJECT_FILE)  # noqa: PTH113 - a folder may be unreadable
         ]
 
     def _matches(self) -> Iterator[Path]:
