@@ -40,12 +40,19 @@ $(VENV)/.complete: $(LOCKS)/dev.txt
 
 # For packages in two folders, setuptools' default is an import hook, which slows every start of
 # Python. The mode "compat" puts one folder on the path instead, and warns that it is the old way.
-$(STAMP): $(VENV)/.complete pyproject.toml setup.py koinode/pyproject.toml
+$(STAMP): $(VENV)/.complete pyproject.toml setup.py koinode/pyproject.toml koinode/setup.py
 	PYTHONWARNINGS=ignore $(BIN)/python -m pip install --quiet --no-deps --no-build-isolation \
 		--config-settings editable_mode=compat --editable . --editable koinode
 	touch $@
 
 environment: $(STAMP) ## Create .venv, with dpip and the tools for development
+
+# The parity suite and the commands of the docs run this dpip, which cannot import a library or read
+# a file that only a checkout has.
+WITH_INSTALLED := INSTALLED_PYTHON="$(abspath $(VENV))/installation/bin/python"
+.PHONY: installation
+installation: $(STAMP) ## Install dpip from its wheel, without the libraries of the tests
+	$(BIN)/python -m tests.installation $(VENV)/installation
 
 demo: $(STAMP) ## Show the whole system, in about a minute
 	@$(BIN)/python -m demo
@@ -132,8 +139,8 @@ unit-koinode: $(STAMP)
 
 # What differs between versions of Python and of SQLite: each kind of database, and a node that
 # starts, installs, and installs again offline. CI runs this on those that get no other tests.
-test-short: $(STAMP) ## Run a few tests that show whether dpip works with this Python
-	$(BIN)/python -m pytest -q -m "not (full or long)" \
+test-short: installation ## Run a few tests that show whether dpip works with this Python
+	$(WITH_INSTALLED) $(BIN)/python -m pytest -q -m "not (full or long)" \
 		tests/base/system/test_laptop.py::test_the_laptop_tutorial tests/base/system/test_read_pool.py \
 		tests/store/catalog/test_catalog.py tests/store/archives/test_content_store.py \
 		tests/store/state/test_state.py tests/ipfs/disk/test_collect.py
@@ -143,8 +150,8 @@ test-processes: $(STAMP) ## Run the tests that start nodes and other programs
 	$(PYTEST) -m "process and not (full or alone or laptop or long or outside)"
 	cd koinode && $(PYTEST) -m "process and not full"
 
-test-full: $(STAMP) ## Run the large tests, and those with browsers and other servers
-	$(PYTEST) -m "(full or laptop) and not (alone or long or outside)"
+test-full: installation ## Run the large tests, and those with browsers and other servers
+	$(WITH_INSTALLED) $(PYTEST) -m "(full or laptop) and not (alone or long or outside)"
 	$(BIN)/python -m pytest -q -m "alone and not long"
 	cd koinode && $(PYTEST) -n auto -m full
 
@@ -201,15 +208,15 @@ soak: $(STAMP) ## Run a node under load and faults, for MINUTES=60
 # Commands with and without dpip: see docs/development/parity.md.
 .PHONY: test-parity test-parity-pairs parity
 COUNT ?= 1000
-test-parity: $(STAMP) ## Compare everyday commands with and without dpip
-	$(BIN)/python -m tests.parity scenario=everyday
+test-parity: installation ## Compare everyday commands with and without dpip
+	$(WITH_INSTALLED) $(BIN)/python -m tests.parity scenario=everyday
 
-test-parity-pairs: $(STAMP) ## The same for each pair of conditions
-	$(BIN)/python -m tests.parity scenario=none
+test-parity-pairs: installation ## The same for each pair of conditions
+	$(WITH_INSTALLED) $(BIN)/python -m tests.parity scenario=none
 
-parity: $(STAMP) ## The same for bug reports and COUNT=1000 random combinations
-	$(BIN)/python -m tests.parity scenario=reports
-	$(BIN)/python -m tests.parity --count $(COUNT) --seed $(SEED)
+parity: installation ## The same for bug reports and COUNT=1000 random combinations
+	$(WITH_INSTALLED) $(BIN)/python -m tests.parity scenario=reports
+	$(WITH_INSTALLED) $(BIN)/python -m tests.parity --count $(COUNT) --seed $(SEED)
 
 # Installs on random indexes, by dpip and by the oldest and the newest pip.
 .PHONY: oracle

@@ -1,10 +1,11 @@
-"""The optional C extension. All else is in pyproject.toml.
+"""The optional C extension, and the folder for builds. All else is in pyproject.toml.
 
 Without a compiler the package installs all the same and runs the Python twin,
 `dpip/ipfs/rolling.py`. DPIP_PURE_PYTHON=1 leaves the extension out: a wheel for any platform.
 """
 
 import os
+from tempfile import TemporaryDirectory
 
 from setuptools import Extension, setup
 
@@ -12,7 +13,9 @@ ROLLING = Extension(
     "dpip.ipfs._rolling", ["src/dpip/ipfs/_rolling.c"], optional=True, py_limited_api=True
 )
 
-setup(
-    ext_modules=[] if os.environ.get("DPIP_PURE_PYTHON") else [ROLLING],
-    options={"bdist_wheel": {"py_limited_api": "cp311"}},
-)
+# setuptools never empties build/, so a wheel would also get the modules of earlier commits.
+with TemporaryDirectory() as scratch:
+    setup(
+        ext_modules=[] if os.environ.get("DPIP_PURE_PYTHON") else [ROLLING],
+        options={"build": {"build_base": scratch}, "bdist_wheel": {"py_limited_api": "cp311"}},
+    )

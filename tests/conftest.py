@@ -3,7 +3,7 @@
 - Tests and their child processes reach only loopback (`koinode/tests/loopback_only.py`). The few
   that need the real index are marked `outside`, and run only with `-m outside`, without the others.
 - Tests that start processes are marked `process`, so that all others answer in seconds.
-- Nothing reads the developer's own configuration.
+- Nothing reads or changes the developer's own home (`koinode/tests/private_home.py`).
 - A peer program that is missing skips its tests *by name* and is listed at the end. With
   DPIP_REQUIRE_PEERS they fail instead.
 - No property fails because a machine is busy.
@@ -20,6 +20,7 @@ import sysconfig
 from typing import TYPE_CHECKING, Any
 
 import loopback_only
+import private_home
 import pytest
 from hypothesis import HealthCheck, settings
 from tests import programs
@@ -36,16 +37,9 @@ settings.load_profile("load")
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# Container images often set it. Every process that a test starts would compile all of dpip again.
-os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
-
 # No time-out of dpip expires, also in fixtures of a module, and a failed request is repeated at
 # once. See `tests/timeouts.py`.
 os.environ["DPIP_TIMEOUTS"] = "all=3600,index_retry=0.01,transport_retry=0.01,silent_server=0"
-
-# dpip would take every laptop in the tests for a CI job, and ask GitHub for that job's identity.
-for _variable in ("CI", "GITHUB_ACTIONS", "GITLAB_CI", "ACTIONS_ID_TOKEN_REQUEST_URL", "SUDO_USER"):
-    os.environ.pop(_variable, None)
 
 _may_start_processes = True
 
@@ -66,7 +60,8 @@ def _is_outside_run(config: pytest.Config) -> bool:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Close the way out, before pytest starts its workers."""
+    """Leave the developer's home and close the way out, before pytest starts its workers."""
+    private_home.enter(keep_index=_is_outside_run(config))
     if _is_outside_run(config) or loopback_only.confine():
         return
     if programs.required():
@@ -124,16 +119,13 @@ def pytest_sessionstart() -> None:
 def private_environment(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Hide the developer's configuration and give each test a home of its own."""
-    for name in list(os.environ):
-        if name.startswith(("DPIP_", "PIP_", "UV_", "PDM_", "POETRY_")) and name not in KEPT:
-            monkeypatch.delenv(name)
+    """Give each test a data directory of its own, and a cache for pip."""
+    # An earlier test, or a fixture of the module, may have set some.
+    for name in private_home.settings(keep_index=_is_outside_run(request.config)):
+        monkeypatch.delenv(name)
     monkeypatch.setenv("DPIP_HOME", str(tmp_path / "dpip-home"))
     # Without an active environment, dpip uses the pip on PATH, which must not be the machine's.
     monkeypatch.setenv("PATH", sysconfig.get_path("scripts"), prepend=os.pathsep)
-    if request.node.get_closest_marker("outside") is not None:
-        return
-    monkeypatch.setenv("PIP_CONFIG_FILE", os.devnull)
     monkeypatch.setenv("PIP_CACHE_DIR", str(tmp_path / "pip-cache"))
     monkeypatch.setenv("PIP_DISABLE_PIP_VERSION_CHECK", "1")
 
@@ -151,11 +143,6 @@ def no_node_is_left(tmp_path: Path) -> Iterator[None]:
     found = read_record(tmp_path / "dpip-home")
     if found is not None and found.variables is not None:
         request_stop(found.pid)
-
-
-KEPT = frozenset(
-    {"DPIP_REQUIRE_PEERS", "DPIP_PEERS", "DPIP_BENCH_DATA", "DPIP_TIMEOUTS", "PIP_CERT"}
-)
 
 
 @pytest.hookimpl(wrapper=True)

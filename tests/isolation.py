@@ -1,4 +1,4 @@
-"""`loopback_only` for the suites that run without pytest, which would put it on the path."""
+"""What `conftest.py` does for tests, for the suites that run without pytest."""
 
 from __future__ import annotations
 
@@ -9,10 +9,15 @@ from tests import programs
 sys.path.append(str(programs.ROOT / "koinode" / "tests"))
 
 import loopback_only
+import private_home
 
 
 def leave_the_network() -> None:
-    """Let this process and its children reach only loopback. Call it before starting threads."""
+    """Give this process and its children an empty home, and no network but loopback.
+
+    Call it before starting threads.
+    """
+    private_home.enter()
     if loopback_only.confine():
         return
     if programs.required():

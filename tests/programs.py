@@ -9,12 +9,17 @@ from __future__ import annotations
 
 import os
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
 
 ROOT = Path(__file__).resolve().parent.parent
 SKIP_PREFIX = "peer missing: "
+INSTALLED_PYTHON = Path(os.environ.get("INSTALLED_PYTHON") or sys.executable)
+"""The Python that has the dpip for the parity suite and the docs. `make` sets the variable to an
+installation from the wheel (`installation.py`); without it, they run the checkout."""
+INSTALLED_DPIP = INSTALLED_PYTHON.with_name("dpip")
 
 
 def directory() -> Path:

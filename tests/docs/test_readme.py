@@ -62,7 +62,7 @@ def test_the_examples(heading: str, expected: str, request: pytest.FixtureReques
     project: Place = request.getfixturevalue("place")
     project.index.add("flask", wheel("flask", "3.0"))
     project.index.add("rich", wheel("rich", "14.0"))
-    folders = (programs.require("uv").parent, Path(sys.executable).parent, os.environ["PATH"])
+    folders = (programs.require("uv").parent, programs.INSTALLED_DPIP.parent, os.environ["PATH"])
     # The variable overrides the setting: multicast is tested in network namespaces.
     environ = {"PATH": os.pathsep.join(map(str, folders)), "DPIP_LAN": "off"}
     project.run("sh", "-c", "uv lock && uv venv", cache="direct", **environ)

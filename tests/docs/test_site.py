@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import re
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 from tests.docs.tutorial import GUIDES, TUTORIALS, follow
-from tests.programs import ROOT, require
+from tests.programs import INSTALLED_DPIP, ROOT, require
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(400)]
 
-DPIP = Path(sys.executable).with_name("dpip")
 CLUSTER = GUIDES / "cluster.md"
 ORDER = (
     TUTORIALS / "laptop.md",
@@ -31,14 +29,14 @@ def test_the_tutorials_run_one_after_another_on_the_same_homes(tmp_path: Path) -
     guides = [page for page in GUIDES.glob("*.md") if "## Tutorial" in page.read_text("utf-8")]
     # Installing needs the real index: see tests/release/test_wheels.py.
     assert {*TUTORIALS.glob("*.md"), *guides} == {TUTORIALS / "install.md", CLUSTER, *ORDER}
-    done = follow(ORDER, tmp_path, DPIP, require("uv"))
+    done = follow(ORDER, tmp_path, INSTALLED_DPIP, require("uv"))
     assert done.returncode == 0, done.stdout
     assert "Left http://packages.example:4747" in done.stdout
 
 
 @pytest.mark.full
 def test_a_job_without_internet_gets_torch(tmp_path: Path) -> None:
-    done = follow([CLUSTER], tmp_path, DPIP, require("uv"))
+    done = follow([CLUSTER], tmp_path, INSTALLED_DPIP, require("uv"))
     assert done.returncode == 0, done.stdout
     assert done.stdout.count("torch 2.9 works") == 2
 
@@ -52,7 +50,7 @@ def test_a_job_without_internet_gets_torch(tmp_path: Path) -> None:
 )
 def test_a_wrong_tutorial_fails(text: str, message: str, tmp_path: Path) -> None:
     (tmp_path / "page.md").write_text(text)
-    done = follow([tmp_path / "page.md"], tmp_path, DPIP, require("uv"))
+    done = follow([tmp_path / "page.md"], tmp_path, INSTALLED_DPIP, require("uv"))
     assert done.returncode == 1
     assert message in done.stdout
 

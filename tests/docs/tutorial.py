@@ -64,8 +64,8 @@ def follow(
     inside = [sys.executable, "-m", "tests.docs.tutorial", *map(str, (folder, dpip, uv, *pages))]
     return subprocess.run(
         [*UNSHARE, "bash", "-ec", USB_STICK, "bash", *inside],
-        env={"PATH": f"{os.defpath}:/usr/sbin:/sbin"}, cwd=programs.ROOT,
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False,
+        env={"PATH": f"{os.defpath}:/usr/sbin:/sbin", "HOME": os.environ["HOME"]},
+        cwd=programs.ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False,
     )  # fmt: skip
 
 

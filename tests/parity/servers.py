@@ -9,7 +9,6 @@ import json
 import os
 import socket
 import subprocess
-import sys
 import threading
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,9 +17,9 @@ from tests import programs
 from tests.parity.indexes import COMPANY_WHEELS, Wheel
 from tests.parity.network import COMPANY, LOOPBACK, Request, Response
 from tests.ports import free_port
+from tests.programs import INSTALLED_DPIP
 from tests.waiting import until
 
-DPIP = Path(sys.executable).with_name("dpip")
 PATIENCE = 300
 """Seconds for anything to happen on a busy machine."""
 PROGRAMS = {
@@ -111,13 +110,13 @@ class Servers:
         folder.mkdir()
         variables = {"PATH": os.defpath, "HOME": str(folder), "DPIP_HOME": str(folder / "home")}
         variables["DPIP_ALLOWED_HOSTS"] = COMPANY
-        add_token: list[str | Path] = [DPIP, "private", "token", "add", "company"]
+        add_token: list[str | Path] = [INSTALLED_DPIP, "private", "token", "add", "company"]
         token = subprocess.check_output(
             add_token, env=variables, stderr=subprocess.PIPE, text=True, timeout=PATIENCE
         )
         server = Server(port, token.strip())
         run = f"node run --offline --port {port}".split()
-        self._serve("dpip", server, [DPIP, *run], variables)
+        self._serve("dpip", server, [INSTALLED_DPIP, *run], variables)
         _upload(server, "/legacy/", f"__token__:{server.token}")
         return server
 

@@ -19,8 +19,9 @@ from tests.parity.cases import PIPS, Case
 from tests.parity.compare import Difference, Outcome
 from tests.parity.indexes import COMPANY_WHEELS, Gate, Index, hash_and_size, public_index
 from tests.parity.network import COMPANY, LOOPBACK, PUBLIC, PUBLIC_FILES, STORE, Network
-from tests.parity.servers import DPIP, INDEX_PATHS, PATIENCE, Servers
+from tests.parity.servers import INDEX_PATHS, PATIENCE, Servers
 from tests.parity.tools import Command
+from tests.programs import INSTALLED_DPIP
 
 SECRET = "s3cr3t"
 """Every password has this in it."""
@@ -151,7 +152,7 @@ class Side:
                 yield Difference("secret", f"the password is in {place}", len(self.outcomes) - 1)
 
     def _dpip(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return self._call([DPIP, *arguments], self.variables())
+        return self._call([INSTALLED_DPIP, *arguments], self.variables())
 
     def _call(
         self, argv: list[str | Path], variables: dict[str, str]
@@ -198,11 +199,13 @@ class Side:
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(text)
             (folder / name).chmod(0o700)
-        argv: list[str | Path] = [DPIP, "run", "--", program] if self.is_dpip else [program]
+        argv: list[str | Path] = (
+            [INSTALLED_DPIP, "run", "--", program] if self.is_dpip else [program]
+        )
         if command.tool == "own-pip":
             venv.create(folder / "venv", symlinks=True)
         if command.tool in PIPS:
-            argv = [DPIP] if self.is_dpip else [program, "-m", "pip"]
+            argv = [INSTALLED_DPIP] if self.is_dpip else [program, "-m", "pip"]
             active = {"VIRTUAL_ENV": str(program.parent.parent)}
         else:
             venv.create(folder / "venv", symlinks=True)
@@ -214,7 +217,7 @@ class Side:
         if "dpip: no node" in done.stderr:
             raise NoNode(done.stderr)
         # It would pass for the same failure as the plain tool's, or for a known difference.
-        if "This is a fault of dpip" in done.stderr or f'File "{DPIP}"' in done.stderr:
+        if "This is a fault of dpip" in done.stderr or f'File "{INSTALLED_DPIP}"' in done.stderr:
             raise RuntimeError(f"dpip crashed:\n{done.stderr[-1000:]}")
         scripts = set(folder.glob("venv/bin/**/*")) - earlier_scripts
         return self._outcome(done, [path for path in scripts if path.is_file()])

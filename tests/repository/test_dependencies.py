@@ -8,7 +8,7 @@ import pkgutil
 import re
 import sys
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cache, partial
 from pathlib import Path
 
@@ -22,6 +22,8 @@ from tests.programs import ROOT
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
 KOINODE = tomllib.loads((ROOT / "koinode" / "pyproject.toml").read_text("utf-8"))["project"]
 LOCKS = ROOT / "locks"
+# The workers of an install import some modules of dpip under their bare names.
+OWN_MODULES = {"dpip", "koinode", "unpacked_wheel", "wheel_install"}
 PRIVATE = re.compile(r"(?:\.|def )(_[A-Za-z]\w*)")
 PIN = re.compile(
     r"([a-z0-9][a-z0-9-]*)==([^ ]+)( ; [^\\]+)?(?: \\\n    --hash=sha256:[0-9a-f]{64})+\n"
@@ -88,23 +90,63 @@ def test_locks_hold_versions_and_hashes_only() -> None:
     assert all("integrity" in one and "resolved" not in one for one in packages.values())
 
 
-@pytest.mark.parametrize("source", ["src", "koinode/src"])
-def test_every_dependency_is_imported(source: str) -> None:
-    imported: set[str] = set()
-    for path in (ROOT / source).rglob("*.py"):
-        for node in ast.walk(ast.parse(path.read_text("utf-8"))):
-            if isinstance(node, ast.Import):
-                imported.update(alias.name.partition(".")[0] for alias in node.names)
-            elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
-                imported.add(node.module.partition(".")[0])
-    of_library = set(KOINODE["dependencies"])
-    wanted = set(dependencies()) - of_library if source == "src" else of_library
-    declared = {Requirement(text).name for text in wanted}
-    declared -= {"pip"}  # run as a program
-    declared -= {"httptools"}  # uvicorn parses with it where it is installed
-    modules = {"dnspython": "dns", "markdown-it-py": "markdown_it", "pyjwt": "jwt"}
-    declared = {modules.get(name, name) for name in declared}
-    assert not {name for name in declared if name.replace("-", "_") not in imported}
+MODULES = {
+    "dnspython": ["dns"],
+    "markdown-it-py": ["markdown_it"],
+    # pydantic pins its core exactly, and documents it as a part of its own interface.
+    "pydantic": ["pydantic", "pydantic_core"],
+    "pyjwt": ["jwt"],
+    "python-dotenv": ["dotenv"],
+    "ruamel.yaml": ["ruamel"],
+}
+"""The modules of the packages that do not have their module's name."""
+
+
+def modules_of(requirements: Iterable[str]) -> set[str]:
+    modules = set()
+    for name in (Requirement(text).name for text in requirements):
+        modules.update(MODULES.get(name, [name.replace("-", "_")]))
+    return modules
+
+
+def imports_in(code: str) -> Iterator[str]:
+    """Yield the top-level modules that some code imports, also inside its functions."""
+    for node in ast.walk(ast.parse(code)):
+        names = list(names_imported_by(node).values())
+        match node:
+            case ast.Call(func=ast.Name(id=called) | ast.Attribute(attr=called), args=[first, *_]):
+                if called in {"import_module", "__import__"} and isinstance(first, ast.Constant):
+                    names.append(str(first.value))
+        yield from filter(None, (name.partition(".")[0] for name in names))
+
+
+def test_imports_are_found_wherever_they_are() -> None:
+    code = "import a.b as c\nfrom . import d\ndef f():\n from e.f import g\n import_module('h.i')"
+    assert set(imports_in(code)) == {"a", "e", "h"}
+
+
+@pytest.mark.parametrize("name", ["dpip", "koinode"])
+def test_imports_and_dependencies_are_the_same(name: str) -> None:
+    project, source, own = KOINODE, ROOT / "koinode/src", {"koinode"}
+    if name == "dpip":
+        project, source, own = PROJECT["project"], ROOT / "src", OWN_MODULES
+    imported: dict[str, Path] = {}
+    for path in source.rglob("*.py"):
+        imported |= dict.fromkeys(imports_in(path.read_text("utf-8")), path)
+
+    required = modules_of(project["dependencies"])
+    declared = {*sys.stdlib_module_names, *own, *required}
+    for extra, requirements in project["optional-dependencies"].items():
+        if extra != "test":
+            declared |= modules_of(requirements)
+    undeclared = {module: path for module, path in imported.items() if module not in declared}
+    assert not undeclared, "add them to the dependencies in pyproject.toml, or to an extra"
+
+    unused = required - imported.keys()
+    unused -= {"httptools"}  # uvicorn parses with it where it is installed
+    if name == "dpip":
+        unused -= modules_of(KOINODE["dependencies"])
+    assert not unused
 
 
 def private_names_used() -> Iterator[tuple[str, str]]:
@@ -112,8 +154,7 @@ def private_names_used() -> Iterator[tuple[str, str]]:
 
     ruff finds the private attributes of other objects than `self` (SLF001).
     """
-    # The workers of an install import dpip's own `wheel_install` under that bare name.
-    not_dependencies = {*sys.stdlib_module_names, "dpip", "koinode", "wheel_install"}
+    not_dependencies = {*sys.stdlib_module_names, *OWN_MODULES}
     for path in (*(ROOT / "src").rglob("*.py"), *(ROOT / "koinode/src").rglob("*.py")):
         nodes = list(ast.walk(ast.parse(path.read_text("utf-8"))))
         imported = {

@@ -31,7 +31,8 @@ def lift(into: Path) -> None:
     copy(ROOT / "tests/ipfs", into / "tests/ipfs")
     for name in ("ports.py", "programs.py", "systems.py", "waiting.py", "conftest.py"):
         shutil.copy(ROOT / "tests" / name, into / "tests" / name)
-    shutil.copy(ROOT / "koinode/tests/loopback_only.py", into)
+    for name in ("loopback_only.py", "private_home.py"):
+        shutil.copy(ROOT / "koinode/tests" / name, into)
     for path in into.rglob("*.py"):
         text = re.sub(BASE, rf"{NAME}_base.\1", path.read_text("utf-8"))
         path.write_text(re.sub(r"\bdpip([./])ipfs\b", NAME, text), "utf-8")

@@ -104,3 +104,6 @@ class InvalidNode(KoiError):
     """The components of a node class are incompatible."""
 
     slug = "invalid-node"
+
+
+MISSING_EXTRA = "this needs koinode's extra `config`; run: pip install './koinode[config]'"

@@ -149,3 +149,11 @@ class NotRunning(DpipError):
     slug = "not-running"
     exit_code = 6
     default_hint = "start one with `dpip node start`"
+
+
+def missing_extra(extra: str, needed_by: str) -> UsageError:
+    """Return the error for an extra of dpip, such as "postgres", that is not installed."""
+    return UsageError(
+        f"{needed_by} needs dpip's extra `{extra}`, which is not installed",
+        hint=f"install dpip again with it, as in `uv tool install --reinstall '.[{extra}]'`",
+    )

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from tests.programs import INSTALLED_PYTHON
 from tests.waiting import until
 
 from dpip.base.system.places import PYTHON
@@ -47,7 +48,7 @@ class Laptop:
         return done
 
     def dpip(self, *argv: object, code: int = 0) -> subprocess.CompletedProcess[str]:
-        return self.run(sys.executable, "-m", "dpip", *argv, code=code)
+        return self.run(INSTALLED_PYTHON, "-m", "dpip", *argv, code=code)
 
     def json(self, *argv: object) -> Any:
         return json.loads(self.dpip(*argv, "--json").stdout)

@@ -187,7 +187,7 @@ def test_dpip_compiles_only_what_pip_would_write_into_the_environment(
     name, _, value = setting.partition("=")
     is_variable = name.startswith("PIP_")
     (tmp_path / "pip.conf").write_text("" if is_variable else setting)
-    environ = {"PIP_CONFIG_FILE": str(tmp_path / "pip.conf")}
+    environ = {"HOME": str(Path.home()), "PIP_CONFIG_FILE": str(tmp_path / "pip.conf")}
     environ |= {name: value} if is_variable else {}
     run_pip([sys.executable, "-m", "pip", *line.split()], environ)
     assert commands[0][4:] == [*line.split(), *["--no-compile"] * is_ours]

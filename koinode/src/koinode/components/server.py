@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from ..errors import InvalidConfig
+from ..errors import MISSING_EXTRA, InvalidConfig
 from ..knowledge import KnowledgeSource
 from ..protocol.consts import PREFIX
 from ..server import STOP_SECONDS
@@ -44,15 +44,19 @@ class NodeServer(ThreadedComponent):
     @cached_property
     def app(self) -> FastAPI:
         """The FastAPI application, for additional routes."""
-        from fastapi import FastAPI  # noqa: PLC0415 (optional)
-
+        try:
+            from fastapi import FastAPI  # noqa: PLC0415 (optional)
+        except ImportError as error:
+            raise ImportError(MISSING_EXTRA) from error
         return FastAPI(title=self.config.koi_net.node_name)
 
     @cached_property
     def router(self) -> APIRouter:
         """Routes below `/koi-net`."""
-        from fastapi import APIRouter  # noqa: PLC0415 (optional)
-
+        try:
+            from fastapi import APIRouter  # noqa: PLC0415 (optional)
+        except ImportError as error:
+            raise ImportError(MISSING_EXTRA) from error
         return APIRouter(prefix=PREFIX)
 
     def application(self) -> Any:

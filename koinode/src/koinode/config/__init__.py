@@ -20,6 +20,8 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from ..errors import MISSING_EXTRA
+
 try:
     from dotenv import load_dotenv
     from pydantic import (
@@ -35,7 +37,7 @@ try:
     from ruamel.yaml import YAML
     from ruamel.yaml.error import YAMLError
 except ImportError as error:  # pragma: no cover (only without the extra)
-    raise ImportError(f"{error}; run: pip install './koinode[config]'") from error
+    raise ImportError(MISSING_EXTRA) from error
 
 from ..configured import ConfiguredNode
 from ..errors import ForbiddenAddress, InvalidConfig

@@ -29,7 +29,14 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld, UsageError
+from dpip.base.errors import (
+    DiskFull,
+    DpipError,
+    HomeNotWritable,
+    HomeTooOld,
+    UsageError,
+    missing_extra,
+)
 from dpip.base.system.files import REMOVED
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs import disk
@@ -199,11 +206,8 @@ def _uploads_url(loaded: settings.Settings, folder: str = "uploads") -> str:
 def _bucket_setting_errors() -> Iterator[None]:
     try:
         yield
-    except ImportError as error:
-        raise UsageError(
-            f"the setting archive_url needs a package that is not installed: {error.name}",
-            hint="install dpip with the extra object-store, or run `pip install obstore`",
-        ) from None
+    except ImportError:
+        raise missing_extra("object-store", "the setting archive_url") from None
     except InvalidArgument as error:
         raise UsageError(f"setting archive_url: {error}") from None
 

@@ -32,7 +32,7 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from dpip import settings
-from dpip.base.errors import DpipError, UsageError
+from dpip.base.errors import DpipError, UsageError, missing_extra
 from dpip.base.system.databases import check_integrity, is_damage, rename_damaged
 from dpip.home import Home, disk_errors, prepare, protect
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, add_team_routes, project_of
@@ -561,12 +561,9 @@ def require_postgres(loaded: settings.Settings) -> None:
             "the setting database_url needs a bucket, in which all servers find the uploads",
             hint="set archive_url too, for example to s3://bucket/prefix",
         )
-    for module, requirement in (("psycopg", "'psycopg[binary]'"), ("obstore", "obstore")):
+    for module in ("psycopg", "obstore"):
         if find_spec(module) is None:
-            raise UsageError(
-                f"the setting database_url needs a package that is not installed: {module}",
-                hint=f"install dpip with the extra postgres, or run `pip install {requirement}`",
-            )
+            raise missing_extra("postgres", "the setting database_url")
 
 
 @contextlib.contextmanager
