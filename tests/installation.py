@@ -35,7 +35,7 @@ def install(wheel: Path, folder: Path) -> None:
     venv.create(folder, clear=True, symlinks=True)
     site = Path(sysconfig.get_path("purelib", "venv", {"base": str(folder)}))
     (info,) = (each for each in zipfile.Path(wheel).iterdir() if each.name.endswith(".dist-info"))
-    for distribution in _dependencies(metadata.PathDistribution(info)):  # type: ignore[arg-type]
+    for distribution in _dependencies(metadata.PathDistribution(info)):
         for file in distribution.files or ():
             # Scripts would start the Python of the tests.
             if ".." not in file.parts and file.suffix != ".pyc":
