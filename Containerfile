@@ -29,7 +29,7 @@ USER 10001:10001
 WORKDIR /var/lib/dpip
 VOLUME /var/lib/dpip
 EXPOSE 4747
-HEALTHCHECK --interval=30s --timeout=10s --start-period=20s CMD ["python", "-Ic", "\
+HEALTHCHECK --interval=30s --timeout=10s --start-period=120s CMD ["python", "-Ic", "\
 import http.client, os; \
 node = http.client.HTTPConnection('127.0.0.1', int(os.environ['DPIP_PORT'])); \
 node.request('GET', '/healthz'); \

@@ -61,6 +61,7 @@ services:
     healthcheck:
       test: [CMD, pg_isready, --host=127.0.0.1, --username=dpip]
       interval: 5s
+      start_period: 60s
     volumes: ["database:/var/lib/postgresql/data"]
     restart: unless-stopped
 

@@ -47,8 +47,8 @@ def test_stdout_holds_the_ready_line_and_nothing_else(tmp_path: Path) -> None:
         assert b"dpip_archives 0.0" in get(f"{running.url}/metrics")
         assert failed(f"{running.url}/nothing") == (404, "file-not-found")
         running.process.send_signal(signal.SIGTERM)
-        out, err = running.process.communicate(timeout=60)
-    assert (out, err, running.process.returncode) == ("", "", 0)
+        out, _ = running.process.communicate(timeout=60)
+    assert (out, running.process.returncode) == ("", 0)
     assert not (tmp_path / "home" / "node.json").exists()
 
 

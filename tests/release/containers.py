@@ -33,7 +33,7 @@ CMD if [ ! -e $PGDATA/PG_VERSION ]; then \
       && initdb --no-sync --encoding=UTF8 --username="$POSTGRES_USER" --pwfile=/tmp/password \
       && echo "CREATE DATABASE $POSTGRES_USER" | postgres --single postgres \
       && echo "host all all all scram-sha-256" >> $PGDATA/pg_hba.conf; \
-    fi && exec postgres -h '*'
+    fi && exec postgres -h '*' -k /tmp
 """
 _ENGINE_SETTINGS = """\
 [containers]

@@ -95,6 +95,7 @@ def test_works_with_names_the_versions_that_are_installed() -> None:
     rows = re.findall(r"\| (\w+) \| real, ([^|]+) \|", text_of("docs/reference/works-with.md"))
     # What comes from conda-forge has its version in its script.
     locks = " ".join(map(text_of, (*ROOT.glob("locks/peers/*.txt"), *ROOT.glob(".ci/peers/*"))))
+    locks += text_of(".ci/peers/keycloak").replace("version=", " Keycloak==")
     assert len(rows) > 5
     for tool, versions in rows:
         for version in versions.split(" and "):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Iterator
 from unittest.mock import patch
 
@@ -101,3 +102,13 @@ def test_an_earlier_dump_lists_the_lost_removals(team: Team, company: Company) -
     lost = team.run("new", "team")
     assert "still missing: revoking the trust rule ci" in lost
     assert f"still missing: revoking the access of {ALICE}" in lost
+
+
+def test_a_callback_port_reaches_every_server(team: Team) -> None:
+    other = team.start("two")
+    add = ("private", "trust", "add", "--issuer=http://127.0.0.1:9", "--client-id=dpip")
+    team.run("one", *add, "earlier", "--claim=roles=a")
+    assert get(other, "/_/oidc/providers")[0] == 200
+    team.run("one", *add, "later", "--claim=roles=b", "--callback-port=4750")
+    [provider] = json.loads(get(other, "/_/oidc/providers")[1])["providers"]
+    assert provider["callback_port"] == 4750
