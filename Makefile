@@ -164,8 +164,8 @@ types-platforms: $(STAMP)
 	printf '%s\n' win32 darwin | xargs -P 2 -I {} \
 		$(BIN)/mypy --platform {} --cache-dir .mypy_cache/{} src koinode/src
 
-test-without-proc: $(STAMP)
-	scripts/without-proc $(BIN)/python -m pytest -n 2 -q -m laptop tests/base/system \
+test-without-proc: installation
+	$(WITH_INSTALLED) scripts/without-proc $(BIN)/python -m pytest -n 2 -q -m laptop tests/base/system \
 		-k "tutorial or time_zone or only_pip_knows"
 
 # Without the tests with two nodes.

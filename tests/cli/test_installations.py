@@ -9,9 +9,10 @@ import subprocess
 import sys
 import venv
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
-from tests.node.nodes import dpip
+from tests.node.nodes import dpip, dpip_process
 from tests.programs import ROOT
 from tests.systems import not_on_windows
 
@@ -22,7 +23,11 @@ from dpip.ipc.process import RunningNode
 
 @pytest.mark.process
 @not_on_windows("a program cannot be deleted while it runs")
-def test_a_node_whose_python_is_gone_is_replaced(tmp_path: Path) -> None:
+@pytest.mark.full_except("run -- true")
+@pytest.mark.parametrize(
+    "command", ["run -- true", "block lamp --why steals", "node start --offline --port {port}"]
+)
+def test_a_node_whose_python_is_gone_is_replaced(tmp_path: Path, command: str) -> None:
     home, earlier = Path(os.environ["DPIP_HOME"]), tmp_path / "earlier"
     venv.create(earlier, symlinks=True)
     (packages,) = earlier.glob("lib/*/site-packages")
@@ -38,7 +43,8 @@ def test_a_node_whose_python_is_gone_is_replaced(tmp_path: Path) -> None:
         shutil.rmtree(earlier)
         assert "no longer installed" in control.outdated_warning(first)
         # This process still counts as a user of the node, as a notebook under `dpip run` would.
-        assert dpip("run", "--", "true").returncode == 0
+        done = dpip_process(*command.format(port=urlsplit(first.url).port).split())
+        assert done.returncode == 0, done.stderr
         second = control.running(home)
         assert (second.pid != first.pid, second.url) == (True, first.url)
         assert control.health(second.url)["offline"]

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import sys
+import sysconfig
 from pathlib import Path
 
 import pytest
 
+from dpip import __version__
 from dpip.ipc import code
 
 
@@ -39,3 +42,17 @@ def test_a_patch_of_an_installed_package_is_noticed(package: Path) -> None:
     before = current_state()
     (package / "parts" / "bulb.py").write_text("WATTS = 60\n")
     assert current_state() != before
+
+
+def test_an_installation_is_its_python_its_standard_library_and_its_version_of_dpip(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    module, info = tmp_path / "dpip/ipc/code.py", tmp_path / f"dpip-{__version__}.dist-info"
+    module.parent.mkdir(parents=True)
+    module.touch()
+    monkeypatch.setattr(code, "__file__", str(module))
+    assert str(info) not in code.installation_paths(), "a checkout has none"
+    info.mkdir()
+    paths = set(map(Path, code.installation_paths()))
+    assert {Path(sys.executable).resolve(), module, info} <= paths
+    assert Path(sysconfig.get_path("stdlib")) in {path.parent for path in paths}

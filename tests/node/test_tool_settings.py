@@ -181,7 +181,7 @@ def test_a_proxy_is_found_in_toml_1_1(tmp_path: Path) -> None:
         ("uv run tool.py", "tool.py", True),
         ("poetry install", "pyproject.toml", True),
         ("pdm sync", "pdm.toml", True),
-        ("pixi install", "pixi.toml", True),
+        ("pixi install --manifest-path other", "other/pixi.toml", True),
         ("uv sync", "other/pyproject.toml", False),
         ("uv sync", "Pipfile", False),
         ("python -m pip install six", "pyproject.toml", False),

@@ -106,4 +106,6 @@ class InvalidNode(KoiError):
     slug = "invalid-node"
 
 
-MISSING_EXTRA = "this needs koinode's extra `config`; run: pip install './koinode[config]'"
+def missing_extra() -> ImportError:
+    """Return the error for a package of the extra `config` that is not installed."""
+    return ImportError("this needs koinode's extra `config`; run: pip install './koinode[config]'")

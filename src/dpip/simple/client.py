@@ -588,7 +588,8 @@ def _check_status(status: int, headers: Mapping[str, str], url: str) -> None:
     if status in {401, 403, 407}:
         raise AccessDenied(
             f"{shown} denied access ({status})",
-            hint="add credentials to the index URL or to .netrc",
+            hint="add credentials to the index URL or to .netrc; those in a keyring need dpip's"
+            " extra `keyring`",
             status=status,
         )
     message = f"{shown} returned {status} {http.client.responses.get(status, '')}".rstrip()

@@ -10,7 +10,7 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from dpip.tools.files import PROJECT_FILE, Table, array, nearest, read_toml, table
+from dpip.tools.files import PROJECT_FILE, Table, array, read_toml, table
 from dpip.tools.model import CommandLine, NamedIndex, Tool
 
 if TYPE_CHECKING:
@@ -49,9 +49,12 @@ class _Pixi(Tool):
                         yield NamedIndex(str(url), self.name)
 
     def settings_files(self, command: CommandLine) -> Iterator[Path]:
-        for name in (self.project_file, PROJECT_FILE):
-            if path := nearest(name, command.project):
-                yield path
+        workspace, _ = self._workspace(command)
+        for folder in self._searched_folders(command):
+            yield folder / self.project_file
+            yield folder / PROJECT_FILE
+            if folder == workspace:
+                break
 
     def environments(self, command: CommandLine) -> list[Path]:
         folder, _ = self._workspace(command)
@@ -61,17 +64,21 @@ class _Pixi(Tool):
         """Return the folder of the workspace that a command's pixi would use, and its manifest."""
         if not command.may_start(self):
             return None, {}
-        options = ("--manifest-path", "-m") if command.tool is self else ("--manifest-path",)
-        # The option may be another program's, as in `pixi run python -m pytest`.
-        named = (command.folder / name for name in command.values(*options))
-        start = Path(os.path.normpath(next(filter(os.path.exists, named), command.folder)))
-        for folder in (start, *start.parents):
+        for folder in self._searched_folders(command):
             manifest = read_toml(folder / self.project_file)
             manifest = manifest or table(read_toml(folder / PROJECT_FILE), "tool", "pixi")
             # A manifest with only `[package]` belongs to a workspace further up.
             if "workspace" in manifest or "project" in manifest:
                 return folder, manifest
         return None, {}
+
+    def _searched_folders(self, command: CommandLine) -> list[Path]:
+        """Return the folders in which pixi looks for its manifest, the nearest one first."""
+        options = ("--manifest-path", "-m") if command.tool is self else ("--manifest-path",)
+        # The option may be another program's, as in `pixi run python -m pytest`.
+        named = (command.folder / name for name in command.values(*options))
+        start = Path(os.path.normpath(next(filter(os.path.exists, named), command.folder)))
+        return [start, *start.parents]
 
 
 PIXI = _Pixi()

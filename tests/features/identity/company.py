@@ -17,7 +17,7 @@ from tests.features.identity.issuer import CLIENT_ID, RUNNER_SECRET, Issuer
 from tests.node.nodes import AnyNode, Done, LocalNode, dpip, node
 from tests.node.uploading import upload
 from tests.ports import free_port
-from tests.programs import require
+from tests.programs import INSTALLED_DPIP, require
 from tests.servers.teams import get
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
@@ -164,7 +164,7 @@ class Company(contextlib.ExitStack[bool | None]):
         (checkout / "dist").mkdir(parents=True, exist_ok=True)
         (checkout / "dist" / TOOL.filename).write_bytes(TOOL.content)
         own = {
-            "PATH": os.pathsep.join([*tools, os.environ["PATH"]]),
+            "PATH": os.pathsep.join([*tools, str(INSTALLED_DPIP.parent), os.environ["PATH"]]),
             "HOME": str(self.folder / "runner"),
             "UV_PYTHON": sys.executable,
         }

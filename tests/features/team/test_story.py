@@ -19,7 +19,7 @@ from tests.features.peers.transfer.lab import inside, is_supported
 from tests.machines import TEAM_HOST, Machine, Network
 from tests.parity.indexes import COMPANY_WHEELS, Wheel
 from tests.parity.servers import INDEX_PATHS, Servers, upload_to_devpi
-from tests.programs import ROOT, absent, require
+from tests.programs import INSTALLED_DPIP, ROOT, absent, require
 from tests.simple.fixture_index import wheel
 from tests.waiting import until
 
@@ -285,7 +285,7 @@ def test_the_rules_of_a_team_hold_in_the_office_at_home_and_on_the_train(tmp_pat
     if not is_supported():
         absent("network namespaces", "they need root, and .ci/peers/iproute2")
     programs = {name: require(name) for name in ("pip", "uv", "poetry", "nginx", "nft", "git")}
-    programs |= {"dpip": Path(sys.executable).with_name("dpip"), "python3": Path(sys.executable)}
+    programs |= {"dpip": INSTALLED_DPIP, "python3": Path(sys.executable)}
     with Network(tmp_path, programs).connected() as network:
         story = Story(network)
         story.the_server_starts_behind_nginx()

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from ..errors import MISSING_EXTRA, InvalidConfig
+from ..errors import InvalidConfig, missing_extra
 from ..knowledge import KnowledgeSource
 from ..protocol.consts import PREFIX
 from ..server import STOP_SECONDS
@@ -47,7 +47,7 @@ class NodeServer(ThreadedComponent):
         try:
             from fastapi import FastAPI  # noqa: PLC0415 (optional)
         except ImportError as error:
-            raise ImportError(MISSING_EXTRA) from error
+            raise missing_extra() from error
         return FastAPI(title=self.config.koi_net.node_name)
 
     @cached_property
@@ -56,7 +56,7 @@ class NodeServer(ThreadedComponent):
         try:
             from fastapi import APIRouter  # noqa: PLC0415 (optional)
         except ImportError as error:
-            raise ImportError(MISSING_EXTRA) from error
+            raise missing_extra() from error
         return APIRouter(prefix=PREFIX)
 
     def application(self) -> Any:

@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from ..errors import MISSING_EXTRA
+from ..errors import missing_extra
 
 try:
     from dotenv import load_dotenv
@@ -37,7 +37,7 @@ try:
     from ruamel.yaml import YAML
     from ruamel.yaml.error import YAMLError
 except ImportError as error:  # pragma: no cover (only without the extra)
-    raise ImportError(MISSING_EXTRA) from error
+    raise missing_extra() from error
 
 from ..configured import ConfiguredNode
 from ..errors import ForbiddenAddress, InvalidConfig

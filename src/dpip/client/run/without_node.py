@@ -53,6 +53,7 @@ def check_bypasses(
         message = "{} bypasses the node, because {} sets a proxy".format(*tool_and_file)
         _refuse_or_warn(loaded, additions, message, "use the variable HTTPS_PROXY instead")
     # Such a file may set a proxy too. Without rules, it is left to the tool to accept or refuse it.
+    # The files come first, because they have been parsed already, and reading the rules is slow.
     problem = unknown_settings(command)
     if problem and additions.rules_in_force(loaded).forbids_bypass:
         raise BypassesNode(
