@@ -33,6 +33,7 @@ from msgspec import structs
 
 from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncTransport
+from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import BadAnswer, PrivateAddress, Unreachable
 from dpip.base.http.urls import (
     DENIES_UNKNOWN_NAMES,
@@ -588,8 +589,7 @@ def _check_status(status: int, headers: Mapping[str, str], url: str) -> None:
     if status in {401, 403, 407}:
         raise AccessDenied(
             f"{shown} denied access ({status})",
-            hint="add credentials to the index URL or to .netrc; those in a keyring need dpip's"
-            " extra `keyring`",
+            hint=HOW_TO_AUTHENTICATE,
             status=status,
         )
     message = f"{shown} returned {status} {http.client.responses.get(status, '')}".rstrip()

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from dpip.base.cache_directory import MAX_LIFETIME, is_fresh
+from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import HttpFailure, NotOffline
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, without_credentials
@@ -207,8 +208,11 @@ class ProjectPages:
                 fresh = CachedPage(
                     etag=None, modified=None, fresh_until=until, digest=NOT_FOUND, record=NOT_FOUND
                 )
-            elif response.status in {401, 403}:
-                return UnavailableFact("refused", f"{bare} responded with status {response.status}")
+            elif response.status == 401:
+                detail = f"{bare} responded with status 401 ({HOW_TO_AUTHENTICATE})"
+                return UnavailableFact("refused", detail)
+            elif response.status == 403:
+                return UnavailableFact("refused", f"{bare} responded with status 403")
             elif response.status != 200:
                 raise HttpFailure(bare, response.status)
             else:
