@@ -58,8 +58,13 @@ mount -t tmpfs tmpfs /dev/shm
 mount -t tmpfs tmpfs /sys/fs/cgroup
 mount -t cgroup2 -o ro cgroup2 /sys/fs/cgroup
 podman system service --time=0 "$DOCKER_HOST" &
-# podman leaves health checks to systemd.
 while sleep 2; do
+  # Unless it is set, a bridge's MAC address changes as containers come and go, and the others
+  # lose their gateway for many seconds. Debian 12's podman does not set it.
+  ip -brief link show type bridge | while read -r bridge _ address _; do
+    ip link set "$bridge" address "$address" || true
+  done
+  # podman leaves health checks to systemd.
   podman ps --quiet --filter=health=starting --filter=health=unhealthy |
     xargs --no-run-if-empty --max-args=1 podman healthcheck run >/dev/null 2>&1 || true
 done
