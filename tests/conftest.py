@@ -120,9 +120,10 @@ def private_environment(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Give each test a data directory of its own, and a cache for pip."""
-    # An earlier test, or a fixture of the module, may have set some.
+    # Fixtures of a module set these for their own node. Others, as for a bucket, are for the test.
     for name in private_home.settings(keep_index=_is_outside_run(request.config)):
-        monkeypatch.delenv(name)
+        if name.startswith(("DPIP_", "PIP_", "UV_", "PDM_", "POETRY_")):
+            monkeypatch.delenv(name)
     monkeypatch.setenv("DPIP_HOME", str(tmp_path / "dpip-home"))
     # Without an active environment, dpip uses the pip on PATH, which must not be the machine's.
     monkeypatch.setenv("PATH", sysconfig.get_path("scripts"), prepend=os.pathsep)
