@@ -149,7 +149,7 @@ def resolve(
         extra_index_url=_strings(extra_index_urls),
         find_links=_strings(find_links),
         pre=prereleases,
-        only_binary=[ALL] if only_binary else [],
+        choices=[("--only-binary", ALL)] if only_binary else [],
         resolution=prefer,
         exclude_newer=None if exclude_newer is None else parse_date(exclude_newer),
         offline=offline or settings.load().offline,

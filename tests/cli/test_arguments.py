@@ -12,6 +12,7 @@ from dpip.__main__ import main
 from dpip.base.errors import UsageError
 from dpip.cli import arguments
 from dpip.resolver import dates
+from dpip.resolver.search.request import NEVER
 
 DAY = 86400
 
@@ -37,7 +38,7 @@ def test_a_date_includes_the_day_but_not_for_pip(monkeypatch: pytest.MonkeyPatch
     assert dates.pip_date("2026-11-20") == day
     assert dates.date("2026-11-20T08:00:00+01:00") == day + 7 * 3600
     assert dates.package_date("A_b=2026-11-20") == ("a-b", day + DAY)
-    assert dates.package_date("a=false") == ("a", dates.NEVER)
+    assert dates.package_date("a=false") == ("a", NEVER)
 
 
 @pytest.mark.parametrize("text", ["soon", "", "7", "days", "P", "P1M", "-7 days", "2026-13-01"])

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from dpip import settings
 from dpip.base.errors import UsageError
+from dpip.base.file_arguments import refuse_file
 from dpip.base.quantities import parse_duration, parse_size
 
 if TYPE_CHECKING:
@@ -138,10 +139,17 @@ def add_with(add: Callable[..., object]) -> None:
         "--with",
         dest="requirements",
         metavar="REQUIREMENT",
+        type=requirement,
         action="append",
         default=[],
         help="Add a package and its dependencies, such as a tool; repeatable",
     )
+
+
+def requirement(text: str) -> str:
+    """Return a requirement, unless it is the name of a file. The type of an argument."""
+    _parsed(refuse_file, text)
+    return text
 
 
 def python_version(text: str) -> str:

@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 
 from dpip.base.errors import UsageError
 from dpip.base.quantities import parse_duration
+from dpip.resolver.search.request import NEVER
 from dpip.simple.names import normalize
 
 
@@ -32,6 +33,8 @@ def pip_date(text: str) -> float:
     Args:
         text: A date or a time in ISO 8601, such as "2026-11-20", or an age.
     """
+    if text == "P0D":
+        return NEVER  # pip's way to lift a limit in its settings for one command
     moment = _before_now(text)
     return _parsed(text).timestamp() if moment is None else moment
 
@@ -51,10 +54,6 @@ def _before_now(text: str) -> float | None:
         return None
     # Whole hours, so that a repeated command gets the same result from the cache.
     return max(0.0, datetime.now(UTC).timestamp() - age) // 3600 * 3600 if age else None
-
-
-NEVER = 1e12
-"""A time that no upload reaches. JSON has no infinity."""
 
 
 def package_date(text: str) -> tuple[str, float]:

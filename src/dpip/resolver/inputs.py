@@ -3,7 +3,8 @@
 A `ProjectReader` collects requirements, projects, groups and scripts, and `to_request` turns what
 it has found into the request for one environment. The `parse_` functions and `split_group` read the
 values of options. For a caller that looks at one project by itself, a `ProjectFolder` gives its
-dependencies, groups, sources and settings.
+dependencies, groups, sources and settings. `read_pip_settings` and `with_pip_settings` add what
+pip is configured with.
 """
 
 from dpip.resolver.dates import date as parse_date
@@ -13,6 +14,7 @@ from dpip.resolver.formats.pyproject import PROJECT_FILE, group_names, split_gro
 from dpip.resolver.formats.pyproject import group as dependency_group
 from dpip.resolver.formats.requirement import parse as parse_dependency
 from dpip.resolver.locations import fragment
+from dpip.resolver.project.pip_settings import read_pip_settings, with_pip_settings
 from dpip.resolver.project.reader import (
     PROJECT_FILES,
     ProjectReader,
@@ -53,8 +55,10 @@ __all__ = [
     "parse_dependency",
     "parse_package_date",
     "parse_pip_date",
+    "read_pip_settings",
     "sources_of",
     "sources_of_project",
     "split_group",
     "to_request",
+    "with_pip_settings",
 ]

@@ -89,6 +89,8 @@ class Resolver:
         self.now = now
         self.stored_repository = stored_repository
         self.on_wheel = on_wheel
+        self.request: ResolveRequest | None = None
+        """The caller's latest request. Its rules on files also hold for build requirements."""
         self._directory = directory
         self._built: dict[str, Path] = {}
         self.transport = transport or Transport(
@@ -120,7 +122,8 @@ class Resolver:
             with_hints: Whether a failure suggests what to change, which may take seconds more.
             on_conflict: Called with the first conflict at once, before the search for hints.
         """
-        facts = facts or self.facts
+        if facts is None:
+            self.request, facts = request, self.facts
         try:
             outcome = run_session(
                 request, facts, facts.fetch, with_hints=with_hints, on_conflict=on_conflict
@@ -287,7 +290,7 @@ class DependencyReaders:
         inner = DependencyReaders(self._resolver, (*self._chain, name))
         facts = inner.open_facts()
         try:
-            request = _build_request(requires, self._resolver.config.builds, sources)
+            request = _build_request(requires, sources, self._resolver)
             solution = self._resolver.solve(request, facts, with_hints=False)
         finally:
             facts.close()
@@ -316,15 +319,25 @@ def _reason(line: str) -> str:
 
 
 def _build_request(
-    requires: Sequence[str], options: BuildOptions | None, sources: Sequence[PackageSource]
+    requires: Sequence[str], sources: Sequence[PackageSource], resolver: Resolver
 ) -> ResolveRequest:
     given = tuple(
         UserRequirement(records.parse_requirement(line, BUILD_ORIGIN), BUILD_ORIGIN)
         for line in requires
     )
-    constraints = options.constraints if options else ()
+    constraints = (resolver.config.builds or BuildOptions()).constraints
     # The build runs on this Python and this machine, whatever the outer resolve is for.
-    return ResolveRequest(given, current_target(), constraints, sources=tuple(sources))
+    request = ResolveRequest(given, current_target(), constraints, sources=tuple(sources))
+    outer = resolver.request or request
+    # The code of build requirements runs, so safeguards matter most here. pip passes on the same.
+    return replace(
+        request,
+        formats=outer.formats,
+        prefer_binary=outer.prefer_binary,
+        releases=outer.releases,
+        exclude_newer=outer.exclude_newer,
+        exclude_newer_packages=outer.exclude_newer_packages,
+    )
 
 
 def run_session(

@@ -31,6 +31,7 @@ from dpip.resolver.metadata import records
 from dpip.resolver.metadata.isolated_build import BuildSystem
 from dpip.resolver.metadata.local_archives import wheel_metadata
 from dpip.resolver.names import file_version, wheel_name
+from dpip.resolver.project.pip_settings import with_pip_settings
 from dpip.resolver.project.reader import (
     ProjectReader,
     dependencies_of,
@@ -74,7 +75,12 @@ HOOK_REQUIRES = {
 
 
 def read_everything(
-    path: Path, files: ProjectFiles, target: Target | None, *, with_archives: bool = False
+    path: Path,
+    files: ProjectFiles,
+    target: Target | None,
+    *,
+    with_archives: bool = False,
+    pip: Inputs | None = None,
 ) -> list[tuple[Inputs, list[Path]]]:
     """Return what a file requires of indexes, and the local projects that an install builds.
 
@@ -88,6 +94,7 @@ def read_everything(
         target: The Python and the platform to install for; None for all environments.
         with_archives: Whether requirements on the URLs of archives are kept, and those on git
             repositories are put into `Inputs.repositories`.
+        pip: The result of `read_pip_settings`, if it is pip that installs the file.
     """
     parts: list[tuple[list[str], list[str]]] = [([], [])]
     if is_project(path):
@@ -112,6 +119,8 @@ def read_everything(
         for group in groups:
             reader.add_group(str(path.with_name(pyproject.PROJECT_FILE)), group)
         inputs = reader.finish()
+        if pip is not None:
+            inputs = reader.inputs = with_pip_settings(inputs, pip)
         local = _LocalPackages(reader, directory, target, with_archives=with_archives)
         results.append((inputs, local.replace()))
     return results

@@ -156,7 +156,8 @@ def test_indexes_and_connection_settings_of_pip(tmp_path: Path) -> None:
     found = pip_indexes(OWN, environ)
     assert found.index_url == "http://a.invalid/simple"
     assert extra_index_urls(OWN, environ) == ("http://b.invalid/",)
-    assert pip_config.find_links(environ) == ("/one", "/two")
+    settings = pip_config.install_settings(OWN, environ)
+    assert [each.value for each in settings if each.name == "find-links"] == ["/one", "/two"]
     assert found.connection.trusted_hosts == ("a.invalid",)
     assert found.connection.certificates[0] == "/ca.pem"
     assert found.connection.proxy_for("https://a.invalid/")[0] == "http://p.invalid"

@@ -235,8 +235,8 @@ def test_secrets_are_not_cached(
     index: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     index.switches.credentials = ("me", "s3cret")
-    monkeypatch.setenv("PIP_EXTRA_INDEX_URL", "http://you:s3cret@127.0.0.1:9/simple/")
     with index:
+        monkeypatch.setenv("PIP_EXTRA_INDEX_URL", index.url)
         assert asks(index, "app", "--index-url", index.url)
         assert asks(index, "app", "--index-url", index.url)
     for path in (tmp_path / "cache").rglob("*"):

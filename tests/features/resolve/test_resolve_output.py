@@ -233,7 +233,8 @@ def test_a_file_in_place_of_a_package_is_an_error(
     with index:
         assert main(["resolve", "app.in", "--index-url", index.url]) == 2
     assert (
-        capsys.readouterr().err == "error: app.in is a file, not a package\nhint: use -r app.in\n"
+        capsys.readouterr().err == "error: app.in is a file, not a package\nhint: use -r app.in;"
+        " if you do mean a package, write 'app.in>=0'\n"
     )
     assert index.requests == []
 

@@ -33,9 +33,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.cache_directory import default_directory, replace, state
 from dpip.base.config_lines import restore
-from dpip.base.errors import DpipError
+from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
 from dpip.base.http.urls import index_root, origin
+from dpip.base.pip_options import PipSetting, combine
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.places import PIP_FILE, environment_of, environment_program, pip_configuration
 from dpip.base.system.programs import find_program
@@ -114,6 +115,12 @@ class PipSettings(NamedTuple):
     """pip's settings by section."""
 
     values: Mapping[str, Mapping[str, str]] = {}
+    invalid_files: tuple[Path, ...] = ()
+    """Their settings are missing. pip itself refuses to run with such a file."""
+
+    def sections(self, command: str) -> list[Mapping[str, str]]:
+        """Return the sections that a command of pip reads. The last has priority."""
+        return [self.values.get(name, {}) for name in ("global", command, ":env:")]
 
     def get(self, key: str) -> str | None:
         """Return the value that `pip install` would use."""
@@ -173,16 +180,64 @@ def pip_settings(
     files = pip_files(environ)
     if environment is not None:
         files["site"] = [environment / PIP_FILE]
+    paths = [path for kind in _KINDS for path in files.get(kind, ())]
+    return read_settings(paths, environ, before_setup=before_setup)
+
+
+def read_settings(
+    paths: Iterable[Path], environ: Mapping[str, str], *, before_setup: bool = False
+) -> PipSettings:
+    """Return the settings in pip's variables, and in files that each override those before."""
     if environ.get("PIP_CONFIG_FILE") == os.devnull:
         # This is how pip is told to read no file at all.
-        files = {}
+        paths = ()
     values = {":env:": in_variables(environ)}
-    for path in (path for kind in _KINDS for path in files.get(kind, ()) if path.is_file()):
-        # pip reports invalid files itself.
-        with contextlib.suppress(ValueError):
-            for section, options in in_file(path, before_setup=before_setup).items():
-                values.setdefault(section, {}).update(options)
-    return PipSettings(values)
+    invalid = []
+    for path in filter(os.path.isfile, paths):
+        try:
+            sections = in_file(path, before_setup=before_setup)
+        except ValueError:
+            invalid.append(path)
+            continue
+        for section, options in sections.items():
+            values.setdefault(section, {}).update(options)
+    return PipSettings(values, tuple(invalid))
+
+
+def install_settings(own_url: str, environ: Mapping[str, str]) -> tuple[PipSetting, ...]:
+    """Return the settings that `pip install` would apply, in its order. Raises UsageError.
+
+    The node at `own_url` is left out of the extra indexes.
+    """
+    pip = read_settings((), environ)
+    if environ.get("PIP_CONFIG_FILE") != os.devnull:
+        # Without pip, as on a machine that has only uv, there are no files of pip's to follow.
+        with contextlib.suppress(PipMissing):
+            if any(map(os.path.isfile, configuration(environment_python(environ), environ))):
+                pip = pip_settings(environ)
+    if pip.invalid_files:
+        # It may have a safeguard such as `only-binary`. pip does not go on without it either.
+        raise UsageError(
+            f"cannot read pip's settings in {pip.invalid_files[0]}",
+            hint="`pip config list` says what is wrong",
+        )
+    settings = []
+    for setting in combine(pip.sections("install")):
+        if setting.name == "extra-index-url" and is_on_node(setting.value, own_url):
+            continue
+        if setting.effect or _is_new_option(setting.key, environ):
+            settings.append(setting)
+    return tuple(settings)
+
+
+def _is_new_option(key: str, environ: Mapping[str, str]) -> bool:
+    """Return whether an unknown key is for `pip install`, and not for another command."""
+    if key == "config-file":
+        return False
+    try:
+        return key in option_names(environment_python(environ), environ)
+    except PipMissing:
+        return False
 
 
 def in_file(path: Path, *, before_setup: bool = False) -> dict[str, dict[str, str]]:
@@ -365,21 +420,8 @@ def _files_from_command(python: Path, environ: Mapping[str, str]) -> dict[str, l
 
 def extra_index_urls(own_url: str, environ: Mapping[str, str]) -> tuple[str, ...]:
     """Return the extra indexes of the user's pip, except the node at `own_url`."""
-    urls = _list_option("extra-index-url", environ)
-    return tuple(url for url in urls if not is_on_node(url, own_url))
-
-
-def find_links(environ: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the --find-links of the user's pip."""
-    return _list_option("find-links", environ)
-
-
-def _list_option(option: str, environ: Mapping[str, str]) -> tuple[str, ...]:
-    """Return an option with several values. As in pip, a variable replaces those of the files."""
-    values = environ.get(_variable(option), "").split()
-    if not values:
-        values = (settings_on([option], environ).get(option) or "").split()
-    return tuple(values)
+    settings = install_settings(own_url, environ)
+    return tuple(each.value for each in settings if each.name == "extra-index-url")
 
 
 def _variable(option: str) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import subprocess
 import sys
@@ -13,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from dpip.base.http.pip_config import in_file, in_variables, pip_of
+from dpip.base.http import pip_config
 from dpip.base.safe_path import with_safe_path
 from dpip.client.environments.target_environment import named_python
 from dpip.features.install.options import FallbackToPip
@@ -101,7 +100,11 @@ class PipCommand:
         """The folder that has pip, if `python` is not the one that pip belongs to."""
         if target := named_python(self.arguments):
             own = find_spec("pip") if argv[0] == sys.executable else None
-            pip = Path(own.origin).parent if own and own.origin else pip_of(Path(self.python))
+            pip = (
+                Path(own.origin).parent
+                if own and own.origin
+                else pip_config.pip_of(Path(self.python))
+            )
             if pip is not None:
                 self.start, self.arguments = list(argv[:5]), list(argv[5:])
                 self.python, self.pip_folder = target, str(pip.parent)
@@ -150,20 +153,17 @@ def python_version(options: PipOptions) -> tuple[int, ...]:
     return tuple(map(int, match.groups("0"))) if match else ()
 
 
-def read_settings(command: str, pip: PipFacts, environ: Mapping[str, str]) -> list[dict[str, str]]:
+def read_settings(
+    command: str, pip: PipFacts, environ: Mapping[str, str]
+) -> list[Mapping[str, str]]:
     """Return what pip has in `[global]`, in the command's section, and in variables.
 
     The order of the files is that of pip's manual. Raises FallbackToPip.
     """
     named = environ.get("PIP_CONFIG_FILE", "")
     user_files = [] if named and Path(named).exists() else pip.user_files
-    paths = [] if named == os.devnull else [*pip.global_files, *user_files, pip.site_file, named]
-    sections: dict[str, dict[str, str]] = {"global": {}, command: {}}
-    for path in paths:
-        try:
-            of_file = in_file(Path(path))
-        except ValueError:
-            raise FallbackToPip(f"dpip cannot read {path}") from None
-        for name, values in sections.items():
-            values.update(of_file.get(name, {}))
-    return [*sections.values(), in_variables(environ)]
+    paths = map(Path, [*pip.global_files, *user_files, pip.site_file, named])
+    settings = pip_config.read_settings(paths, environ)
+    if settings.invalid_files:
+        raise FallbackToPip(f"dpip cannot read {settings.invalid_files[0]}")
+    return settings.sections(command)

@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from dpip.base.pip_options import ALIASES, NEGATIONS, combine
+
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
@@ -52,17 +54,11 @@ _FOR_PIP = _names(
 )
 """With these pip does the job, and dpip can still compile the bytecode."""
 _TAKES_VALUE = HANDLED["download"] | HANDLED["install"] | ELSEWHERE | _FOR_PIP | _names("hash=")
-_LISTS = frozenset(
-    {"extra-index-url", "find-links", "trusted-host", "constraint", "requirement", "editable"}
-)
 _ALIASES = {
     "-r": "requirement", "-c": "constraint", "-e": "editable", "-i": "index-url", "-d": "dest",
     "-f": "find-links", "-U": "upgrade", "-q": "quiet", "-v": "verbose", "-t": "target",
-    "-I": "ignore-installed", "-C": "config-settings", "pypi-url": "index-url",
-    "no-dependencies": "no-deps", "default-timeout": "timeout", "no-cache": "no-cache-dir",
-    "require-venv": "require-virtualenv", "destination-directory": "dest", "log-file": "log",
+    "-I": "ignore-installed", "-C": "config-settings", **ALIASES,
 }  # fmt: skip
-_NEGATIONS = {"no-compile": "compile", "no-warn-conflicts": "warn-conflicts", "no-user": "user"}
 _VALUES = {
     "timeout": r"\d{1,6}(\.\d*)?",
     "retries": r"\d{1,6}",
@@ -77,10 +73,6 @@ _VALUES = {
     "hash": "sha256:[0-9a-f]{64}",
 }
 """The values that dpip knows, for options that do not take any text."""
-_SWITCHES = {
-    **dict.fromkeys(("y", "yes", "t", "true", "on", "1"), "1"),
-    **dict.fromkeys(("n", "no", "f", "false", "off", "0"), ""),
-}
 _NO_OPTIONS = frozenset({"config-file", "version", "help"})
 """Variables such as PIP_VERSION, which pip does not take for options."""
 _REFRESH = "refresh-package"
@@ -175,7 +167,7 @@ def parse_argv(argv: Iterable[str], place: Place) -> Iterator[GivenOption]:
         else:
             written = shown = arg[:2]
             value, is_attached = arg[2:], len(arg) > 2
-        name = _ALIASES.get(written) or _NEGATIONS.get(written, written)
+        name = _ALIASES.get(written) or NEGATIONS.get(written, written)
         if name not in _TAKES_VALUE or written == "warn-conflicts":
             raise FallbackToPip(f"dpip does not know the option {shown}")
         if _TAKES_VALUE[name] and (is_attached or rest):
@@ -183,7 +175,7 @@ def parse_argv(argv: Iterable[str], place: Place) -> Iterator[GivenOption]:
         elif _TAKES_VALUE[name] or (is_attached and arg.startswith("--")):
             raise FallbackToPip(f"{shown} is not used as it should be")
         else:
-            yield GivenOption(name, "" if written in _NEGATIONS else "1", place)
+            yield GivenOption(name, "" if written in NEGATIONS else "1", place)
             if is_attached:
                 rest.append(f"-{value}")  # the other letters of `-qUr`
 
@@ -191,21 +183,18 @@ def parse_argv(argv: Iterable[str], place: Place) -> Iterator[GivenOption]:
 def with_settings(options: PipOptions, sections: Iterable[Mapping[str, str]]) -> PipOptions:
     """Put pip's settings before its arguments. Of the `sections`, the last has priority."""
     from_settings: list[GivenOption] = []
-    for key, value in (item for section in sections for item in section.items()):
-        # Not a mistake: pip takes `no-compile = yes` to mean `compile = yes`.
-        name = _ALIASES.get(key) or _NEGATIONS.get(key, key)
+    for setting in combine(sections):
+        name, value = setting.name, setting.value
         is_for_other = any(name in each for each in HANDLED.values())
         is_for_other &= name not in HANDLED[options.command]
-        if not value or key in {*_NO_OPTIONS, _REFRESH} or is_for_other:
+        if name in {*_NO_OPTIONS, _REFRESH} or is_for_other:
             continue
-        if name not in {"only-binary", "no-binary"}:  # only these add to an earlier section
-            from_settings = [each for each in from_settings if each.name != name]
-        if name in _LISTS:
-            from_settings += (GivenOption(name, each, "setting") for each in value.split())
-        elif _TAKES_VALUE.get(name, True):
+        if _TAKES_VALUE.get(name, True):
             from_settings.append(GivenOption(name, value, "setting"))
-        elif value.lower() in _SWITCHES:
-            from_settings.append(GivenOption(name, _SWITCHES[value.lower()], "setting"))
-        else:
+        elif setting.switch is None:
             from_settings.append(GivenOption(f"{name} = {value}", value, "setting"))
+        elif setting.switch:
+            from_settings.append(GivenOption(name, "1", "setting"))
+        else:
+            from_settings.append(GivenOption(name, "", "setting"))
     return options._replace(given=[*from_settings, *options.given])

@@ -68,7 +68,6 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Callable, Iterator, Sequence
 
-    from dpip.features.resolve.indexes import DefaultIndex
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.resolver import Explanation, Resolver, ResolveRequest, Solution
 
@@ -149,6 +148,10 @@ def add_resolve_options(parser: argparse.ArgumentParser, *, several_targets: boo
 def _add_choice(parser: argparse.ArgumentParser, *, several_targets: bool) -> None:
     """Declare the target environment, and what versions and files may be chosen."""
     add, flag, many = _adders(parser)
+
+    def choice(option: str, text: str) -> None:
+        many(option, "NAMES", text, dest="choices", type=lambda names: (option, names))
+
     target = many if several_targets else add
     text = "Resolve for this Python version, such as 3.12"
     target("--python-version", "VERSION", text, type=arguments.python_version)
@@ -161,10 +164,10 @@ def _add_choice(parser: argparse.ArgumentParser, *, several_targets: bool) -> No
     text = "Fail unless wheels exist for this environment as well"
     many("--required-environment", "MARKER", text)
     flag("--pre", "Allow pre-releases")
-    many("--all-releases", "NAMES", "Allow pre-releases of these packages, or :all:")
-    many("--only-final", "NAMES", "Exclude pre-releases of these packages, or :all:")
-    many("--only-binary", "NAMES", "Use only wheels for these packages, or :all:")
-    many("--no-binary", "NAMES", "Use only source distributions for these, or :all:")
+    choice("--all-releases", "Allow pre-releases of these packages, or :all:")
+    choice("--only-final", "Exclude pre-releases of these packages, or :all:")
+    choice("--only-binary", "Use only wheels for these packages, or :all:")
+    choice("--no-binary", "Use only source distributions for these, or :all:")
     flag("--prefer-binary", "Prefer versions with a wheel to newer ones without")
     choices = ("highest", "lowest", "lowest-direct")
     text = "Versions to prefer (default: highest)"
@@ -201,10 +204,11 @@ def run(args: argparse.Namespace) -> int:
     options = with_default_python(options_of(args))
     default = default_index(options)
     # Before the inputs are read, so that a change in between makes the cached result invalid.
-    states = _watched_states(args, default)
+    states = _watched_states(args)
     earlier = _earlier_lock(args)
     use_one_heap()
     given = read_inputs(options, default)
+    states = _with_folders(states, given)
     given = replace(given, index_config=replace(given.index_config, commits=earlier.commits()))
     progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
     with open_resolver(given, progress.show, earlier) as engine:
@@ -270,25 +274,32 @@ def _earlier_lock(args: argparse.Namespace) -> EarlierLock:
     return earlier.without({parse_dependency(each).name for each in args.upgrade_package})
 
 
-def _watched_states(args: argparse.Namespace, default: DefaultIndex) -> dict[str, str] | None:
-    """Return the states of configuration files and folders; None if nothing must be cached."""
+def _watched_states(args: argparse.Namespace) -> dict[str, str] | None:
+    """Return the states of the configuration files; None if nothing must be cached."""
     if args.no_cache or args.download or args.verbose:
         return None
-    # Projects and scripts depend on files that may not exist yet, and builds on their options.
+    # Projects and scripts depend on files that may not exist yet.
     has_project = any(is_project(path) or is_script(path) for path in args.requirements)
     if has_project or args.group or args.requirements_from_script:
         return None
-    if args.build_constraint or args.config_settings or args.no_build_isolation:
+    return {path: state(path) for path in watched_files()}
+
+
+def _with_folders(states: dict[str, str] | None, given: CommandInputs) -> dict[str, str] | None:
+    """Add the states of --find-links; None if nothing must be cached."""
+    if states is None or given.index_config.builds:
         return None
-    paths = local_files((*args.find_links, *default.find_links))
-    return None if paths is None else {path: state(path) for path in (*watched_files(), *paths)}
+    paths = local_files(given.index_config.find_links)
+    if paths is None:
+        return None
+    return states | {path: state(path) for path in paths}
 
 
 def _depends_on_texts_only(given: CommandInputs) -> bool:
     """Return whether the same files give the same result and messages, and may be copied."""
     # What is at a path or a URL, or comes through a pipe, may change unnoticed.
     inputs, files = given.inputs, given.files
-    if given.urls() or inputs.find_links or files.has_read_other or inputs.warnings:
+    if given.urls() or given.own_inputs.find_links or files.has_read_other or inputs.warnings:
         return False
     # A variable may change too, and credentials must not get into the cache.
     return not any(re.search(r"\$\{|://[^/\s]*@", text) for text in files.texts.values())
@@ -374,7 +385,7 @@ def rendered(
     solution: Solution, request: ResolveRequest, given: CommandInputs, args: argparse.Namespace
 ) -> tuple[str, list[str]]:
     """Return the solution in the requested format, and warnings."""
-    inputs = given.inputs
+    inputs = given.own_inputs
     folder = _lock_folder(args) if args.format == "pylock" else None
     solution = portable(_emitted(solution, request, args), inputs, os.environ, folder)
     warnings = [*solution.warnings, *(_without_hashes(solution) if args.generate_hashes else ())]
@@ -403,7 +414,7 @@ def rendered(
         solution,
         hashes=args.generate_hashes,
         annotate=not args.no_annotate,
-        constraints=request.constraints,
+        constraints=inputs.constraints,
         given=request.requirements,
     )
     return options + header + body, warnings

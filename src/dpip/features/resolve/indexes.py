@@ -1,7 +1,7 @@
 """Which indexes a resolve reads, and whether it reads them through the home's node.
 
 The default index is the configured one (`index_url`), else pip's, or what the home's node has in
-its place. pip's extra indexes, --find-links and connections are kept.
+its place. pip's other settings are among the inputs (`inputs.py`).
 
 A resolve needs no node, and starting one takes time. So the node is used for two reasons only:
 
@@ -14,6 +14,7 @@ A resolve needs no node, and starting one takes time. So the node is used for tw
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
@@ -24,8 +25,6 @@ from dpip.base.http import pip_config
 from dpip.base.http.pip_config import (
     connection_settings,
     environment_python,
-    extra_index_urls,
-    find_links,
 )
 from dpip.base.http.urls import index_root, local_path, without_credentials
 from dpip.cache.upstream_index import upstream_of
@@ -49,8 +48,6 @@ class DefaultIndex(NamedTuple):
 
     index_url: str | None
     connection: ConnectionSettings
-    extra_index_urls: tuple[str, ...] = ()
-    find_links: tuple[str, ...] = ()
     node: HomeNode | None = None
     """The home's node, if it has anything to offer."""
     is_upstream: bool = False
@@ -67,25 +64,11 @@ def default_index(options: ResolveOptions) -> DefaultIndex:
     if options.index_url or options.no_index:
         return DefaultIndex(options.index_url, connection)
     loaded = settings.load()
-    extra, links = extra_index_urls(loaded.url, os.environ), find_links(os.environ)
     node = _optional_node(loaded, options, for_store=True)
     # A node that started by itself ignores pip's variables; any other has another shell's.
     if node is not None and node.has_default_index():
-        return DefaultIndex(
-            index_url=node.upstream_url,
-            connection=connection,
-            extra_index_urls=extra,
-            find_links=links,
-            node=node,
-            is_upstream=True,
-        )
-    return DefaultIndex(
-        index_url=upstream_of(loaded).index_url,
-        connection=connection,
-        extra_index_urls=extra,
-        find_links=links,
-        node=node,
-    )
+        return DefaultIndex(node.upstream_url, connection, node, is_upstream=True)
+    return DefaultIndex(upstream_of(loaded).index_url, connection, node)
 
 
 def _connection(options: ResolveOptions) -> ConnectionSettings:
@@ -107,23 +90,20 @@ def _connection(options: ResolveOptions) -> ConnectionSettings:
 
 def index_config(options: ResolveOptions, inputs: Inputs, default: DefaultIndex) -> IndexConfig:
     """Return the indexes to read, and how to connect to them. Raises UsageError."""
-    main = options.index_url or inputs.index_url
+    main = options.index_url or inputs.index_url or default.index_url
     no_index = options.no_index or inputs.no_index
     extra = [*options.extra_index_url, *inputs.extra_index_urls]
     find_links = [*options.find_links, *inputs.find_links]
-    if not main and not no_index:
-        # pip's configuration counts only as a whole. A command that names its index gets neither
-        # the extra indexes nor the links of pip.conf.
-        main = default.index_url
-        extra += default.extra_index_urls
-        find_links += default.find_links
     indexes: list[str] = []
     if not no_index:
         # The first index that has a project provides it. The main one is often public, and comes
         # last so that a stranger's project there does not replace one of an extra index.
         indexes = [*extra, main] if main else extra
     if not indexes and not find_links:
-        raise UsageError("no index configured", hint="use --index-url")
+        hint = "use --index-url"
+        if no_index:
+            hint = "no-index is set, by an option, a file or pip's settings; add --find-links"
+        raise UsageError("no index configured", hint=hint)
     return IndexConfig(
         indexes=tuple(map(_checked_url, indexes)),
         find_links=tuple(find_links),
@@ -140,7 +120,8 @@ def index_config(options: ResolveOptions, inputs: Inputs, default: DefaultIndex)
 def _builds(options: ResolveOptions, inputs: Inputs) -> BuildOptions | None:
     """Return the options for builds of source distributions, if there are any."""
     strings = [*inputs.config_settings, *options.config_settings]
-    if not (inputs.build_constraints or strings or options.no_build_isolation):
+    is_isolated = not (options.no_build_isolation or inputs.no_build_isolation)
+    if is_isolated and not (inputs.build_constraints or strings):
         return None
     values: dict[str, list[str]] = {}
     for text in strings:
@@ -151,7 +132,7 @@ def _builds(options: ResolveOptions, inputs: Inputs) -> BuildOptions | None:
     # As in pip, the backend gets a string for a key that is given once, and else a list.
     settings = {key: each if len(each) > 1 else each[0] for key, each in values.items()}
     python = ""
-    if options.no_build_isolation:
+    if not is_isolated:
         # The build then needs the packages of the user's environment, so it runs in that Python.
         python = str(target_python(os.environ) or environment_python())
     return BuildOptions(tuple(inputs.build_constraints), settings, python)
@@ -239,7 +220,10 @@ def watched_files() -> list[str]:
     They include the write-ahead log of the catalog.
     """
     home = settings.load().home
-    pip_files = pip_config.configuration(None, os.environ)
+    python = None
+    with suppress(pip_config.PipMissing):
+        python = environment_python()
+    pip_files = pip_config.configuration(python, os.environ)
     names = [Home.config, Home.node_record, Home.mirror_config, Home.guard, Home.state]
     names += [Home.catalog, Path(f"{Home.catalog}-wal"), Home.changes]
     # A secondary of a shared home has its own files, and depends on the primary's too.

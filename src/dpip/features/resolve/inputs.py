@@ -6,6 +6,7 @@ several requests from the same inputs, and because the first pages can be fetche
 
 Many things can be said both by an option and in a file, such as `--index-url` in requirements.txt
 or `exclude-newer` in pyproject.toml. Lists are joined, and for a single value the option wins.
+pip's settings come last.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip import settings
 from dpip.base.errors import UsageError
+from dpip.base.file_arguments import refuse_file
+from dpip.base.http.pip_config import install_settings
 from dpip.base.http.transport import Transport, get
 from dpip.features.resolve.indexes import index_config, way_to_indexes
 from dpip.resolver.inputs import (
@@ -28,9 +32,11 @@ from dpip.resolver.inputs import (
     is_project,
     is_script,
     parse_dependency,
+    read_pip_settings,
     sources_of,
     split_group,
     to_request,
+    with_pip_settings,
 )
 from dpip.resolver.markers.environment import target
 from dpip.resolver.project_files import ProjectFiles
@@ -52,6 +58,9 @@ class CommandInputs(msgspec.Struct, frozen=True):
 
     options: ResolveOptions
     inputs: Inputs
+    """All that counts, including pip's settings."""
+    own_inputs: Inputs
+    """Without pip's settings. Its options are those of the files, which the output repeats."""
     index_config: IndexConfig
     node: HomeNode | None
     """The node through which the indexes are read."""
@@ -87,7 +96,14 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
     Warns of what is ignored. Raises UsageError with the file and line.
     """
     files = ProjectFiles(read_other=partial(_bytes, options, default.connection))
-    inputs = _inputs(options, files)
+    own_inputs = _inputs(options, files)
+    pip = read_pip_settings(install_settings(settings.load().url, os.environ), files, os.environ)
+    # pip applies these after its settings, and before the options in files.
+    if options.pre:
+        pip.apply("--pre")
+    for option, value in options.choices:
+        pip.apply(option, value)
+    inputs = with_pip_settings(own_inputs, pip)
     # An empty file or group is no mistake, and has an empty solution.
     names_files = options.requirements or options.group or options.requirements_from_script
     if not (inputs.requirements or names_files):
@@ -104,7 +120,7 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
     node, proxy = way_to_indexes(options, inputs, config, default if is_default else None)
     uses_upstream = node is not None and is_default and default.is_upstream
     config = msgspec.structs.replace(config, proxy=proxy)
-    return CommandInputs(options, inputs, config, node, uses_upstream, files)
+    return CommandInputs(options, inputs, own_inputs, config, node, uses_upstream, files)
 
 
 def make_request(given: CommandInputs) -> ResolveRequest:
@@ -132,7 +148,7 @@ def make_request(given: CommandInputs) -> ResolveRequest:
             **dict(options.exclude_newer_package),
         },
         prefer_binary=options.prefer_binary or request.prefer_binary,
-        ignore_requires_python=options.ignore_requires_python,
+        ignore_requires_python=options.ignore_requires_python or request.ignore_requires_python,
         no_dependencies=options.no_deps,
         universal=options.universal,
         requires_python=_pythons(options),
@@ -152,15 +168,11 @@ def _pythons(options: ResolveOptions) -> str:
 def _inputs(options: ResolveOptions, files: ProjectFiles) -> Inputs:
     reader = ProjectReader(files, Path.cwd(), os.environ)
     inputs = reader.inputs
-    _choose(options, inputs)
     inputs.require_hashes = options.require_hashes
     inputs.no_sources += [ALL] if options.no_sources else []
     inputs.excluded += map(_name_to_exclude, options.exclude)
     for text in options.requirement:
-        # `requirements.txt` is also a valid name of a project. If the user has forgotten -r, it
-        # would be looked up on the index, where anybody may own it.
-        if text.endswith((".txt", ".in", ".toml")) and Path(text).is_file():
-            raise UsageError(f"{text} is a file, not a package", hint=f"use -r {text}")
+        refuse_file(text, f"use -r {text}")
         reader.add_requirement(text, origin=options.origin)
     for text in options.editable:
         reader.add_requirement(text, editable=True)
@@ -203,22 +215,6 @@ def _name_to_exclude(text: str) -> str:
     if named != Requirement(named.name):
         raise UsageError(f"--exclude needs the name of a package, not {text!r}")
     return named.name
-
-
-def _choose(options: ResolveOptions, inputs: Inputs) -> None:
-    """Apply the format and release options. Those in files are applied later, as in pip."""
-    # Each option has an opposite, from whose list it removes its names. So with `--no-binary :all:
-    # --only-binary numpy`, numpy alone comes as a wheel.
-    for value in options.no_binary:
-        inputs.apply("--no-binary", value)
-    for value in options.only_binary:
-        inputs.apply("--only-binary", value)
-    for value in options.all_releases:
-        inputs.apply("--all-releases", value)
-    if options.pre:
-        inputs.apply("--pre")
-    for value in options.only_final:
-        inputs.apply("--only-final", value)
 
 
 def _check_python(options: ResolveOptions, path: str, requires_python: str) -> None:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Requirements, indexes and rules, as the user wrote them.
 
-    But for the first two, each field is the option of `dpip resolve` with that name.
+    But for the first two and `choices`, each field is the option of `dpip resolve` with that name.
     """
 
     warn: Callable[[str], object]
@@ -61,10 +61,10 @@ class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     required_environment: Sequence[str] = ()
 
     pre: bool = False
-    all_releases: Sequence[str] = ()
-    only_final: Sequence[str] = ()
-    only_binary: Sequence[str] = ()
-    no_binary: Sequence[str] = ()
+    choices: Sequence[tuple[str, str]] = ()
+    """`--only-binary`, `--no-binary`, `--all-releases` and `--only-final`, each with its value.
+
+    They are in one list because a later one undoes an earlier one."""
     prefer_binary: bool = False
     resolution: Resolution | None = None
     exclude_newer: float | None = None

@@ -17,6 +17,7 @@ from urllib.parse import unquote, urljoin
 import msgspec
 
 from dpip.base.errors import UsageError
+from dpip.base.file_arguments import ARCHIVE
 from dpip.base.http.urls import without_credentials
 from dpip.resolver.formats import requirement as requirement_line
 from dpip.resolver.locations import VARIABLE, expand_variables, file_url, fragment
@@ -35,7 +36,6 @@ _COMMENT = re.compile(r"(^|(?<!\s)\s+)#.*$")
 _OPTIONS_START = re.compile(r"\s(?=--?[a-zA-Z])")
 _EDITABLE = re.compile(r"(?:-e|--editable)[\s=]*(?=[^\s='\"])")
 _SCHEME = re.compile(r"(?:git|hg|svn|bzr)(?:\+[a-z+]+)?://|(?:https?|ftp)://|file:", re.IGNORECASE)
-_ARCHIVE = re.compile(r"\.(?:whl|zip|tar|tar\.(?:gz|bz2|xz|lzma|lz)|t[gbxl]z)$", re.IGNORECASE)
 _NAMED = re.compile(r"(?P<name>[A-Za-z0-9][\w.-]*\s*(?:\[[^\]]*\])?)\s*@\s*(?P<location>.+)")
 _TRAILING_EXTRAS = re.compile(r"(?P<location>[^#]+?)\s*(?P<extras>\[[^\[\]]*\])")
 
@@ -67,6 +67,10 @@ OPTIONS = {
     "--use-feature",
 }
 REQUIREMENT_OPTIONS = {"--hash", "--config-settings", "--global-option"}
+CHOICES = frozenset(
+    {"--no-binary", "--only-binary", "--prefer-binary", "--pre", "--all-releases", "--only-final"}
+)
+"""The options that choose among the files of a project."""
 _KNOWN = FLAGS | OPTIONS | REQUIREMENT_OPTIONS
 
 
@@ -101,6 +105,8 @@ class Inputs(msgspec.Struct):
     """Names or ":all:", for which pre-releases are allowed."""
     only_final: list[str] = []
     """Names or ":all:", for which pre-releases are forbidden."""
+    choices: list[tuple[str, str]] = []
+    """The `CHOICES` that were applied, in order, each with its value."""
     no_index: bool = False
     """Whether only `find_links` is searched."""
     require_hashes: bool = False
@@ -122,7 +128,7 @@ class Inputs(msgspec.Struct):
     local_wheels: list[str] = []
     """The names of all wheels on this machine that it has replaced by their dependencies."""
 
-    # Only projects and scripts have the rest; see `resolver/project/`.
+    # Only projects, scripts and pip's settings have the rest; see `resolver/project/`.
     sources: list[PackageSource] = []
     """Where single packages come from, as in `[tool.uv.sources]`."""
     no_sources: list[str] = []
@@ -137,6 +143,10 @@ class Inputs(msgspec.Struct):
     """Limits on the versions in build environments."""
     config_settings: list[str] = []
     """`KEY=VALUE`, for build backends."""
+    no_build_isolation: bool = False
+    """Whether builds use the installed packages."""
+    ignore_requires_python: bool = False
+    """Whether releases for other Pythons are accepted."""
     requires_python: dict[str, str] = {}
     """By file."""
     index_strategy: IndexStrategy | None = None
@@ -161,6 +171,8 @@ class Inputs(msgspec.Struct):
             option: The long name, such as "--index-url". An unknown one is ignored.
             value: Its value with variables expanded; empty for a flag.
         """
+        if option in CHOICES and (value or option in FLAGS):
+            self.choices.append((option, value))
         match option:
             case "--index-url":
                 self.index_url = value
@@ -450,7 +462,7 @@ def _split(text: str, *, is_path: bool) -> tuple[str, str, str]:
 
 def _is_path(text: str) -> bool:
     head = re.split(r"[<>=!~;@]", text, maxsplit=1)[0]
-    return text.startswith(".") or "/" in head or os.sep in head or bool(_ARCHIVE.search(text))
+    return text.startswith(".") or "/" in head or os.sep in head or bool(ARCHIVE.search(text))
 
 
 def _url(location: str, working_directory: str) -> str:

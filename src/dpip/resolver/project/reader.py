@@ -388,5 +388,6 @@ def to_request(inputs: Inputs, target: Target) -> ResolveRequest:
         exclude_newer_packages=inputs.exclude_newer_packages,
         formats=FormatControl(frozenset(inputs.no_binary), frozenset(inputs.only_binary)),
         prefer_binary=inputs.prefer_binary,
+        ignore_requires_python=inputs.ignore_requires_python,
         require_hashes=inputs.require_hashes,
     )

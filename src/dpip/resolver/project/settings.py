@@ -22,7 +22,7 @@ from dpip.resolver.names import normalize
 from dpip.resolver.project.indexes import credentials_of, declared_indexes, with_credentials
 from dpip.resolver.project.workspace import UV
 from dpip.resolver.search.index_rule import INDEX_STRATEGIES
-from dpip.resolver.search.request import ALL, RESOLUTIONS
+from dpip.resolver.search.request import ALL, NEVER, RESOLUTIONS
 from dpip.tools import IndexChoice
 
 if TYPE_CHECKING:
@@ -205,10 +205,10 @@ class _Settings(msgspec.Struct):
                     raise UsageError(f"resolution must be one of {', '.join(RESOLUTIONS)}")
                 inputs.resolution = value
             case "exclude-newer":
-                inputs.exclude_newer = None if value is False else dates.date(str(value))
+                inputs.exclude_newer = NEVER if value is False else dates.date(str(value))
             case "exclude-newer-package":
                 for name, date in document.get(dict, *keys).items():
-                    limit = dates.NEVER if date is False else dates.date(str(date))
+                    limit = NEVER if date is False else dates.date(str(date))
                     inputs.exclude_newer_packages[normalize(name)] = limit
             case "config-settings":
                 for name, given in document.get(dict, *keys).items():

@@ -28,6 +28,7 @@ from dpip.resolver.names import wheel_name
 from dpip.resolver.search.environment import Forked
 from dpip.resolver.search.facts import Dependencies, ProjectPage, Requirement, UnavailableFact
 from dpip.resolver.search.reasons import Unusable
+from dpip.resolver.search.request import NEVER
 from dpip.resolver.solver.version_set import Universe
 
 if TYPE_CHECKING:
@@ -362,6 +363,9 @@ _OBSTACLE_ORDER = ("yanked", "python", "format", "early", "hash", "date")
 
 
 def _is_uploaded_before(file: CandidateFile, moment: float) -> bool:
+    # As in pip and uv, the limit is not for the files in a folder.
+    if moment == NEVER or file.url.startswith("file:"):
+        return True
     # A file without an upload time may be of any age, so --exclude-newer cannot accept it.
     return file.upload_time is not None and file.upload_time < moment
 

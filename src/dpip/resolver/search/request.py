@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 Resolution = Literal["highest", "lowest", "lowest-direct"]
 RESOLUTIONS: tuple[Resolution, ...] = ("highest", "lowest", "lowest-direct")
 ALL = ":all:"
+NEVER = 1e12
+"""As a limit on upload times, it turns the limit off. JSON has no infinity."""
 
 
 class UserRequirement(msgspec.Struct, frozen=True):

@@ -1,0 +1,144 @@
+"""pip's settings as inputs of a resolve. `base/pip_options.py` says which of them count.
+
+They are read into an `Inputs` of their own, and then put beneath those of a command. The two are
+kept apart because a lock file repeats what the project says, but not how one machine is set up.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dpip.base.errors import UsageError
+from dpip.resolver import dates
+from dpip.resolver.formats.requirements_txt import Inputs, RequirementsReader
+from dpip.resolver.search.request import ALL
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from dpip.base.pip_options import PipSetting
+    from dpip.resolver.project.files import ProjectFiles
+
+
+def read_pip_settings(
+    settings: Iterable[PipSetting], files: ProjectFiles, environ: Mapping[str, str]
+) -> Inputs:
+    """Return what pip's settings say about the choice of files. Raises UsageError.
+
+    Those that are not obeyed are named in `warnings`. The main index and the connections are left
+    out: a node needs them too, so `base/http/pip_config.py` has functions for them.
+
+    Args:
+        settings: The result of `pip_config.install_settings`.
+        files: Opens the constraints files that they name, which may be anywhere.
+        environ: The environment variables, for references such as `${TOKEN}` in those files.
+    """
+    inputs = Inputs()
+    for setting in settings:
+        if setting.effect == "obeyed":
+            reader = RequirementsReader(
+                files.includes(), str(Path.cwd()), environ, inputs, os.path.exists
+            )
+            try:
+                _obey(setting, reader)
+            except UsageError as error:
+                message = f"pip's setting {setting.key}: {error.message}"
+                raise UsageError(message, hint="`pip config debug` shows where it is set") from None
+        elif setting.effect != "no effect" and setting.switch is not False:
+            inputs.warnings.append(f"pip's setting {setting.key} is ignored")
+    return inputs
+
+
+def _obey(setting: PipSetting, reader: RequirementsReader) -> None:
+    inputs, value = reader.inputs, setting.value
+    match setting.name:
+        case "extra-index-url" | "only-binary" | "no-binary" | "all-releases" | "only-final":
+            inputs.apply(f"--{setting.name}", value)
+        case "no-index" | "prefer-binary" | "pre" if _is_on(setting):
+            inputs.apply(f"--{setting.name}")
+        case "find-links":
+            _add_links(value, inputs)
+        case "uploaded-prior-to":
+            inputs.exclude_newer = dates.pip_date(value)
+        case "ignore-requires-python":
+            inputs.ignore_requires_python = _is_on(setting)
+        case "constraint":
+            reader.read(value, constraints=True)
+        case "build-constraint":
+            of_file = replace(reader, inputs=Inputs()).read(value, constraints=True)
+            inputs.build_constraints += [*of_file.constraints, *of_file.requirements]
+        case "no-build-isolation":
+            # pip stores this value as "isolate builds", so it is "no" that turns isolation off.
+            inputs.no_build_isolation = not _is_on(setting)
+        case "config-settings":
+            inputs.config_settings.append(value)
+
+
+def _is_on(setting: PipSetting) -> bool:
+    if setting.switch is None:
+        raise UsageError(f"{setting.value!r} is neither yes nor no")
+    return setting.switch
+
+
+def _add_links(value: str, inputs: Inputs) -> None:
+    place = os.path.expanduser(value)  # noqa: PTH111 - it may be a URL
+    if "://" in place or os.path.lexists(place):
+        inputs.find_links.append(place)
+    else:
+        # A setting holds for all projects, and not each has such a folder. pip goes on too.
+        inputs.warnings.append(f"pip's setting find-links names {value}, which does not exist")
+
+
+def with_pip_settings(own: Inputs, pip: Inputs) -> Inputs:
+    """Return inputs that also have pip's settings. Where the two disagree, `own` wins.
+
+    Args:
+        own: What a `ProjectReader` has read.
+        pip: The result of `read_pip_settings`.
+    """
+    choices = _choices(own, pip)
+    extra_index_urls = list(own.extra_index_urls)
+    if not own.index_url:
+        # For pip, `--index-url` in a file replaces all indexes that were named before.
+        extra_index_urls += pip.extra_index_urls
+    exclude_newer = own.exclude_newer
+    if exclude_newer is None:
+        exclude_newer = pip.exclude_newer
+    return replace(
+        own,
+        requirements=own.requirements + pip.requirements,
+        constraints=own.constraints + pip.constraints,
+        index_url=own.index_url or pip.index_url,
+        extra_index_urls=extra_index_urls,
+        no_index=own.no_index or pip.no_index,
+        find_links=own.find_links + pip.find_links,
+        trusted_hosts=own.trusted_hosts + pip.trusted_hosts,
+        no_binary=choices.no_binary,
+        only_binary=choices.only_binary,
+        all_releases=choices.all_releases,
+        only_final=choices.only_final,
+        prefer_binary=own.prefer_binary or pip.prefer_binary,
+        exclude_newer=exclude_newer,
+        ignore_requires_python=own.ignore_requires_python or pip.ignore_requires_python,
+        build_constraints=own.build_constraints + pip.build_constraints,
+        no_build_isolation=own.no_build_isolation or pip.no_build_isolation,
+        config_settings=pip.config_settings + own.config_settings,
+        warnings=own.warnings + pip.warnings,
+    )
+
+
+def _choices(own: Inputs, pip: Inputs) -> Inputs:
+    """Return inputs with the formats and pre-releases of both. Later options undo earlier ones."""
+    both = Inputs()
+    for option, value in (*pip.choices, *own.choices):
+        both.apply(option, value)
+    # uv's settings on pre-releases have no order: that for a name comes before that for all.
+    releases = [("--all-releases", name) for name in own.all_releases]
+    releases += [("--only-final", name) for name in own.only_final]
+    for option, name in sorted(releases, key=lambda each: each[1] != ALL):
+        both.apply(option, name)
+    return both
