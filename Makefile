@@ -212,9 +212,12 @@ parity: $(STAMP) ## The same for bug reports and COUNT=1000 random combinations
 	$(BIN)/python -m tests.parity --count $(COUNT) --seed $(SEED)
 
 # Installs on random indexes, by dpip and by the oldest and the newest pip.
-.PHONY: oracle
+.PHONY: oracle oracle-resolve
 oracle: $(STAMP) ## Compare dpip install with pip on random indexes
 	$(BIN)/python -m tests.features.install.oracle --count $(COUNT) --seed $(SEED) $(OPTIONS)
+
+oracle-resolve: $(STAMP) ## Compare dpip resolve with pip-compile on random indexes
+	$(BIN)/python -m tests.features.resolve.oracle --count $(COUNT) --seed $(SEED)
 
 # Mutated requests, uploads, queries and recipes, for twenty minutes; before that, mutated
 # archives and blocks, a hundred kills of a process that writes to the block store, and a hundred

@@ -51,7 +51,10 @@ class Checkout:
 
     def run(self, command: str, code: int = 0) -> str:
         cache = ["--cache-dir", str(self.folder.parent / "cache")]
-        found = main([*command.split(), *cache, "--index-url", self.public.url])
+        # As pip has this index too, no warning says that the output lacks it.
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("PIP_INDEX_URL", self.public.url)
+            found = main([*command.split(), *cache, "--index-url", self.public.url])
         printed, self.stderr = self.capsys.readouterr()
         assert found == code, self.stderr
         return printed

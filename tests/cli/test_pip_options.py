@@ -90,7 +90,7 @@ def test_preferences_and_dependencies(
         assert run("app") == "app==2.0\nlib==1.0\n"
         assert run("app", "--prefer-binary") == "app==1.0\nlib==1.0\n"
         Path("in.txt").write_text("--prefer-binary\napp\n")
-        assert run("-r", "in.txt") == "app==1.0\nlib==1.0\n"
+        assert run("-r", "in.txt") == "--prefer-binary\n\napp==1.0\nlib==1.0\n"
         assert run("app", "--no-deps") == "app==2.0\n"
         assert run("app", "--only-deps") == "lib==1.0\n"
         Path("in.txt").write_text(f"lib --hash=sha256:{index.projects['lib'][0].sha256}\n")
@@ -158,7 +158,7 @@ def test_progress_and_details(index: FixtureIndex, capsys: pytest.CaptureFixture
     index.add("demo", wheel("demo", "1.0"))
 
     def errors(*argv: str) -> str:
-        assert main(["resolve", "-i", index.url, "demo", *argv]) == 0
+        assert main(["resolve", "-i", index.url, "--emit-index-url", "demo", *argv]) == 0
         printed = capsys.readouterr()
         assert "demo==1.0" in printed.out
         return printed.err

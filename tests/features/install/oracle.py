@@ -47,19 +47,26 @@ FILES = (
 COMMANDS_PER_SEED = 3
 
 
-def _requirement(chance: random.Random, name: str, releases: dict[str, list[str]]) -> str:
+def random_releases(chance: random.Random) -> dict[str, list[str]]:
+    return {
+        name: [each for each in VERSIONS if chance.random() < 0.6] or [chance.choice(VERSIONS)]
+        for name in NAMES
+    }
+
+
+def random_requirement(chance: random.Random, name: str, releases: dict[str, list[str]]) -> str:
     extras = chance.choices(["", "[red]", "[big]", "[red,big]", "[none]"], [24, 3, 2, 1, 1])[0]
     kinds = ["", chance.choice(SPECIFIERS), f"=={chance.choice(releases[name])}"]
     return name + extras + chance.choices(kinds, [10, 7, 1])[0]
 
 
-def _wheel(
+def random_wheel(
     chance: random.Random, name: str, version: str, releases: dict[str, list[str]]
 ) -> Archive:
     # Mostly on later names, so that cycles are rare but occur.
     others = [each for each in NAMES if each > name or chance.random() < 0.15]
     requires = [
-        _requirement(chance, other, releases)
+        random_requirement(chance, other, releases)
         + f" ; {chance.choice(MARKERS)}" * (chance.random() < 0.3)
         for other in chance.sample(others, min(len(others), chance.choice([0, 1, 1, 2, 3])))
     ]
@@ -86,17 +93,14 @@ def commands(
 ) -> Iterator[list[str]]:
     """Fill the indexes and choose what is installed; then yield pip's arguments for each step."""
     chance = random.Random(seed)
-    releases = {
-        name: [each for each in VERSIONS if chance.random() < 0.6] or [chance.choice(VERSIONS)]
-        for name in NAMES
-    }
+    releases = random_releases(chance)
     main.projects, extra.projects, installed = {}, {}, []
     has_extra_index, is_filled = chance.random() < 0.25, chance.random() < 0.35
     for name, versions in releases.items():
-        wheels = [_wheel(chance, name, version, releases) for version in versions]
+        wheels = [random_wheel(chance, name, version, releases) for version in versions]
         main.add(name, *wheels)
         if has_extra_index and chance.random() < 0.5:
-            extra.add(name, _wheel(chance, name, chance.choice(VERSIONS), releases))
+            extra.add(name, random_wheel(chance, name, chance.choice(VERSIONS), releases))
         if is_filled and chance.random() < 0.35:
             present = chance.choice(wheels)
             installed.append(sides.folder / present.filename)
@@ -125,7 +129,7 @@ def _selection(
     wanted = [
         f"{name}=={chance.choice(releases[name])}"
         if chance.random() < 0.3
-        else _requirement(chance, name, releases)
+        else random_requirement(chance, name, releases)
         for name in chance.choices(NAMES, k=chance.randint(1, 3))
     ]
     options += [["--pre"]] * (chance.random() < 0.15)

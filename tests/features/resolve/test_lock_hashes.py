@@ -148,6 +148,7 @@ def test_a_changed_file_is_refused_until_it_is_upgraded(
         "folder": ["--no-index", "-f", "wheels"],
         "URL": ["-i", index.url, "-c", "url.txt"],
     }.get(place, ["-i", index.url])
+    argv.append("--no-emit-options")
     Path("url.txt").write_text(f"lamp @ {index.origin}/packages/{WHEEL.filename}")
     if place == "index":
         index.fragment = with_sha256

@@ -146,9 +146,15 @@ def test_a_pin_that_was_yanked_is_kept_and_one_that_no_longer_fits_is_not(
     Path("lock.txt").write_text("not a pin\nlib==1.5\nyanked==1.0\n-e somewhere\n")
     with index:
         argv = ["resolve", "lib", "yanked", "-o", "lock.txt", "--index-url", index.url]
-        assert main(argv) == 0
+        assert main([*argv, "--no-emit-index-url"]) == 0
     assert Path("lock.txt").read_text() == "lib==2.0\nyanked==1.0\n"
-    assert capsys.readouterr().err == "warning: yanked 1.0 was yanked: broken\n"
+    assert capsys.readouterr().err.splitlines() == [
+        "warning: yanked 1.0 was yanked: broken",
+        "Updated lib 1.5 -> 2.0",
+        "Removed somewhere",
+        "warning: lib cannot stay at 1.5, and moves to 2.0;"
+        " to see why, add `--upgrade-package lib==1.5`",
+    ]
 
 
 def test_comments_contain_no_credentials(
@@ -177,7 +183,7 @@ def test_a_warning_where_pip_will_refuse_the_answer(
     index: FixtureIndex, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with index:
-        argv = ["resolve", "lib<2", "--index-url", index.url, "--python-version", "3.12"]
+        argv = ["resolve", "lib<2", "-i", index.url, "--emit-index-url", "--python-version", "3.12"]
         assert main(argv) == 0
         assert capsys.readouterr().err == (
             "warning: lib 1.0 requires Python <3.9: pip will refuse to install it on 3.12.0 "
@@ -224,19 +230,6 @@ def test_a_project_with_dynamic_dependencies_is_built(
     )
     with index:
         assert resolve("-r", "pyproject.toml") == "lib==1.0\n    # via mine\n"
-
-
-def test_a_file_in_place_of_a_package_is_an_error(
-    index: FixtureIndex, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Or a stranger could publish a package of that name."""
-    with index:
-        assert main(["resolve", "app.in", "--index-url", index.url]) == 2
-    assert (
-        capsys.readouterr().err == "error: app.in is a file, not a package\nhint: use -r app.in;"
-        " if you do mean a package, write 'app.in>=0'\n"
-    )
-    assert index.requests == []
 
 
 def test_locks_name_the_index_of_the_files_not_the_node(

@@ -10,12 +10,13 @@ from msgspec.structs import replace
 
 from dpip.base import output
 from dpip.base.errors import UsageError
+from dpip.base.file_arguments import refuse_file
 from dpip.base.units import format_size
 from dpip.cli.output import Progress
 from dpip.features.pack import archive
 from dpip.features.pack.errors import CannotPack
 from dpip.features.pack.plan import COMMON_PLATFORMS, LAST_MINOR, NamedPython, PackPlanner
-from dpip.features.pack.program import PackedProgram
+from dpip.features.pack.program import OWN_CODE, PackedProgram
 from dpip.features.pack.project_lock import ProjectLock
 from dpip.features.pack.wheels import WheelReader
 from dpip.features.resolve import commands as resolve
@@ -25,6 +26,7 @@ from dpip.features.resolve.run_resolver import (
     open_resolver,
 )
 from dpip.resolver.errors import CannotWrite
+from dpip.resolver.inputs import is_project, is_script
 from dpip.resolver.markers.environment import admits
 
 if TYPE_CHECKING:
@@ -40,6 +42,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
     resolve.add_resolve_options(parser, several_targets=True)
     add = parser.add_argument
+    add(
+        "requirement",
+        metavar="REQ",
+        nargs="*",
+        help="Requirement such as flask>=3, or a URL or path",
+    )
     add("-o", "--output", metavar="FILE", required=True, help="File to create, such as app.pyz")
     add("-m", "--entry-point", metavar="MODULE[:FUNCTION]", help="Module or function to run")
     add("--script", metavar="NAME", help="Script to run (default: that of the first REQ)")
@@ -91,6 +99,11 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _check_options(args: argparse.Namespace) -> None:
+    for text in args.requirement:
+        if is_project(text):
+            refuse_file(text, "pack a project by its directory, as in `dpip pack .`")
+        elif is_script(text):
+            refuse_file(text, OWN_CODE)
     if args.script and args.entry_point:
         raise UsageError("--script and -m exclude each other")
     if args.required_environment:

@@ -248,7 +248,15 @@ class PackPlanner:
         wheels, tags = self._wheels_for(solution.pins, request.target)
         variables = _variables(scope, wheels, request.target)
         first_pin = _first_pin(request, solution)
-        program = find_program(self._program, first_pin.name if first_pin else "", wheels)
+        local = (
+            pin.name for pin in solution.pins if pin.url.startswith("file:") and not pin.has_file
+        )
+        program = find_program(
+            self._program,
+            first_pin.name if first_pin else "",
+            wheels,
+            local_project=next(local, ""),
+        )
 
         while patch > lowest_patch and scope.holds_for((3, minor, patch - 1)):
             patch -= 1

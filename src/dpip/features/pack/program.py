@@ -20,6 +20,10 @@ _SITE = f"{wheel_install.FLAT.site}/"
 _SCRIPTS = f"{wheel_install.FLAT.scripts}/"
 _MAX_LISTED = 12
 _CHOOSE = "choose what to run with --script NAME or -m MODULE[:FUNCTION]"
+OWN_CODE = (
+    "to pack your own code, give it a pyproject.toml that lists its modules, such as with"
+    " `py-modules` in [tool.setuptools], and run `dpip pack . -m MODULE`"
+)
 
 
 class PackedProgram(NamedTuple):
@@ -39,14 +43,15 @@ class PackedProgram(NamedTuple):
 
 
 def find_program(
-    wanted: PackedProgram, project: str, wheels: Sequence[PackedWheel]
+    wanted: PackedProgram, project: str, wheels: Sequence[PackedWheel], *, local_project: str = ""
 ) -> PackedProgram:
     """Return the program to run. Raises CannotPack unless the wheels have it.
 
-    `project` is the first one that the user named, or "".
+    `project` is the first one that the user named, or "". `local_project` is one that was built
+    from a directory, or "".
     """
     if wanted.module:
-        _check_reference(wanted.module, wanted.function, wheels)
+        _check_reference(wanted.module, wanted.function, wheels, local_project)
         return wanted
     owners = {name: wheel for wheel in wheels for name in _scripts(wheel)}
     script = wanted.script or _default_script(project, wheels, list(owners))
@@ -83,11 +88,18 @@ def _hint(scripts: list[str]) -> str:
     return f"{_CHOOSE}; the scripts are: {listed}" if scripts else _CHOOSE
 
 
-def _check_reference(module: str, function: str, wheels: Sequence[PackedWheel]) -> None:
+def _check_reference(
+    module: str, function: str, wheels: Sequence[PackedWheel], local_project: str
+) -> None:
     if module.partition(".")[0] in sys.stdlib_module_names:
         return
     if not _is_importable(module, wheels):
-        hint = "pack your own project by its directory: dpip pack . -m MODULE"
+        hint = OWN_CODE
+        if local_project:
+            hint = (
+                f"the wheel of {local_project} lacks it: list it in the project's pyproject.toml,"
+                " such as with `py-modules` or `packages` in [tool.setuptools]"
+            )
         raise CannotPack(f"no package has a module {module}", hint=hint)
     base = _SITE + module.replace(".", "/")
     if not function:

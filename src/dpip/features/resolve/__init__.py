@@ -10,4 +10,8 @@
 4. `resolver/locking.py` has the steps that write the pins. If there are none,
    `resolver/search/report.py` explains why, and `resolver/search/diagnosis.py` finds out what to
    change.
+5. `option_lines.py` decides which options the output has, and `output_file.py` says what it changes
+   in the file that it replaces.
+
+`aliases.py` and `input_files.py` are for the command lines of pip-compile and `uv pip compile`.
 """

@@ -19,7 +19,6 @@ from msgspec.structs import replace
 from dpip import settings
 from dpip.base import output
 from dpip.base.cache_directory import state
-from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.base.output import is_stream
 from dpip.base.system.allocator import use_one_heap
@@ -27,9 +26,10 @@ from dpip.base.units import counted, format_duration
 from dpip.cli import arguments
 from dpip.cli.output import Progress
 from dpip.cli.streams import print_summary
-from dpip.features.resolve import command_cache
+from dpip.features.resolve import aliases, command_cache, input_files, output_file
 from dpip.features.resolve.indexes import default_index, local_files, watched_files
 from dpip.features.resolve.inputs import make_request, read_inputs
+from dpip.features.resolve.option_lines import about_unnamed_places, options_text
 from dpip.features.resolve.options import ResolveOptions
 from dpip.features.resolve.run_resolver import (
     cache_directory,
@@ -53,59 +53,69 @@ from dpip.resolver.locking import (
     as_json,
     as_pylock,
     as_requirements,
-    index_options,
     moved_commits,
     portable,
     read_earlier_lock,
     with_hashes,
     with_kept_hashes,
+    with_kept_versions,
 )
-from dpip.resolver.project_files import decode
 from dpip.simple.names import normalize
-from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Iterator
 
     from dpip.features.resolve.inputs import CommandInputs
-    from dpip.resolver import Explanation, Resolver, ResolveRequest, Solution
+    from dpip.resolver import Explanation, Pin, Resolver, ResolveRequest, Solution
 
 FORMATS = ("requirements", "pylock", "json")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
-    add_resolve_options(parser)
     add, flag, many = _adders(parser)
-    text = "Write to FILE instead of standard output, and keep what it pins"
+    text = "Requirement such as flask>=3, a URL or path, or a file as for -r"
+    add("requirement", "REQ", text, nargs="*")
+    add_resolve_options(parser)
+    text = "Write to FILE instead of standard output (-), and keep what it pins"
     add("-o --output --output-file", "FILE", text)
     flag("-U --upgrade", "Do not keep the versions, commits and hashes in the output file")
     text = "Do not keep the pin of one package, or change it to VERSION"
     many("-P --upgrade-package", "NAME[==VERSION]", text)
-    add("--format", None, "Output format (default: from FILE's extension)", choices=FORMATS)
+    add(
+        "--format",
+        None,
+        "Output format (default: from FILE's extension)",
+        choices=FORMATS,
+        type=aliases.format_name,
+    )
     flag("--generate-hashes", "Include the hashes of all files")
     flag("--no-annotate", "Omit the comments that say what requires a package")
     flag(
         "--no-strip-markers",
         "Keep the markers of requirements, such as sys_platform, at their pins",
     )
-    flag("--emit-index-url", "Include the index URLs, without credentials, in a requirements file")
+    flag("--no-strip-extras", "Keep extras at their pins, as in flask[async]==3.1.0")
+    text = "Include the index URLs, without credentials, in a requirements file"
+    parser.add_argument("--emit-index-url", action="store_true", default=None, help=text)
+    text = "Include the --find-links of the command line in a requirements file"
+    parser.add_argument("--emit-find-links", action="store_true", default=None, help=text)
     many("--no-emit-package", "NAME", "Omit a package from the output, but not its dependencies")
     flag("--only-deps", "Omit the required packages themselves, but not their dependencies")
     add("-d --dest --download", "DIR", "Also download all files to DIR", dest="download")
     text = "Say which indexes are asked, and which file is chosen for each package"
     parser.add_argument("-v", "--verbose", action="count", default=0, help=text)
     flag("--json", "Print errors as JSON")
+    aliases.add_aliases(parser)
 
 
 def add_resolve_options(parser: argparse.ArgumentParser, *, several_targets: bool = False) -> None:
-    """Declare the requirements, indexes and rules for versions; `dpip pack` has them too.
+    """Declare the input files, indexes and rules for versions; `dpip pack` has them too.
 
     Options that `pip download` has are spelled as there.
     """
     add, flag, many = _adders(parser)
-    add("requirement", "REQ", "Requirement such as flask>=3, or a URL or path", nargs="*")
     text = "Requirements file, script, or the pyproject.toml, setup.cfg or setup.py of a project"
     many("-r --requirement", "FILE", text, dest="requirements")
     many("--extra", "NAME", "Include an extra of the project given with -r")
@@ -197,17 +207,16 @@ def _adders(parser: argparse.ArgumentParser) -> tuple[Callable[..., None], ...]:
 def run(args: argparse.Namespace) -> int:
     """Print the solution; returns 1 with an explanation if there is none."""
     began = time.monotonic()
-    if args.output:
-        output.check(args.output)
-    args.format = args.format or _format_of(args.output)
-    args.refresh |= args.upgrade or bool(args.upgrade_package or args.refresh_package)
+    _complete(args)
     options = with_default_python(options_of(args))
     default = default_index(options)
     # Before the inputs are read, so that a change in between makes the cached result invalid.
     states = _watched_states(args)
-    earlier = _earlier_lock(args)
+    before = output_file.read_output(args.output, args.format, upgrade=args.upgrade)
+    earlier = _pins_to_keep(before, args)
     use_one_heap()
     given = read_inputs(options, default)
+    output_file.check_is_no_input(args.output, before, given.files.texts)
     states = _with_folders(states, given)
     given = replace(given, index_config=replace(given.index_config, commits=earlier.commits()))
     progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
@@ -217,8 +226,11 @@ def run(args: argparse.Namespace) -> int:
             engine.facts.prefetch(given.names())
             request = _request(given, earlier, args)
             outcome = engine.solve(request, on_conflict=partial(_print_conflict, args))
+            if not isinstance(outcome, Impossible):
+                solve = partial(engine.solve, with_hints=False)
+                outcome = with_kept_versions(outcome, earlier, request, solve)
         if isinstance(outcome, Impossible):
-            _explain(outcome.explanation, args)
+            _explain(_naming_pip_settings(outcome.explanation, given), args)
             if reason := reason_of_node(outcome.explanation, engine, given):
                 sys.stderr.write(f"dpip: {reason}\n")
             return 1
@@ -231,8 +243,12 @@ def run(args: argparse.Namespace) -> int:
     if args.verbose:
         _print_details(solution, given)
     body, lines = rendered(solution, request, given, args)
+    lines += _about_command(solution, request, given, engine, args)
     warnings = "".join(f"warning: {line}\n" for line in lines)
     command_cache.print_result(body, warnings, args.output, quiet=args.quiet)
+    if before is not None and not args.quiet:
+        # These are not cached: the next run changes nothing.
+        _print_changes(before, body, output_file.about_moved_pins(solution, earlier, request), args)
     summary = f"Resolved {counted(len({pin.name for pin in solution.pins}), 'package')}"
     if not args.quiet:
         done = f"{summary} and downloaded their files" if args.download else summary
@@ -250,28 +266,61 @@ def run(args: argparse.Namespace) -> int:
     return 0
 
 
+def _complete(args: argparse.Namespace) -> None:
+    """Fill in what follows from other arguments. Raises OutputNotWritable."""
+    files = list(filter(input_files.is_input_file, args.requirement))
+    args.requirement = [each for each in args.requirement if each not in files]
+    args.requirements = [*files, *args.requirements]
+    args.files_without_output = []
+    if args.output == "-":
+        args.output = None
+    elif args.output:
+        output.check(args.output)
+    else:
+        args.files_without_output = files
+    args.format = args.format or _format_of(args.output)
+    args.refresh |= args.upgrade or bool(args.upgrade_package or args.refresh_package)
+    args.no_emit_package = [*args.no_emit_package, *aliases.unsafe_packages(args)]
+
+
+def _about_command(
+    solution: Solution,
+    request: ResolveRequest,
+    given: CommandInputs,
+    engine: Resolver,
+    args: argparse.Namespace,
+) -> Iterator[str]:
+    """Yield warnings about what the command line lacks."""
+    if args.format == "requirements":
+        link_of = engine.indexes.find_links.place_of
+        yield from about_unnamed_places(_emitted(solution, request, args), given, args, link_of)
+    if not args.no_config:
+        yield from input_files.about_pip_tools_settings(args.requirements)
+    for path in args.files_without_output:
+        yield from input_files.about_usual_output(path)
+
+
+def _print_changes(
+    before: EarlierLock, body: str, warnings: Iterable[str], args: argparse.Namespace
+) -> None:
+    after = read_earlier_lock(body, args.format, os.environ)
+    sys.stderr.writelines(f"{line}\n" for line in output_file.list_changes(before, after))
+    for line in (*warnings, *output_file.about_losses(args.output, before, after)):
+        _warn(args, line)
+
+
 def options_of(args: argparse.Namespace) -> ResolveOptions:
-    """Return the options that `add_resolve_options` has declared."""
+    """Return the options for the resolver among the arguments of a command."""
     names = set(ResolveOptions.__struct_fields__) - {"warn", "origin"}
-    given = {name: vars(args)[name] for name in names}
+    given = {name: value for name, value in vars(args).items() if name in names}
     given["offline"] |= settings.load().offline
     return ResolveOptions(warn=partial(_warn, args), **given)
 
 
-def _earlier_lock(args: argparse.Namespace) -> EarlierLock:
-    """Return the pins in the output file that are to be kept."""
-    if not args.output or args.upgrade or output.is_stream(args.output):
+def _pins_to_keep(before: EarlierLock | None, args: argparse.Namespace) -> EarlierLock:
+    if before is None or args.upgrade:
         return EarlierLock()
-    try:
-        earlier = read_earlier_lock(decode(Path(args.output).read_bytes()), args.format, os.environ)
-    except FileNotFoundError:
-        return EarlierLock()
-    except (OSError, ValueError, LookupError) as error:
-        raise UsageError(
-            f"cannot read the versions in {args.output}: {getattr(error, 'strerror', error)}",
-            hint="repair the file, or replace it with --upgrade",
-        ) from None
-    return earlier.without({parse_dependency(each).name for each in args.upgrade_package})
+    return before.without({parse_dependency(each).name for each in args.upgrade_package})
 
 
 def _watched_states(args: argparse.Namespace) -> dict[str, str] | None:
@@ -282,7 +331,10 @@ def _watched_states(args: argparse.Namespace) -> dict[str, str] | None:
     has_project = any(is_project(path) or is_script(path) for path in args.requirements)
     if has_project or args.group or args.requirements_from_script:
         return None
-    return {path: state(path) for path in watched_files()}
+    # A requirement means something else once a file has its name.
+    paths = [*watched_files(), *args.requirement, *input_files.pip_tools_files(args.requirements)]
+    paths += map(input_files.usual_output, args.files_without_output)
+    return {str(path): state(str(path)) for path in paths}
 
 
 def _with_folders(states: dict[str, str] | None, given: CommandInputs) -> dict[str, str] | None:
@@ -349,10 +401,9 @@ def _as_locked(
     warnings = (*solution.warnings, *moved_commits(solution, earlier))
     solution = replace(solution, warnings=warnings)
     if args.format == "requirements" and not args.generate_hashes:
-        if any(pin.has_hashes for pin in earlier.pins):
-            lost = f"{args.output} loses its hashes; --generate-hashes keeps them"
-            return replace(solution, warnings=(*warnings, lost))
         return solution
+    if args.format != "requirements":
+        solution = replace(solution, pins=tuple(map(_without_namesakes, solution.pins)))
     # A file that is not written is neither worth a download, nor a reason to fail.
     if not request.all_files:
         solution = replace(solution, pins=tuple(replace(x, files=(x.file,)) for x in solution.pins))
@@ -362,6 +413,14 @@ def _as_locked(
     with Progress("computing hashes", quiet=args.quiet, style=args.progress_bar):
         solution = with_hashes(solution, engine.downloads, written.__contains__)
     return with_kept_hashes(solution, earlier, request)
+
+
+def _without_namesakes(pin: Pin) -> Pin:
+    """Return a pin with one file for each name, for the formats that tell where a file is."""
+    first_urls: dict[str, str] = {}
+    for file in pin.files:
+        first_urls.setdefault(file.filename, file.url)
+    return replace(pin, files=tuple(x for x in pin.files if x.url == first_urls[x.filename]))
 
 
 def _download(solution: Solution, engine: Resolver, args: argparse.Namespace) -> None:
@@ -407,17 +466,15 @@ def rendered(
             f"a requirements file cannot tie {', '.join(sourced)} to one index: "
             "use --generate-hashes or pylock.toml"
         )
-    # With --index-url, the main index of the files was not used.
-    with_all = args.emit_index_url or (args.index_url and inputs.index_url)
-    options = index_options(solution, inputs, _indexes(given) if with_all else ())
     body = as_requirements(
         solution,
         hashes=args.generate_hashes,
+        extras=args.no_strip_extras,
         annotate=not args.no_annotate,
         constraints=inputs.constraints,
         given=request.requirements,
     )
-    return options + header + body, warnings
+    return options_text(solution, given, args) + header + body, warnings
 
 
 def _emitted(solution: Solution, request: ResolveRequest, args: argparse.Namespace) -> Solution:
@@ -435,18 +492,6 @@ def _emitted(solution: Solution, request: ResolveRequest, args: argparse.Namespa
             }
     pins = tuple(pin for pin in solution.pins if left_out.isdisjoint((pin.name, pin.url)))
     return replace(solution, pins=pins)
-
-
-def _indexes(given: CommandInputs) -> Sequence[str]:
-    """Return all indexes that were used. The last is the main one, or the home's node."""
-    written, node = given.inputs.written, given.node
-    urls = [
-        url if url in written else without_credentials(url) for url in given.index_config.indexes
-    ]
-    if node is not None and given.uses_upstream and node.routes.sources != {DEFAULT_SOURCE}:
-        # With upstream as its index, pip would ask there for private names.
-        urls[-1] = node.index_url
-    return urls
 
 
 def _without_hashes(solution: Solution) -> Iterator[str]:
@@ -470,6 +515,16 @@ def _print_conflict(args: argparse.Namespace, first: Explanation) -> None:
     if not _wants_json(args):
         sys.stderr.write(first.first_conflict())
         sys.stderr.flush()
+
+
+def _naming_pip_settings(explanation: Explanation, given: CommandInputs) -> Explanation:
+    """Add a hint if pip's settings exclude files. The user may not know that they are set."""
+    limits = {"no-index", "only-binary", "no-binary", "only-final", "uploaded-prior-to"}
+    found = [f"{each.key} = {each.value}" for each in given.pip_settings if each.name in limits]
+    if not found:
+        return explanation
+    hint = f"pip's settings apply ({'; '.join(found)}); `pip config debug` shows where they are"
+    return replace(explanation, hints=(*explanation.hints, hint))
 
 
 def _explain(explanation: Explanation, args: argparse.Namespace) -> None:

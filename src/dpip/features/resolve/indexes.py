@@ -72,20 +72,28 @@ def default_index(options: ResolveOptions) -> DefaultIndex:
 
 
 def _connection(options: ResolveOptions) -> ConnectionSettings:
-    """Return pip's settings with `--proxy` and `--cert`. Raises UsageError."""
+    """Return pip's settings with `--proxy` and certificates. Raises UsageError."""
     connection = connection_settings()
     if options.proxy:
         connection = connection._replace(
             http_proxy=options.proxy, https_proxy=options.proxy, no_proxy=""
         )
     if options.cert:
-        path = Path(options.cert).expanduser().absolute()
-        if not path.exists():
-            raise UsageError(f"--cert {options.cert}: no such file or directory")
-        # The file is trusted in addition to the others. Its path is absolute because the node may
-        # have to read it, and has another working directory.
-        connection = connection._replace(certificates=(str(path), *connection.certificates))
+        # The file is trusted in addition to the others.
+        path = _existing("--cert", options.cert)
+        connection = connection._replace(certificates=(path, *connection.certificates))
+    if options.client_cert:
+        path = _existing("--client-cert", options.client_cert)
+        connection = connection._replace(client_certificate=path)
     return connection
+
+
+def _existing(option: str, value: str) -> str:
+    """Return an absolute path: the node may have to read it, and has another working directory."""
+    path = Path(value).expanduser().absolute()
+    if not path.exists():
+        raise UsageError(f"{option} {value}: no such file or directory")
+    return str(path)
 
 
 def index_config(options: ResolveOptions, inputs: Inputs, default: DefaultIndex) -> IndexConfig:

@@ -41,11 +41,13 @@ from dpip.resolver.inputs import (
 from dpip.resolver.markers.environment import target
 from dpip.resolver.project_files import ProjectFiles
 from dpip.resolver.search.facts import Requirement
+from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.base.pip_options import PipSetting
     from dpip.client.proxy.own_proxy import HomeNode
     from dpip.features.resolve.indexes import DefaultIndex
     from dpip.features.resolve.options import ResolveOptions
@@ -68,6 +70,7 @@ class CommandInputs(msgspec.Struct, frozen=True):
     """Whether the last index is the node's upstream, because the command names none."""
     files: ProjectFiles
     """Knows which files were read."""
+    pip_settings: tuple[PipSetting, ...]
 
     def urls(self) -> list[str]:
         """Return the URLs of the direct references, and of the sources that are no index."""
@@ -97,7 +100,8 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
     """
     files = ProjectFiles(read_other=partial(_bytes, options, default.connection))
     own_inputs = _inputs(options, files)
-    pip = read_pip_settings(install_settings(settings.load().url, os.environ), files, os.environ)
+    pip_settings = install_settings(settings.load().url, os.environ)
+    pip = read_pip_settings(pip_settings, files, os.environ)
     # pip applies these after its settings, and before the options in files.
     if options.pre:
         pip.apply("--pre")
@@ -120,7 +124,9 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
     node, proxy = way_to_indexes(options, inputs, config, default if is_default else None)
     uses_upstream = node is not None and is_default and default.is_upstream
     config = msgspec.structs.replace(config, proxy=proxy)
-    return CommandInputs(options, inputs, own_inputs, config, node, uses_upstream, files)
+    return CommandInputs(
+        options, inputs, own_inputs, config, node, uses_upstream, files, pip_settings
+    )
 
 
 def make_request(given: CommandInputs) -> ResolveRequest:
@@ -170,7 +176,9 @@ def _inputs(options: ResolveOptions, files: ProjectFiles) -> Inputs:
     inputs = reader.inputs
     inputs.require_hashes = options.require_hashes
     inputs.no_sources += [ALL] if options.no_sources else []
+    inputs.no_sources += map(normalize, options.no_sources_package)
     inputs.excluded += map(_name_to_exclude, options.exclude)
+    inputs.excluded += [each.requirement.name for each in _limits(options.excludes, files)]
     for text in options.requirement:
         refuse_file(text, f"use -r {text}")
         reader.add_requirement(text, origin=options.origin)
@@ -183,7 +191,7 @@ def _inputs(options: ResolveOptions, files: ProjectFiles) -> Inputs:
 
 
 def _limits(paths: Iterable[str], files: ProjectFiles) -> list[UserRequirement]:
-    """Return the lines of files with overrides or build constraints."""
+    """Return the lines of files with overrides, exclusions or build constraints."""
     # A reader of their own keeps them out of the requirements and constraints of the command.
     reader = ProjectReader(files, Path.cwd(), os.environ)
     for path in paths:
@@ -194,9 +202,10 @@ def _limits(paths: Iterable[str], files: ProjectFiles) -> list[UserRequirement]:
 def _add_files(options: ResolveOptions, reader: ProjectReader) -> None:
     if (options.extra or options.all_extras) and not any(map(is_project, options.requirements)):
         raise UsageError("--extra and --all-extras need a project", hint="add -r pyproject.toml")
+    extras = " ".join(options.extra).replace(",", " ").split()
     for path in options.requirements:
         if is_project(path):
-            reader.add_project(path, None if options.all_extras else options.extra)
+            reader.add_project(path, None if options.all_extras else extras)
         elif is_script(path):
             reader.add_script(path)
         else:

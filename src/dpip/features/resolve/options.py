@@ -31,10 +31,13 @@ class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     constraint: Sequence[str] = ()
     override: Sequence[str] = ()
     exclude: Sequence[str] = ()
+    excludes: Sequence[str] = ()
+    """Files with names for `exclude`."""
     group: Sequence[str] = ()
     requirements_from_script: Sequence[str] = ()
     editable: Sequence[str] = ()
     no_sources: bool = False
+    no_sources_package: Sequence[str] = ()
     no_deps: bool = False
     require_hashes: bool = False
 
@@ -50,6 +53,7 @@ class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     trusted_host: Sequence[str] = ()
     proxy: str | None = None
     cert: str | None = None
+    client_cert: str | None = None
 
     python_version: str | None = None
     python_platform: str | None = None

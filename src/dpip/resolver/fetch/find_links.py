@@ -29,11 +29,13 @@ class FindLinks:
         self._transport = transport
         self._lock = threading.Lock()
         self._rows: list[FileRow] | None = None
+        self._place_of: dict[str, str] = {}
 
     def add_to(self, page: ParsedPage | None, name: str) -> ParsedPage | None:
         """Return `page` with the files for `name` added, or None if there are no files at all.
 
-        If the index lists a file with the same name, that one is kept.
+        A file with the same name as one of the index comes after that. It may be another build,
+        and pip may take either, so a lock file needs both hashes.
         """
         local = [row for row in self._all() if is_file_of(row.filename, name)]
         if not local:
@@ -41,15 +43,21 @@ class FindLinks:
         if page is None:
             return page_parser.group(local, name, "", "")
         listed = list(page_parser.rows(page))
-        known = {row.filename for row in listed}
         absolute = [page_parser.absolute(row, page.base) for row in listed]
-        added = [row for row in local if row.filename not in known]
+        known = {row.url for row in absolute}
+        added = [row for row in local if row.url not in known]
         return page_parser.group(absolute + added, name, page.base, page.index)
+
+    def place_of(self, url: str) -> str:
+        """Return the last value of --find-links that has listed the file with a URL, or ""."""
+        return self._place_of.get(url, "")
 
     def _all(self) -> list[FileRow]:
         with self._lock:
             if self._rows is None:
-                self._rows = [row for place in self._places for row in self._read(place)]
+                listed = [(row, place) for place in self._places for row in self._read(place)]
+                self._rows = [row for row, _ in listed]
+                self._place_of = {row.url: place for row, place in listed}
             return self._rows
 
     def _read(self, place: str) -> list[FileRow]:

@@ -59,7 +59,7 @@ class ProjectPages:
         self._transport = transport
         self._cache = cache
         self._now = now
-        self._find_links = FindLinks(config.find_links, transport)
+        self.find_links = FindLinks(config.find_links, transport)
         self._headers = {**_HEADERS, "Cache-Control": "max-age=0"} if config.refresh else _HEADERS
         self._kept: dict[str, ProjectPage | UnavailableFact] = {}
         """Each build has a resolve of its own, which must not request these again."""
@@ -147,7 +147,7 @@ class ProjectPages:
         if page is not None and b"file:" in record.lower():
             page = _without_local(page)
         if not source:
-            page = self._find_links.add_to(page, name)
+            page = self.find_links.add_to(page, name)
         if page is None:
             if self._is_routed_elsewhere(name):
                 return UnavailableFact("refused", PRIVATE)

@@ -1,12 +1,14 @@
 """Reads what an output file pins, so that the next resolve can keep it.
 
-The file may be from uv or pip-compile, or edited by hand. Lines that pin nothing are ignored.
+The file may be from uv or pip-compile, or edited by hand. Lines that pin nothing are only noted,
+so that none is lost in silence.
 """
 
 from __future__ import annotations
 
 import json
 import re
+from contextlib import suppress
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
@@ -17,7 +19,12 @@ from dpip.base.errors import UsageError
 from dpip.resolver import names
 from dpip.resolver.formats.lock_parser import PylockPackage, parse_pylock
 from dpip.resolver.formats.lockfile import REVISION_COMMENT
-from dpip.resolver.formats.requirements_txt import logical_lines, requirement_in
+from dpip.resolver.formats.requirements_txt import (
+    CHOICES,
+    logical_lines,
+    parse_options,
+    requirement_in,
+)
 from dpip.resolver.locations import expand_variables, split_revision
 
 if TYPE_CHECKING:
@@ -46,6 +53,16 @@ class EarlierLock(msgspec.Struct, frozen=True):
 
     pins: tuple[EarlierPin, ...] = ()
     """In the order of the file. A universal lock may have several for one project."""
+    options: tuple[tuple[str, str], ...] = ()
+    """Those in a requirements file, each by its long name, and with its value in a normal form."""
+    unpinned: tuple[str, ...] = ()
+    """The projects that a requirements file names without an exact version."""
+
+    @property
+    def has_only_pins(self) -> bool:
+        """Whether it is a lock file: it has no ranges of versions, and includes no other file."""
+        includes = any(option in {"--requirement", "--constraint"} for option, _ in self.options)
+        return not includes and not self.unpinned
 
     def without(self, upgraded: Collection[str]) -> EarlierLock:
         """Return the lock without the pins of some projects.
@@ -80,16 +97,33 @@ def read(text: str, form: str, environ: Mapping[str, str]) -> EarlierLock:
         environ: The environment variables, for references such as `${TOKEN}`.
     """
     if form == "requirements" or not text.strip():
-        pins = list(_of_requirements(text, environ))
-    else:
-        try:
-            if form == "json":
-                pins = [_of_json(package, environ) for package in json.loads(text)["packages"]]
-            else:
-                pins = [_of_pylock(package, environ) for package in _pylock_packages(text)]
-        except (KeyError, TypeError, AttributeError, RecursionError):
-            raise ValueError("it has no list of packages") from None
+        listed = [_normalized(pin) for pin in _of_requirements(text, environ)]
+        return EarlierLock(
+            pins=tuple(pin for pin in listed if pin.version or pin.url),
+            options=tuple(dict.fromkeys(_options_in(text))),
+            unpinned=tuple(pin.name for pin in listed if not (pin.version or pin.url)),
+        )
+    try:
+        if form == "json":
+            pins = [_of_json(package, environ) for package in json.loads(text)["packages"]]
+        else:
+            pins = [_of_pylock(package, environ) for package in _pylock_packages(text)]
+    except (KeyError, TypeError, AttributeError, RecursionError):
+        raise ValueError("it has no list of packages") from None
     return EarlierLock(tuple(map(_normalized, pins)))
+
+
+def _options_in(text: str) -> Iterator[tuple[str, str]]:
+    for _, line in logical_lines(text):
+        if not line.startswith("-") or line.startswith(("-e", "--editable")):
+            continue
+        with suppress(UsageError, ValueError):
+            for option, value in parse_options(line):
+                if option in CHOICES:
+                    # pip-compile writes a line for each name.
+                    yield from ((option, names.normalize(each)) for each in value.split(","))
+                else:
+                    yield option, value.rstrip("/").removeprefix("./")
 
 
 def _normalized(pin: EarlierPin) -> EarlierPin:
@@ -126,6 +160,8 @@ def _of_requirements(text: str, environ: Mapping[str, str]) -> Iterator[EarlierP
             yield _with_commit(replace(pin, url=expand_variables(given.written, environ)), revision)
         elif wanted.specifier.startswith("=="):
             yield replace(pin, version=wanted.specifier.partition(",")[0].lstrip("= "))
+        else:
+            yield pin
 
 
 def _of_json(package: Any, environ: Mapping[str, str]) -> EarlierPin:

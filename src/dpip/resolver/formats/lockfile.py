@@ -30,6 +30,7 @@ def requirements(
     solution: Solution,
     *,
     hashes: bool = False,
+    extras: bool = False,
     annotate: bool = True,
     constraints: Iterable[UserRequirement] = (),
     given: Iterable[UserRequirement] = (),
@@ -39,6 +40,7 @@ def requirements(
     Args:
         solution: A solution that `portable` has prepared for writing.
         hashes: Whether to add `--hash` options.
+        extras: Whether names have the extras that are asked of them, as in `lamp[big]==1.0`.
         annotate: Whether to write the comments.
         constraints: The user's constraints, whose files the comments name.
         given: The user's requirements, whose `--config-settings` are kept.
@@ -52,18 +54,29 @@ def requirements(
         if each.config_settings
     }
     return "".join(
-        _line(pin, settings.get(pin.url or pin.name, ()), hashes=hashes)
+        _line(pin, settings.get(pin.url or pin.name, ()), hashes=hashes, extras=extras)
         + (_revision(pin) + _comment(pin, limits.get(pin.name, set())) if annotate else "")
         for pin in solution.pins
     )
 
 
-def _line(pin: Pin, settings: Iterable[str], *, hashes: bool) -> str:
+def _line(pin: Pin, settings: Iterable[str], *, hashes: bool, extras: bool) -> str:
     marker = f" ; {pin.marker}" if pin.marker else ""
     pinned = requirement_text(pin) if pin.url else f"{pin.name}=={pin.version}"
+    if extras and pin.extras:
+        pinned = _with_extras(pinned, pin)
     options = [f"--config-settings {shlex.quote(each)}" for each in settings]
     options += [f"--hash=sha256:{digest}" for digest in hashes_of(pin)] if hashes else []
     return " \\\n    ".join([f"{pinned}{marker}", *options]) + "\n"
+
+
+def _with_extras(pinned: str, pin: Pin) -> str:
+    extras = f"[{','.join(pin.extras)}]"
+    if pinned.startswith((f"{pin.name}==", f"{pin.name} @ ")):
+        return pin.name + extras + pinned.removeprefix(pin.name)
+    if ":" in pinned or "#" in pinned:
+        return pinned  # At the end of a URL, they would be a part of it.
+    return pinned + extras
 
 
 def _revision(pin: Pin) -> str:

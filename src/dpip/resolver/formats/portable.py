@@ -138,10 +138,10 @@ def requirement_text(pin: Pin) -> str:
     return f"-e {location}"
 
 
-def index_options(solution: Solution, inputs: Inputs, named: Sequence[str]) -> str:
-    """Return the lines of a requirements file that say where its packages are found.
+def option_lines(solution: Solution, inputs: Inputs, named: Sequence[str]) -> list[str]:
+    """Return the lines of a requirements file that say which files pip is to take.
 
-    These are the places in the input files, and the indexes of sources.
+    These are the options in the input files, and the indexes of sources.
 
     Args:
         solution: The result of `Resolver.solve`.
@@ -149,7 +149,10 @@ def index_options(solution: Solution, inputs: Inputs, named: Sequence[str]) -> s
         named: URLs that replace the indexes of the input files; the last one is the main index.
     """
     lines = list(dict.fromkeys(_index_options(solution, inputs, named)))
-    return "\n".join([*lines, "\n"]) if lines else ""
+    # A later choice may undo an earlier one, so of a repeated line it is the last that counts.
+    for option, value in reversed(dict.fromkeys(reversed(inputs.choices))):
+        lines.append(f"{option} {value.replace(' ', '')}".rstrip())
+    return lines
 
 
 def _index_options(solution: Solution, inputs: Inputs, named: Sequence[str]) -> Iterator[str]:

@@ -285,9 +285,9 @@ class RequirementsReader(msgspec.Struct):
         into = self.inputs.constraints if constraints else self.inputs.requirements
         if editable or not line.startswith("-"):
             text, *rest = _OPTIONS_START.split(line, maxsplit=1)
-            options = _options("".join(rest))
+            options = parse_options("".join(rest))
             into.append(self._requirement(text.strip(), options, origin, editable=bool(editable)))
-        elif (listed := list(_options(line)))[0][0] == "--editable":
+        elif (listed := list(parse_options(line)))[0][0] == "--editable":
             into.append(self._requirement(listed[0][1], listed[1:], origin, editable=True))
         else:
             for option, written in listed:
@@ -395,8 +395,12 @@ def split_argv(text: str) -> list[str]:
     return shlex.split(text) if re.search(r"['\"\\]", text) else text.split()
 
 
-def _options(line: str) -> Iterator[tuple[str, str]]:
-    """Yield options by their long names, each with its value. Raises BadLine and ValueError."""
+def parse_options(line: str) -> Iterator[tuple[str, str]]:
+    """Yield options by their long names, each with its value. Raises BadLine and ValueError.
+
+    Args:
+        line: A line from `logical_lines`, or the part of one that has only options.
+    """
     tokens = iter(split_argv(line))
     for token in tokens:
         option, _, value = token.partition("=")

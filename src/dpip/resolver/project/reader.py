@@ -32,7 +32,7 @@ from dpip.resolver.formats.toml_document import BadProject, script_metadata
 from dpip.resolver.locations import file_url, fragment
 from dpip.resolver.names import normalize
 from dpip.resolver.project.settings import apply_settings
-from dpip.resolver.project.setuptools_files import DynamicProject, read_setuptools
+from dpip.resolver.project.setuptools_files import read_setuptools
 from dpip.resolver.project.sources import local_source, located, sources_of_project
 from dpip.resolver.project.workspace import ProjectFolder
 from dpip.resolver.search.facts import PackageSource, Requirement
@@ -169,12 +169,16 @@ class ProjectReader:
         if may_build and not _is_static(project):
             # Only its build backend knows the dependencies. So the folder becomes a requirement,
             # without a name as yet, and is itself left out of the output.
+            all_extras = extras is None
             if extras is None:
-                extras = _listed_extras(project, path)
+                # The build may show more.
+                extras = project.document.get(dict, "project", "optional-dependencies")
             wanted = Requirement(
                 "", "", tuple(sorted(map(normalize, extras))), url=file_url(project.folder)
             )
-            given = UserRequirement(wanted, f"{path}, dependencies", only_dependencies=True)
+            given = UserRequirement(
+                wanted, f"{path}, dependencies", only_dependencies=True, all_extras=all_extras
+            )
             self.inputs.requirements.append(given)
             used.extras.update(wanted.extras)
             return
@@ -326,16 +330,6 @@ def _is_static(project: ProjectFolder) -> bool:
     # The root of a workspace, or a file with only `[dependency-groups]`, has nothing to build.
     has_nothing_to_build = not (is_package or has_setup)
     return pyproject.is_static(project.document) or has_nothing_to_build
-
-
-def _listed_extras(project: ProjectFolder, path: str) -> list[str]:
-    """Return the extras of a project whose dependencies need a build. Raises DynamicProject."""
-    document = project.document
-    is_dynamic = "optional-dependencies" in document.get(list, "project", "dynamic")
-    # --all-extras needs the names now, and the build runs only during the resolve.
-    if is_dynamic or document.find("project") is None:
-        raise DynamicProject(f"{path} does not list its extras", hint="name them with --extra")
-    return list(document.get(dict, "project", "optional-dependencies"))
 
 
 def dependencies_of(project: ProjectFolder) -> tuple[str, dict[str, list[UserRequirement]]]:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
 from msgspec.structs import replace
 
-from dpip.base.errors import DpipError
+from dpip.base.errors import DpipError, UsageError
 from dpip.resolver.locations import same_place, without_password
 from dpip.resolver.search.environment import Forked
 from dpip.resolver.search.facts import (
@@ -200,6 +200,29 @@ def _why(fact: UnavailableFact, source: PackageSource) -> str:
         return reason
     path = source.url.partition("#")[0].split("/", 3)[-1].rsplit("@", 1)[0]
     return reason.replace(path, "…") if path else reason
+
+
+def with_project_extras(request: ResolveRequest, facts: Facts) -> ResolveRequest:
+    """Return the request with the extras that the builds of the user's projects have shown.
+
+    Raises UsageError if a project lacks one that was asked for, as for a project without a build.
+    """
+
+    def fill(given: UserRequirement) -> UserRequirement:
+        if not given.only_dependencies:
+            return given
+        direct = facts.direct(given.requirement.url)
+        if not isinstance(direct, DirectReference):
+            return given
+        known = tuple(sorted(filter(None, direct.dependencies.extras)))
+        if given.all_extras:
+            return replace(given, requirement=replace(given.requirement, extras=known))
+        if unknown := set(given.requirement.extras).difference(known):
+            hint = f"its extras: {', '.join(known) or 'none'}"
+            raise UsageError(f"{direct.name} has no extra {min(unknown)!r}", hint=hint)
+        return given
+
+    return replace(request, requirements=tuple(map(fill, request.requirements)))
 
 
 def with_names(request: ResolveRequest, facts: Facts) -> ResolveRequest:

@@ -13,6 +13,11 @@ if TYPE_CHECKING:
 class Environment(Protocol):
     """One or several environments to resolve for."""
 
+    @property
+    def python(self) -> str:
+        """The whole version of its Python; of several, the oldest."""
+        ...
+
     def matches(self, marker: str, extra: str = "") -> bool:
         """Return whether a marker can be true, with the given extra or none."""
         ...

@@ -191,12 +191,16 @@ class CandidateFinder:
         # The extras and the marker of the requirement stay (decision 10): overriding `colorama;
         # os_name == "nt"` must not install it on Linux. If no override applies to this
         # environment, nothing is left of the requirement; --exclude works that way.
+        marker = requirement.marker
+        if self.request.keeps_markers and not self.request.universal:
+            # It is true here, so this only decides what is written. uv writes that of the override.
+            marker = ""
         return [
             Requirement(
                 requirement.name,
                 given.requirement.specifier,
                 tuple(sorted({*requirement.extras, *given.requirement.extras})),
-                _and(requirement.marker, given.requirement.marker),
+                _and(marker, given.requirement.marker),
                 given.requirement.url,
             )
             for given in overrides

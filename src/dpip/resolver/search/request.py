@@ -36,6 +36,8 @@ class UserRequirement(msgspec.Struct, frozen=True):
     """Its URL or path as the user wrote it: perhaps relative, or with variables."""
     config_settings: tuple[str, ...] = ()
     """`KEY=VALUE`, for its build backend."""
+    all_extras: bool = False
+    """With `only_dependencies`: all extras are wanted, though only a build may tell their names."""
 
     @property
     def sha256_hashes(self) -> list[str]:

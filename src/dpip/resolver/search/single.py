@@ -81,10 +81,11 @@ class EnvironmentSearch:
     def _start(self) -> FactRequest | None:
         """Make a new solver, or return the direct references that must be read first."""
         environment, facts = self._environment, self._facts
-        direct = direct_requirements.gather(self._request, environment, facts, self._wanted)
+        request = direct_requirements.with_project_extras(self._request, facts)
+        direct = direct_requirements.gather(request, environment, facts, self._wanted)
         if isinstance(direct, FactRequest):
             return direct
-        request = direct_requirements.with_names(self._request, facts)
+        request = direct_requirements.with_names(request, facts)
         self.provider = IndexProvider(CandidateFinder(request, environment, facts, direct))
         self.solver = Solver(self.provider)
         self._is_started = True
@@ -131,7 +132,7 @@ def warnings(
             for repaired in pin.record.repaired[:1]
         ]
     if not provider.finder.request.ignore_requires_python:
-        messages += _refused_by_pip(provider.finder.request.target.python, chosen_pins)
+        messages += _refused_by_pip(provider.finder.environment.python, chosen_pins)
     return tuple(sorted(messages))
 
 

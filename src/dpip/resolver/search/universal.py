@@ -78,6 +78,16 @@ class EnvironmentSet:
         """The oldest Python of the set. A version that admits it admits all (decision 10)."""
         self._active: dict[tuple[str, str], bool] = {}
 
+    @property
+    def python(self) -> str:
+        """The whole version of the oldest Python of the set."""
+        version, is_after = self.oldest
+        assert isinstance(version, Version)
+        micro = version.micro
+        if is_after:
+            micro += 1
+        return f"{version.major}.{version.minor}.{micro}"
+
     def matches(self, marker: str, extra: str = "") -> bool:
         """Return whether a marker can be true in any of the environments."""
         if not marker:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import UsageError
+from dpip.base.file_arguments import refuse_file
 from dpip.base.units import moment
 from dpip.cache.upstream_index import is_upstream
 from dpip.cli.arguments import PACKAGE_HELP, add_json
@@ -63,6 +64,7 @@ def run(args: argparse.Namespace) -> int:
 
 def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
     """Say why a release is served or not, with its alarms."""
+    refuse_file(args.subject)
     subject, node = _release_or_subject(args.subject), control.ensure_running(loaded)
     admin = Admin(loaded.home, node)
     # With PIP_INDEX_URL, the name may be one that only a company's index should hear of.

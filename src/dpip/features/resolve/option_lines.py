@@ -1,0 +1,134 @@
+"""The options at the top of a requirements file, with which pip installs what was resolved.
+
+Those of the input files are repeated. pip's settings are not, because pip has them anyway, and on
+another machine they may differ. Those of the command line are written on request, and a warning
+says if a pin depends on one.
+
+So each `args.emit_…` has three values: None for the lines of the input files, True to add those of
+the command line, and False for none.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dpip import settings
+from dpip.base.http.pip_config import PipMissing, is_on_node, pip_index, public_index_url
+from dpip.base.http.urls import index_root, without_credentials
+from dpip.resolver.formats.requirements_txt import CHOICES
+from dpip.resolver.locking import option_lines
+from dpip.simple.routing import DEFAULT_SOURCE
+
+if TYPE_CHECKING:
+    import argparse
+    from collections.abc import Callable, Iterator, Sequence
+
+    from dpip.features.resolve.inputs import CommandInputs
+    from dpip.resolver import Solution
+
+_SWITCH_OF = {
+    "--index-url": "emit_index_url",
+    "--extra-index-url": "emit_index_url",
+    "--find-links": "emit_find_links",
+    "--trusted-host": "emit_trusted_host",
+    **dict.fromkeys(CHOICES, "emit_build_options"),
+}
+
+
+def options_text(solution: Solution, given: CommandInputs, args: argparse.Namespace) -> str:
+    """Return the lines, and an empty one after them."""
+    inputs = given.own_inputs
+    if args.emit_find_links:
+        as_written = {place: place for place in args.find_links} | inputs.written
+        inputs = replace(inputs, find_links=args.find_links + inputs.find_links, written=as_written)
+    if args.emit_trusted_host:
+        inputs = replace(inputs, trusted_hosts=args.trusted_host + inputs.trusted_hosts)
+    if args.emit_build_options:
+        inputs = replace(inputs, choices=args.choices + inputs.choices)
+    indexes: Sequence[str] = ()
+    if _has_all_indexes(given, args):
+        indexes = _indexes(given)
+    lines = option_lines(solution, inputs, indexes)
+    lines = [line for line in lines if not _is_turned_off(line.split()[0], args)]
+    if not lines:
+        return ""
+    return "\n".join(lines) + "\n\n"
+
+
+def _is_turned_off(option: str, args: argparse.Namespace) -> bool:
+    if args.emit_options is False:
+        return True
+    return option in _SWITCH_OF and getattr(args, _SWITCH_OF[option]) is False
+
+
+def _has_all_indexes(given: CommandInputs, args: argparse.Namespace) -> bool:
+    # With --index-url, the main index of the files was not used, and must not be repeated.
+    return bool(args.emit_index_url or (args.index_url and given.own_inputs.index_url))
+
+
+def _indexes(given: CommandInputs) -> Sequence[str]:
+    """Return all indexes that were used. The last is the main one, or the home's node."""
+    written, node = given.inputs.written, given.node
+    urls = [
+        url if url in written else without_credentials(url) for url in given.index_config.indexes
+    ]
+    if node is not None and given.uses_upstream and node.routes.sources != {DEFAULT_SOURCE}:
+        # With upstream as its index, pip would ask there for private names.
+        urls[-1] = node.index_url
+    return urls
+
+
+def about_unnamed_places(
+    solution: Solution,
+    given: CommandInputs,
+    args: argparse.Namespace,
+    link_of: Callable[[str], str],
+) -> Iterator[str]:
+    """Yield a warning for each index or link of the command line that pip would need, and lack.
+
+    `link_of` returns the value of --find-links that has the file with some URL, or "".
+    """
+    of_command = {index_root(url) for url in (args.index_url, *args.extra_index_url) if url}
+    by_link: dict[str, list[str]] = {}
+    by_index: dict[str, list[str]] = {}
+    for pin in solution.pins:
+        if pin.url or pin.written:
+            continue  # The output names its URL, or the index of its source.
+        if link := link_of(pin.file.url):
+            by_link.setdefault(link, []).append(pin.name)
+        elif index_root(pin.file.index) in of_command:
+            by_index.setdefault(pin.file.index, []).append(pin.name)
+    if not (args.emit_find_links or _is_turned_off("--find-links", args)):
+        for link, names in by_link.items():
+            if link not in given.inputs.find_links:
+                yield _warning(link, names, "--emit-find-links")
+    if not (_has_all_indexes(given, args) or _is_turned_off("--index-url", args)):
+        for index, names in by_index.items():
+            if not _needs_no_line(index, given):
+                yield _warning(index, names, "--emit-index-url")
+
+
+def _needs_no_line(index: str, given: CommandInputs) -> bool:
+    """Return whether pip asks an index anyway, or it is this home's node, which stays out."""
+    node_url = settings.load().url
+    if is_on_node(index, node_url):
+        return True
+    main = given.inputs.index_url or pip_index(node_url, os.environ) or ""
+    with suppress(PipMissing):
+        main = main or public_index_url()
+    return index_root(index) in map(index_root, (main, *given.inputs.extra_index_urls))
+
+
+def _warning(place: str, names: list[str], option: str) -> str:
+    first, *others = dict.fromkeys(names)
+    packages = first
+    if others:
+        packages += f" and {len(others)} more"
+    return (
+        f"the output does not name {without_credentials(place)}, so pip will look for {packages}"
+        f" elsewhere; add {option}, or name it in an input file"
+    )

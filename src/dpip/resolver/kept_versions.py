@@ -1,0 +1,125 @@
+"""Keeps the versions of an earlier lock file wherever the requirements allow it. Pure.
+
+The solver tries an earlier version first, but only when it gets to that project. By then it may
+have taken the newest release of a new package, which needs a newer Django than the pinned one,
+although an older release would have done. So if a solution has moved a pin, it is solved again with
+the pins as constraints. A constraint installs nothing, so pins that are no longer needed just go.
+
+If not all pins can stay, each that has moved is tried in turn, together with those that have not.
+Most runs move no pin, and are solved only once. A conflict is never blamed on a pin, because the
+first search has none as a constraint.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dpip.resolver.names import version
+from dpip.resolver.search.facts import Requirement
+from dpip.resolver.search.request import UserRequirement
+from dpip.resolver.search.result import Solution
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection
+
+    from dpip.resolver.formats.earlier_lock import EarlierLock, EarlierPin
+    from dpip.resolver.search.request import ResolveRequest
+    from dpip.resolver.search.result import Impossible, Pin
+
+
+def with_kept_versions(
+    solution: Solution,
+    earlier: EarlierLock,
+    request: ResolveRequest,
+    solve: Callable[[ResolveRequest], Solution | Impossible],
+) -> Solution:
+    """Return a solution with all earlier versions that are still needed, or with those that fit.
+
+    Args:
+        solution: The solution of `request`.
+        earlier: The pins that the output file had before this run, without those to upgrade.
+        request: The request, whose `preferences` are those pins.
+        solve: Solves a changed request.
+    """
+    moved = moved_pins(solution, earlier, request)
+    if not moved:
+        return solution
+    constraints = _as_constraints(earlier, solution)
+
+    def solve_without(free: Collection[EarlierPin]) -> Solution | Impossible:
+        held = [constraint for old, constraint in constraints.items() if old not in free]
+        return solve(replace(request, constraints=(*request.constraints, *held)))
+
+    outcome = solve_without(())
+    if isinstance(outcome, Solution):
+        return outcome
+    for old in list(moved):
+        if old not in moved or len(moved) == 1:
+            continue
+        outcome = solve_without(moved.keys() - {old})
+        if not isinstance(outcome, Solution):
+            continue
+        still_moved = moved_pins(outcome, earlier, request)
+        # An ancient release often fits only because it has no bounds. No pin is worth that.
+        if _downgraded(still_moved) <= _downgraded(moved):
+            solution, moved = outcome, still_moved
+    return solution
+
+
+def moved_pins(
+    solution: Solution, earlier: EarlierLock, request: ResolveRequest
+) -> dict[EarlierPin, Pin]:
+    """Return the earlier pins from indexes that have another version now, each with its new pin.
+
+    Args:
+        solution: The solution of `request`.
+        earlier: The pins that the output file had before this run.
+        request: Tells for which environments the solution is.
+    """
+    by_name: dict[str, list[Pin]] = {}
+    for pin in solution.pins:
+        if not pin.url:
+            by_name.setdefault(pin.name, []).append(pin)
+    moved = {}
+    for old in filter(_is_from_index, earlier.pins):
+        for pin in by_name.get(old.name, ()):
+            if version(pin.version) != version(old.version) and _overlap(old, pin, request):
+                moved[old] = pin
+    return moved
+
+
+def _is_from_index(old: EarlierPin) -> bool:
+    return bool(old.version) and not old.url
+
+
+def _overlap(old: EarlierPin, pin: Pin, request: ResolveRequest) -> bool:
+    """Return whether some environment has had the old pin, and gets the new one."""
+    if not request.universal:
+        return request.target.matches(old.marker)
+    from dpip.resolver.markers import algebra  # noqa: PLC0415 - slow, rarely needed
+    from dpip.resolver.search.universal import requested_environments  # noqa: PLC0415 - the same
+
+    both = algebra.and_(algebra.from_text(old.marker), algebra.from_text(pin.marker))
+    return not algebra.is_disjoint(both, requested_environments(request).marker)
+
+
+def _as_constraints(earlier: EarlierLock, solution: Solution) -> dict[EarlierPin, UserRequirement]:
+    direct = {pin.name for pin in solution.pins if pin.url}
+    constraints = {}
+    for old in filter(_is_from_index, earlier.pins):
+        if old.name in direct:
+            continue
+        marker = old.marker
+        markers_now = [pin.marker for pin in solution.pins if pin.name == old.name]
+        if markers_now == [marker]:
+            # It is needed nowhere else, and each marker would split a universal search once more.
+            marker = ""
+        wanted = Requirement(old.name, f"=={old.version}", marker=marker)
+        constraints[old] = UserRequirement(wanted, "the output file")
+    return constraints
+
+
+def _downgraded(moved: dict[EarlierPin, Pin]) -> set[EarlierPin]:
+    return {old for old, pin in moved.items() if version(pin.version) < version(old.version)}
