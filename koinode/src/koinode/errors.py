@@ -104,3 +104,8 @@ class InvalidNode(KoiError):
     """The components of a node class are incompatible."""
 
     slug = "invalid-node"
+
+
+def missing_extra() -> ImportError:
+    """Return the error for a package of the extra `config` that is not installed."""
+    return ImportError("this needs koinode's extra `config`; run: pip install './koinode[config]'")
