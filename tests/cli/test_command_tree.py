@@ -118,7 +118,7 @@ def test_an_unknown_command_gets_one_suggestion(typed: str, meant: str) -> None:
         ("peers ls", "list"),
         ("ipfs key remove old", "rm"),
         ("rules explian", "explain"),
-        ("resolve --python 3.13 flask", "--python-version"),
+        ("resolve --python-ver 3.13 flask", "--python-version"),
         ("status --jsn", "--json"),
     ],
 )

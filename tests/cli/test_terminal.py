@@ -214,7 +214,15 @@ def test_only_a_terminal_gets_the_closing_line_and_rich(tmp_path: Path) -> None:
 
     with FixtureIndex(Switches(max_age=600)) as index:
         index.add("demo", wheel("demo", "1.0"))
-        argv = ["resolve", "demo", "--index-url", index.url, "--cache-dir", str(tmp_path)]
+        argv = [
+            "resolve",
+            "--no-emit-index-url",
+            "demo",
+            "--index-url",
+            index.url,
+            "--cache-dir",
+            str(tmp_path),
+        ]
         assert re.search(r"Resolved 1 package in [\d.]+ m?s\n$", run(*argv, on_terminal=True)[0])
         assert run(*argv, on_terminal=True) == ("Resolved 1 package from the cache\n", False)
         assert run(*argv, "--refresh", on_terminal=False) == ("", False)

@@ -196,7 +196,11 @@ class Trial:
         their_file.write_text(our_file.read_text())
         earlier = pins_in(our_file.read_text())
         ours = self._run_dpip()
-        theirs = self._run(self.pip_compile, "r.in", "-o", their_file, *self.arguments)
+        command = (str(self.pip_compile), "r.in", "-o", "theirs.txt", *self.arguments)
+        theirs = self._run(*command)
+        if theirs.returncode and earlier:
+            # It may give up if pins have to move, although there is a solution.
+            theirs = self._run(*command, "--upgrade")
         our_pins, their_pins = pins_in(our_file.read_text()), pins_in(their_file.read_text())
 
         if ours.returncode:

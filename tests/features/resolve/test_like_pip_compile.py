@@ -38,8 +38,9 @@ def project(resolve: Resolve) -> None:
         Path(name).write_text(text)
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", [5, 9, 20])
 def test_random_indexes(seed: int, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """These have a pin that could move, `no-index`, and a forbidden file."""
     assert SOLVED in try_seed(seed, tmp_path_factory.mktemp("oracle"))
 
 

@@ -152,8 +152,10 @@ def test_a_pin_that_was_yanked_is_kept_and_one_that_no_longer_fits_is_not(
         "warning: yanked 1.0 was yanked: broken",
         "Updated lib 1.5 -> 2.0",
         "Removed somewhere",
-        "warning: lib cannot stay at 1.5, and moves to 2.0;"
-        " to see why, add `--upgrade-package lib==1.5`",
+        (
+            "warning: lib cannot stay at 1.5, and moves to 2.0;"
+            " to see why, add `--upgrade-package lib==1.5`"
+        ),
     ]
 
 
