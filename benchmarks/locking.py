@@ -52,6 +52,7 @@ def compare(bench: Bench, case: Path, added: str, rounds: int) -> list[Row]:
     runs: defaultdict[tuple[str, str], list[float]] = defaultdict(list)
     for tool in list(TOOLS) * rounds:
         for step, seconds in lock_twice(bench, tool, case.read_text(), added).items():
+            print(f"{case.stem}, {step}: {tool}: {seconds:.2f} s", file=sys.stderr)
             runs[tool, step].append(seconds)
     rows = []
     for peer in ("pip-compile", "uv"):

@@ -197,6 +197,8 @@ class Trial:
         earlier = pins_in(our_file.read_text())
         ours = self._run_dpip()
         command = (str(self.pip_compile), "r.in", "-o", "theirs.txt", *self.arguments)
+        if "constraint" in self.settings:
+            command += ("-c", "c.txt")  # Unlike pip and dpip, it ignores this setting.
         theirs = self._run(*command)
         if theirs.returncode and earlier:
             # It may give up if pins have to move, although there is a solution.

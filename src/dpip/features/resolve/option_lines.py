@@ -11,7 +11,9 @@ the command line, and False for none.
 from __future__ import annotations
 
 import os
+import sys
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -119,7 +121,7 @@ def _needs_no_line(index: str, given: CommandInputs) -> bool:
         return True
     main = given.inputs.index_url or pip_index(node_url, os.environ) or ""
     with suppress(PipMissing):
-        main = main or public_index_url()
+        main = main or public_index_url(Path(sys.executable))
     return index_root(index) in map(index_root, (main, *given.inputs.extra_index_urls))
 
 
