@@ -6,6 +6,7 @@ several requests from the same inputs, and because the first pages can be fetche
 
 Many things can be said both by an option and in a file, such as `--index-url` in requirements.txt
 or `exclude-newer` in pyproject.toml. Lists are joined, and for a single value the option wins.
+pip's settings come last.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip import settings
 from dpip.base.errors import UsageError
+from dpip.base.file_arguments import refuse_file
+from dpip.base.http.pip_config import install_settings
 from dpip.base.http.transport import Transport, get
 from dpip.features.resolve.indexes import index_config, way_to_indexes
 from dpip.resolver.inputs import (
@@ -28,18 +32,22 @@ from dpip.resolver.inputs import (
     is_project,
     is_script,
     parse_dependency,
+    read_pip_settings,
     sources_of,
     split_group,
     to_request,
+    with_pip_settings,
 )
 from dpip.resolver.markers.environment import target
 from dpip.resolver.project_files import ProjectFiles
 from dpip.resolver.search.facts import Requirement
+from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.base.pip_options import PipSetting
     from dpip.client.proxy.own_proxy import HomeNode
     from dpip.features.resolve.indexes import DefaultIndex
     from dpip.features.resolve.options import ResolveOptions
@@ -52,6 +60,9 @@ class CommandInputs(msgspec.Struct, frozen=True):
 
     options: ResolveOptions
     inputs: Inputs
+    """All that counts, including pip's settings."""
+    own_inputs: Inputs
+    """Without pip's settings. Its options are those of the files, which the output repeats."""
     index_config: IndexConfig
     node: HomeNode | None
     """The node through which the indexes are read."""
@@ -59,6 +70,7 @@ class CommandInputs(msgspec.Struct, frozen=True):
     """Whether the last index is the node's upstream, because the command names none."""
     files: ProjectFiles
     """Knows which files were read."""
+    pip_settings: tuple[PipSetting, ...]
 
     def urls(self) -> list[str]:
         """Return the URLs of the direct references, and of the sources that are no index."""
@@ -87,7 +99,15 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
     Warns of what is ignored. Raises UsageError with the file and line.
     """
     files = ProjectFiles(read_other=partial(_bytes, options, default.connection))
-    inputs = _inputs(options, files)
+    own_inputs = _inputs(options, files)
+    pip_settings = install_settings(settings.load().url, os.environ)
+    pip = read_pip_settings(pip_settings, files, os.environ)
+    # pip applies these after its settings, and before the options in files.
+    if options.pre:
+        pip.apply("--pre")
+    for option, value in options.choices:
+        pip.apply(option, value)
+    inputs = with_pip_settings(own_inputs, pip)
     # An empty file or group is no mistake, and has an empty solution.
     names_files = options.requirements or options.group or options.requirements_from_script
     if not (inputs.requirements or names_files):
@@ -104,7 +124,9 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
     node, proxy = way_to_indexes(options, inputs, config, default if is_default else None)
     uses_upstream = node is not None and is_default and default.is_upstream
     config = msgspec.structs.replace(config, proxy=proxy)
-    return CommandInputs(options, inputs, config, node, uses_upstream, files)
+    return CommandInputs(
+        options, inputs, own_inputs, config, node, uses_upstream, files, pip_settings
+    )
 
 
 def make_request(given: CommandInputs) -> ResolveRequest:
@@ -132,7 +154,7 @@ def make_request(given: CommandInputs) -> ResolveRequest:
             **dict(options.exclude_newer_package),
         },
         prefer_binary=options.prefer_binary or request.prefer_binary,
-        ignore_requires_python=options.ignore_requires_python,
+        ignore_requires_python=options.ignore_requires_python or request.ignore_requires_python,
         no_dependencies=options.no_deps,
         universal=options.universal,
         requires_python=_pythons(options),
@@ -152,15 +174,13 @@ def _pythons(options: ResolveOptions) -> str:
 def _inputs(options: ResolveOptions, files: ProjectFiles) -> Inputs:
     reader = ProjectReader(files, Path.cwd(), os.environ)
     inputs = reader.inputs
-    _choose(options, inputs)
     inputs.require_hashes = options.require_hashes
     inputs.no_sources += [ALL] if options.no_sources else []
+    inputs.no_sources += map(normalize, options.no_sources_package)
     inputs.excluded += map(_name_to_exclude, options.exclude)
+    inputs.excluded += [each.requirement.name for each in _limits(options.excludes, files)]
     for text in options.requirement:
-        # `requirements.txt` is also a valid name of a project. If the user has forgotten -r, it
-        # would be looked up on the index, where anybody may own it.
-        if text.endswith((".txt", ".in", ".toml")) and Path(text).is_file():
-            raise UsageError(f"{text} is a file, not a package", hint=f"use -r {text}")
+        refuse_file(text, f"use -r {text}")
         reader.add_requirement(text, origin=options.origin)
     for text in options.editable:
         reader.add_requirement(text, editable=True)
@@ -171,7 +191,7 @@ def _inputs(options: ResolveOptions, files: ProjectFiles) -> Inputs:
 
 
 def _limits(paths: Iterable[str], files: ProjectFiles) -> list[UserRequirement]:
-    """Return the lines of files with overrides or build constraints."""
+    """Return the lines of files with overrides, exclusions or build constraints."""
     # A reader of their own keeps them out of the requirements and constraints of the command.
     reader = ProjectReader(files, Path.cwd(), os.environ)
     for path in paths:
@@ -182,9 +202,10 @@ def _limits(paths: Iterable[str], files: ProjectFiles) -> list[UserRequirement]:
 def _add_files(options: ResolveOptions, reader: ProjectReader) -> None:
     if (options.extra or options.all_extras) and not any(map(is_project, options.requirements)):
         raise UsageError("--extra and --all-extras need a project", hint="add -r pyproject.toml")
+    extras = " ".join(options.extra).replace(",", " ").split()
     for path in options.requirements:
         if is_project(path):
-            reader.add_project(path, None if options.all_extras else options.extra)
+            reader.add_project(path, None if options.all_extras else extras)
         elif is_script(path):
             reader.add_script(path)
         else:
@@ -203,22 +224,6 @@ def _name_to_exclude(text: str) -> str:
     if named != Requirement(named.name):
         raise UsageError(f"--exclude needs the name of a package, not {text!r}")
     return named.name
-
-
-def _choose(options: ResolveOptions, inputs: Inputs) -> None:
-    """Apply the format and release options. Those in files are applied later, as in pip."""
-    # Each option has an opposite, from whose list it removes its names. So with `--no-binary :all:
-    # --only-binary numpy`, numpy alone comes as a wheel.
-    for value in options.no_binary:
-        inputs.apply("--no-binary", value)
-    for value in options.only_binary:
-        inputs.apply("--only-binary", value)
-    for value in options.all_releases:
-        inputs.apply("--all-releases", value)
-    if options.pre:
-        inputs.apply("--pre")
-    for value in options.only_final:
-        inputs.apply("--only-final", value)
 
 
 def _check_python(options: ResolveOptions, path: str, requires_python: str) -> None:

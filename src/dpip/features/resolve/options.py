@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Requirements, indexes and rules, as the user wrote them.
 
-    But for the first two, each field is the option of `dpip resolve` with that name.
+    But for the first two and `choices`, each field is the option of `dpip resolve` with that name.
     """
 
     warn: Callable[[str], object]
@@ -31,10 +31,13 @@ class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     constraint: Sequence[str] = ()
     override: Sequence[str] = ()
     exclude: Sequence[str] = ()
+    excludes: Sequence[str] = ()
+    """Files with names for `exclude`."""
     group: Sequence[str] = ()
     requirements_from_script: Sequence[str] = ()
     editable: Sequence[str] = ()
     no_sources: bool = False
+    no_sources_package: Sequence[str] = ()
     no_deps: bool = False
     require_hashes: bool = False
 
@@ -50,6 +53,7 @@ class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     trusted_host: Sequence[str] = ()
     proxy: str | None = None
     cert: str | None = None
+    client_cert: str | None = None
 
     python_version: str | None = None
     python_platform: str | None = None
@@ -61,10 +65,10 @@ class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     required_environment: Sequence[str] = ()
 
     pre: bool = False
-    all_releases: Sequence[str] = ()
-    only_final: Sequence[str] = ()
-    only_binary: Sequence[str] = ()
-    no_binary: Sequence[str] = ()
+    choices: Sequence[tuple[str, str]] = ()
+    """`--only-binary`, `--no-binary`, `--all-releases` and `--only-final`, each with its value.
+
+    They are in one list because a later one undoes an earlier one."""
     prefer_binary: bool = False
     resolution: Resolution | None = None
     exclude_newer: float | None = None

@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 Resolution = Literal["highest", "lowest", "lowest-direct"]
 RESOLUTIONS: tuple[Resolution, ...] = ("highest", "lowest", "lowest-direct")
 ALL = ":all:"
+NEVER = 1e12
+"""As a limit on upload times, it turns the limit off. JSON has no infinity."""
 
 
 class UserRequirement(msgspec.Struct, frozen=True):
@@ -34,6 +36,8 @@ class UserRequirement(msgspec.Struct, frozen=True):
     """Its URL or path as the user wrote it: perhaps relative, or with variables."""
     config_settings: tuple[str, ...] = ()
     """`KEY=VALUE`, for its build backend."""
+    all_extras: bool = False
+    """With `only_dependencies`: all extras are wanted, though only a build may tell their names."""
 
     @property
     def sha256_hashes(self) -> list[str]:
