@@ -64,6 +64,7 @@ class Both:
 
     def ours(self, asked: Scenario) -> Pins | None:
         out = self.room / "out.txt"
+        out.unlink(missing_ok=True)  # Its pins are those of another scenario.
         early = ["--pre"] if asked["resolver_options"].get("prereleases") else []
         argv = ["resolve", "-q", "--no-cache", *self.argv(asked), *early, "-o", str(out)]
         code = main([*argv, "-r", str(self.room / "r.in")])

@@ -22,7 +22,7 @@ from dpip.resolver.search.request import UserRequirement
 from dpip.resolver.search.result import Solution
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
+    from collections.abc import Callable, Collection, Iterator
 
     from dpip.resolver.formats.earlier_lock import EarlierLock, EarlierPin
     from dpip.resolver.search.request import ResolveRequest
@@ -55,6 +55,15 @@ def with_kept_versions(
     outcome = solve_without(())
     if isinstance(outcome, Solution):
         return outcome
+    # The first search may itself have downgraded one pin to keep another.
+    for old in list(moved):
+        if old not in _downgraded(moved):
+            continue
+        lower = _downgraded(moved) - {old}
+        bounds = [_bound(each, ">=") for each in constraints if each not in lower]
+        outcome = solve(replace(request, constraints=(*request.constraints, *bounds)))
+        if isinstance(outcome, Solution):
+            solution, moved = outcome, moved_pins(outcome, earlier, request)
     for old in list(moved):
         if old not in moved or len(moved) == 1:
             continue
@@ -66,6 +75,51 @@ def with_kept_versions(
         if _downgraded(still_moved) <= _downgraded(moved):
             solution, moved = outcome, still_moved
     return solution
+
+
+def about_held_upgrades(
+    solution: Solution,
+    upgraded: Collection[str],
+    earlier: EarlierLock,
+    request: ResolveRequest,
+    solve: Callable[[ResolveRequest], Solution | Impossible],
+) -> Iterator[str]:
+    """Yield a warning for each upgrade that would go further if other pins were upgraded too.
+
+    Args:
+        solution: The result of `with_kept_versions`.
+        upgraded: The normalized names of the projects that the user upgrades.
+        earlier: The pins that the output file had before this run, without those to upgrade.
+        request: The request, whose `preferences` are those pins.
+        solve: Solves a changed request.
+    """
+    if not (upgraded and earlier.pins) or request.resolution != "highest":
+        return
+    pins = [pin for pin in solution.pins if not pin.url]
+    # These keep the search away from old releases, which it might have to build.
+    constraints = (*request.constraints, *(_bound(pin, ">=") for pin in pins))
+    for pin in pins:
+        if pin.name not in upgraded:
+            continue
+        requirements = (_bound(pin, ">"), *request.requirements)
+        outcome = solve(replace(request, requirements=requirements, constraints=constraints))
+        if not isinstance(outcome, Solution):
+            continue
+        versions = [version(each.version) for each in outcome.pins if each.name == pin.name]
+        if all(each.is_prerelease for each in versions):
+            continue
+        in_the_way = moved_pins(outcome, earlier, request)
+        if options := sorted({f"-P {old.name}" for old in in_the_way}):
+            yield (
+                f"other pins hold {pin.name} at {pin.version};"
+                f" for {max(versions)}, add `{' '.join(options)}`"
+            )
+
+
+def _bound(pin: Pin | EarlierPin, operator: str) -> UserRequirement:
+    # PEP 440 allows no local version, such as 2.0+cpu, in a comparison.
+    specifier = operator + version(pin.version).public
+    return UserRequirement(Requirement(pin.name, specifier, marker=pin.marker), "the output file")
 
 
 def moved_pins(

@@ -3,8 +3,9 @@
     python -m tests.features.resolve.oracle [--count 200] [--seed 1]
 
 Each seed gives the random packages of `install/oracle.py`, some as source archives, on two indexes
-and in a folder. It also gives settings of pip, in its file, its variables or the input. Both tools
-lock the input. Then newer releases appear, the input changes, and both update dpip's lock.
+and in a folder. It also gives settings of pip, in its file, its variables, the input or the command
+line. Both tools lock the input. Then newer releases appear, the input changes, and both
+update dpip's lock.
 
 Two solvers may both be right, so their versions are not compared. What must hold is:
 
@@ -44,6 +45,8 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 IN_FILES = {"extra-index-url", "find-links", "no-index", "only-binary", "no-binary", "pre"}
 """The settings that may be lines of the input instead."""
+EMITTED_BY = {"extra-index-url": "--emit-index-url", "find-links": "--emit-find-links"}
+"""The settings that may be on the command line, each with the option that writes it."""
 PLUGIN = "gnu"
 SOLVED = "both have a solution"
 
@@ -74,7 +77,7 @@ class Trial:
             "PIP_DISABLE_PIP_VERSION_CHECK": "1",
             "DPIP_TIMEOUTS": "all=3600",
         }
-        self._configure()
+        self._configure(uses_command_line=seed % 2 == 0)
 
     def _random_settings(self) -> dict[str, str]:
         chance = self.chance
@@ -113,11 +116,13 @@ class Trial:
                 files += self.chance.choices([[made], [made, source], [source]], [8, 1, 1])[0]
         return files
 
-    def _configure(self) -> None:
+    def _configure(self, *, uses_command_line: bool) -> None:
         sections = {"global": f"index-url = {self.main.url}\n", "install": ""}
         for key, value in self.settings.items():
             place = self.chance.choice(["global", "install", "variable", "input"])
-            if place in sections:
+            if uses_command_line and key in EMITTED_BY:
+                self.arguments += [f"--{key}", value, EMITTED_BY[key]]
+            elif place in sections:
                 sections[place] += f"{key} = {value}\n"
             elif place == "input" and key in IN_FILES:
                 self.option_lines.append(f"--{key} {value}".removesuffix(" yes"))
@@ -179,6 +184,8 @@ class Trial:
         limit = self.settings.get("uploaded-prior-to")
         if limit and file.upload_time >= limit and not self._is_linked(name):
             return False
+        if "only-final" in self.settings and Version(file.version).is_prerelease:
+            return False
         if filename.endswith(".whl"):
             return self.settings.get("no-binary") != name
         return self.settings.get("only-binary") not in {name, ":all:"}
@@ -217,11 +224,14 @@ class Trial:
         for name in moved:
             line = f"Updated {name} {earlier[name]} -> {our_pins[name]}"
             assert line in ours.stderr, f"a pin moves in silence: {name}"
+            if not any(each.startswith(name) and each != name for each in self.wanted):
+                assert f"warning: {name} moves" in ours.stderr, f"no warning for {name}"
         self._check_install(our_pins)
         if not theirs.returncode:
             return SOLVED
         has_prerelease = any(Version(each).is_prerelease for each in our_pins.values())
-        assert has_prerelease, f"only dpip has a solution: {our_pins}\n{theirs.stderr[-800:]}"
+        is_last_resort = has_prerelease and "pre" not in self.settings
+        assert is_last_resort, f"only dpip has a solution: {our_pins}\n{theirs.stderr[-800:]}"
         return "deliberate: a pre-release is the last resort"
 
     def _has_yanked(self, pins: dict[str, str]) -> bool:

@@ -167,3 +167,8 @@ def test_the_marker_of_an_override_is_written_as_by_uv(resolve: Resolve) -> None
     uv = [str(programs.require("uv")), "pip", "compile", "-q", "--python", sys.executable]
     expected = "bulb==1.0\nlamp==1.0 ; sys_platform != 'aix'\n"
     assert resolve(line).out == subprocess.check_output([*uv, *line.split()], text=True) == expected
+
+
+def test_a_path_that_cannot_be_read_is_no_full_disk(resolve: Resolve) -> None:
+    # Unlike a missing permission, a name that is too long also stops root.
+    assert "error: cannot use" in resolve(f"./{'a' * 300}", code=1).err

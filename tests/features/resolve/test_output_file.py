@@ -39,13 +39,14 @@ def test_only_the_pin_that_must_move_does_and_that_is_said_once(resolve: Resolve
     command = "shade plug lamp -o lock.txt"
     *changes, warning = resolve(command).err.splitlines()
     assert changes == ["Updated cable 1.0 -> 2.0", "Added plug 1.0", "Added shade 1.0"]
-    assert warning.startswith("warning: cable cannot stay at 1.0, and moves to 2.0")
+    assert warning.startswith("warning: cable moves from 1.0 to 2.0")
     assert resolve(command).err == ""
     advice = warning.split("`")[1]
     assert "requires cable>=2" in resolve(f"{command} {advice}", code=1).err
 
 
-def test_no_pin_is_downgraded_to_keep_another(resolve: Resolve) -> None:
+@pytest.mark.parametrize("names", ["desk plug lamp", "bulb desk plug lamp"])
+def test_no_pin_is_downgraded_to_keep_another(resolve: Resolve, names: str) -> None:
     resolve.index.add(
         "desk",
         wheel("desk", "0.1"),
@@ -53,7 +54,8 @@ def test_no_pin_is_downgraded_to_keep_another(resolve: Resolve) -> None:
         wheel("desk", "2.0", requires=["bulb>=2"]),
     )
     resolve("desk==1.0 lamp -o lock.txt")
-    resolve("desk plug lamp -o lock.txt")
+    advice = resolve(f"{names} -o lock.txt").err.split("`")[1]
+    assert resolve(f"{names} -o lock.txt {advice}").pins["desk"] == "0.1"
     assert pins_in(LOCK.read_text())["desk"] == "2.0"
 
 
@@ -66,14 +68,14 @@ def test_a_move_that_was_asked_for_is_no_warning(resolve: Resolve, asked: str) -
 def test_a_setting_of_pip_comes_first(resolve: Resolve, monkeypatch: pytest.MonkeyPatch) -> None:
     resolve.index.projects["bulb"][0] = sdist("bulb", "1.0")
     monkeypatch.setenv("PIP_ONLY_BINARY", ":all:")
-    assert "warning: bulb cannot stay at 1.0" in resolve("lamp -o lock.txt").err
+    assert "warning: bulb moves from 1.0" in resolve("lamp -o lock.txt").err
     assert "pip's settings apply (only-binary = :all:)" in resolve("bulb==1.0", code=1).err
 
 
 def test_a_block_comes_first(resolve: Resolve) -> None:
     resolve("bulb==1.0 --why steals", command="block")
     with node(Path(os.environ["DPIP_HOME"]), "--index-url", resolve.index.url):
-        assert "warning: bulb cannot stay at 1.0" in resolve("lamp -o lock.txt").err
+        assert "warning: bulb moves from 1.0" in resolve("lamp -o lock.txt").err
     assert pins_in(LOCK.read_text()) == {"bulb": "2.0", "cable": "1.0", "lamp": "1.0"}
 
 
@@ -142,3 +144,66 @@ def test_two_builds_with_one_file_name_both_get_their_hash(resolve: Resolve) -> 
     assert set(re.findall(r"sha256:(\w+)", out)) == {own.sha256, wheel("bulb", "2.0").sha256}
     [package] = tomllib.loads(resolve("bulb -f wheels --format pylock").out)["packages"]
     assert len(package["wheels"]) == 1
+
+
+@pytest.mark.parametrize("names", ["shade bulb", "bulb shade", "shade --universal"])
+def test_the_pins_that_hold_back_an_upgrade_are_named(resolve: Resolve, names: str) -> None:
+    LOCK.write_text("bulb==1.0\nshade==1.0\n")
+    command = f"{names} -o lock.txt -P shade"
+    assert resolve(f"{command} bulb<2").err == ""
+    warning = "warning: other pins hold shade at 1.0; for 2.0, add `-P bulb`\n"
+    assert resolve(command).err == warning
+    assert "warning" not in resolve(f"{command} -P bulb").err
+    assert pins_in(LOCK.read_text())["shade"] == "2.0"
+
+
+def test_a_lock_that_is_pips_constraint_can_be_upgraded(
+    resolve: Resolve, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PIP_CONSTRAINT", str(LOCK.absolute()))
+    assert "Updated bulb 1.0 -> 2.0" in resolve("lamp -U -o lock.txt").err
+    LOCK.write_text("bulb<2")
+    assert "is an input" in resolve("lamp -U -o lock.txt", code=2).err
+
+
+@pytest.mark.parametrize(
+    ("text", "command"),
+    [
+        ("-e .[dev]", "lock.txt -o lock.txt"),
+        ("bulb==1.0\ncable==1.0", "bulb -c lock.txt -o lock.txt"),
+        ("bulb==1.0", "lamp --override lock.txt -o lock.txt"),
+        ("bulb>=1", "setup.py -o lock.txt"),
+        ("bulb>=1", "lock.txt -o swapped.in"),
+    ],
+)
+def test_a_file_written_by_hand_stays(resolve: Resolve, text: str, command: str) -> None:
+    Path("setup.py").write_text("setup(install_requires=list(open('lock.txt')))")
+    output = Path(command.rpartition(" ")[2])
+    output.write_text(text)
+    assert "is an input" in resolve(command, code=2).err
+    assert output.read_text() == text
+
+
+def test_flags_that_choose_files_are_written_on_request(resolve: Resolve) -> None:
+    resolve.add_to_folder("wheels", wheel("desk", "1.0"))
+    command = "desk --no-index -f wheels --pre --prefer-binary -o lock.txt"
+    resolve(f"{command} --emit-find-links --emit-build-options")
+    assert LOCK.read_text().startswith("--no-index\n--find-links wheels\n--pre\n--prefer-binary\n")
+    err = resolve(f"{command} --no-emit-build-options").err
+    assert "together with --emit-find-links" in err
+    assert "--pre" not in err
+
+
+def test_the_indexes_of_the_command_are_written_without_pips(
+    resolve: Resolve, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with FixtureIndex() as company:
+        company.add("desk", wheel("desk", "1.0"))
+        extra = f"--extra-index-url {company.url}"
+        assert resolve(f"desk {extra} --emit-index-url") == (f"{extra}\n\ndesk==1.0\n", "")
+        monkeypatch.setenv("PIP_EXTRA_INDEX_URL", company.url)
+        command = f"desk -i {resolve.index.url} --emit-index-url"
+        out, err = resolve(command)
+        assert company.url not in out
+        assert f"add `{extra}`" in err
+        assert resolve(f"{command} {extra}").err == ""

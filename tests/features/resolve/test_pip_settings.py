@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import subprocess
+import venv
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,6 +15,7 @@ from tests.programs import ROOT
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
 from dpip.base.pip_options import EFFECTS, PipSetting
+from dpip.base.system.places import PIP_FILE
 
 LATE = "2026-06-01T00:00:00Z"
 BEFORE = "uploaded-prior-to = 2026-03-01T00:00:00Z"
@@ -180,3 +183,23 @@ def test_pack_obeys_them_too(resolve: Resolve, index: FixtureIndex) -> None:
     configure(BEFORE)
     resolve("lamp -m lamp:__version__ --python-version 3.12 -o a.pyz", command="pack")
     assert index.count("/packages/lamp") == index.count("/packages/lamp-1.0") > 0
+
+
+@pytest.mark.process
+def test_the_file_of_an_environment_that_is_not_active(
+    resolve: Resolve, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("VIRTUAL_ENV", "CONDA_PREFIX"):
+        monkeypatch.delenv(name, raising=False)
+    venv.create(".venv")
+    index.switches.max_age = 600
+    assert resolve("lamp").pins == {"lamp": "3.0"}
+    path = Path(".venv", PIP_FILE)
+    path.write_text(f"[global]\nonly-binary = :all:\nindex-url = {index.url}")
+    assert resolve("lamp").pins == {"lamp": "2.0"}
+    with monkeypatch.context() as patch:
+        patch.delenv("PIP_INDEX_URL")
+        assert resolve("lamp").pins == {"lamp": "2.0"}
+    subprocess.run(["git", "init", "-q"], check=True)
+    subprocess.run(["git", "add", "-f", path], check=True)
+    assert resolve("lamp --no-cache").pins == {"lamp": "3.0"}

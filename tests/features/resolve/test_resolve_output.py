@@ -153,8 +153,8 @@ def test_a_pin_that_was_yanked_is_kept_and_one_that_no_longer_fits_is_not(
         "Updated lib 1.5 -> 2.0",
         "Removed somewhere",
         (
-            "warning: lib cannot stay at 1.5, and moves to 2.0;"
-            " to see why, add `--upgrade-package lib==1.5`"
+            "warning: lib moves from 1.5 to 2.0;"
+            " to see what keeping it would take, add `-P lib==1.5 -o -`"
         ),
     ]
 

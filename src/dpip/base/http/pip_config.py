@@ -204,17 +204,20 @@ def read_settings(
     return PipSettings(values, tuple(invalid))
 
 
-def install_settings(own_url: str, environ: Mapping[str, str]) -> tuple[PipSetting, ...]:
+def install_settings(
+    own_url: str, environ: Mapping[str, str], environment: Path | None = None
+) -> tuple[PipSetting, ...]:
     """Return the settings that `pip install` would apply, in its order. Raises UsageError.
 
-    The node at `own_url` is left out of the extra indexes.
+    The node at `own_url` is left out of the extra indexes. `environment` is as for `pip_settings`.
     """
     pip = read_settings((), environ)
     if environ.get("PIP_CONFIG_FILE") != os.devnull:
         # Without pip, as on a machine that has only uv, there are no files of pip's to follow.
         with contextlib.suppress(PipMissing):
-            if any(map(os.path.isfile, configuration(environment_python(environ), environ))):
-                pip = pip_settings(environ)
+            paths = configuration(environment_python(environ), environ)
+            if environment or any(map(os.path.isfile, paths)):
+                pip = pip_settings(environ, environment=environment)
     if pip.invalid_files:
         # It may have a safeguard such as `only-binary`. pip does not go on without it either.
         raise UsageError(
@@ -340,7 +343,13 @@ def pip_indexes(own_url: str, environ: Mapping[str, str] = os.environ) -> PipInd
     return PipIndexes(url, connection_settings(environ))
 
 
-def pip_index(own_url: str, environ: Mapping[str, str], *, undo_setup: bool = False) -> str | None:
+def pip_index(
+    own_url: str,
+    environ: Mapping[str, str],
+    *,
+    undo_setup: bool = False,
+    environment: Path | None = None,
+) -> str | None:
     """Return the index that `pip install` uses without dpip, with credentials; None if default.
 
     Every command gets it from here. The node at `own_url` must not become its own upstream, so if
@@ -352,9 +361,10 @@ def pip_index(own_url: str, environ: Mapping[str, str], *, undo_setup: bool = Fa
         return named
     # If the variable names the node, the files decide. pip must not see it, or it would win again.
     environ = {name: value for name, value in environ.items() if name != "PIP_INDEX_URL"}
-    index_url = settings_on(["index-url"], environ).get("index-url")
+    index_url = settings_on(["index-url"], environ, environment).get("index-url")
     if index_url and (undo_setup or is_on_node(index_url, own_url)):
-        index_url = pip_settings(environ, before_setup=True).get("index-url")
+        before = pip_settings(environ, before_setup=True, environment=environment)
+        index_url = before.get("index-url")
     if index_url is None or is_on_node(index_url, own_url):
         # If the user has written the node's URL by hand, nothing says what was there before.
         return None
@@ -428,9 +438,11 @@ def _variable(option: str) -> str:
     return f"PIP_{option.upper().replace('-', '_')}"
 
 
-def connection_settings(environ: Mapping[str, str] = os.environ) -> ConnectionSettings:
+def connection_settings(
+    environ: Mapping[str, str] = os.environ, environment: Path | None = None
+) -> ConnectionSettings:
     """Return how the user's pip connects, whichever index is asked."""
-    pip = settings_on(_CONNECTION, environ)
+    pip = settings_on(_CONNECTION, environ, environment)
     # pip's settings are written as its variables, so that one function ranks them against those
     # of other programs, such as HTTPS_PROXY.
     named = {variable: text for key, variable in _CONNECTION.items() if (text := pip.get(key))}
@@ -446,11 +458,13 @@ def _absolute(path: str) -> str:
     return path and str(Path(path).expanduser().absolute())
 
 
-def settings_on(options: Iterable[str], environ: Mapping[str, str]) -> PipSettings:
+def settings_on(
+    options: Iterable[str], environ: Mapping[str, str], environment: Path | None = None
+) -> PipSettings:
     """Return pip's settings if one of its files may name one of these options, else none.
 
     Only then is pip asked. Variables (`PIP_…`) win over files. The result may lack them, so the
-    caller has to read them itself.
+    caller has to read them itself. `environment` is as for `pip_settings`.
     """
     if environ.get("PIP_CONFIG_FILE") == os.devnull:
         # This is how pip is told to read no file at all.
@@ -458,6 +472,8 @@ def settings_on(options: Iterable[str], environ: Mapping[str, str]) -> PipSettin
     undecided = [option for option in options if not environ.get(_variable(option))]
     # Without pip, as on a machine that has only uv, there are no settings of pip's to follow.
     with contextlib.suppress(PipMissing):
+        if environment is not None:
+            return pip_settings(environ, environment=environment)
         python = environment_python(environ)
         for path in configuration(python, environ):
             # A search of the text is enough: a false hit, say in a comment, only costs time.

@@ -29,7 +29,11 @@ from dpip.cli.streams import print_summary
 from dpip.features.resolve import aliases, command_cache, input_files, output_file
 from dpip.features.resolve.indexes import default_index, local_files, watched_files
 from dpip.features.resolve.inputs import make_request, read_inputs
-from dpip.features.resolve.option_lines import about_unnamed_places, options_text
+from dpip.features.resolve.option_lines import (
+    about_replaced_indexes,
+    about_unnamed_places,
+    options_text,
+)
 from dpip.features.resolve.options import ResolveOptions
 from dpip.features.resolve.run_resolver import (
     cache_directory,
@@ -50,6 +54,7 @@ from dpip.resolver.inputs import (
 )
 from dpip.resolver.locking import (
     EarlierLock,
+    about_held_upgrades,
     as_json,
     as_pylock,
     as_requirements,
@@ -66,6 +71,7 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Callable, Iterable, Iterator
 
+    from dpip.features.resolve.indexes import DefaultIndex
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.resolver import Explanation, Pin, Resolver, ResolveRequest, Solution
 
@@ -215,8 +221,7 @@ def run(args: argparse.Namespace) -> int:
     before = output_file.read_output(args.output, args.format, upgrade=args.upgrade)
     earlier = _pins_to_keep(before, args)
     use_one_heap()
-    given = read_inputs(options, default)
-    output_file.check_is_no_input(args.output, before, given.files.texts)
+    given = _read_inputs(options, default, args.output, before)
     states = _with_folders(states, given)
     given = replace(given, index_config=replace(given.index_config, commits=earlier.commits()))
     progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
@@ -227,8 +232,7 @@ def run(args: argparse.Namespace) -> int:
             request = _request(given, earlier, args)
             outcome = engine.solve(request, on_conflict=partial(_print_conflict, args))
             if not isinstance(outcome, Impossible):
-                solve = partial(engine.solve, with_hints=False)
-                outcome = with_kept_versions(outcome, earlier, request, solve)
+                outcome = _with_kept_pins(outcome, earlier, request, engine, args)
         if isinstance(outcome, Impossible):
             _explain(_naming_pip_settings(outcome.explanation, given), args)
             if reason := reason_of_node(outcome.explanation, engine, given):
@@ -245,12 +249,13 @@ def run(args: argparse.Namespace) -> int:
     body, lines = rendered(solution, request, given, args)
     lines += _about_command(solution, request, given, engine, args)
     warnings = "".join(f"warning: {line}\n" for line in lines)
+    moves = output_file.about_moved_pins(solution, earlier, request)
+    # These are not cached: the next run changes nothing.
+    changes = _checked_changes(before, body, moves, given, args)
     command_cache.print_result(body, warnings, args.output, quiet=args.quiet)
-    if before is not None and not args.quiet:
-        # These are not cached: the next run changes nothing.
-        _print_changes(before, body, output_file.about_moved_pins(solution, earlier, request), args)
     summary = f"Resolved {counted(len({pin.name for pin in solution.pins}), 'package')}"
     if not args.quiet:
+        sys.stderr.writelines(f"{line}\n" for line in changes)
         done = f"{summary} and downloaded their files" if args.download else summary
         print_summary(f"{done} in {format_duration(time.monotonic() - began)}")
     directory = cache_directory(options)
@@ -283,6 +288,33 @@ def _complete(args: argparse.Namespace) -> None:
     args.no_emit_package = [*args.no_emit_package, *aliases.unsafe_packages(args)]
 
 
+def _read_inputs(
+    options: ResolveOptions, default: DefaultIndex, path: str | None, before: EarlierLock | None
+) -> CommandInputs:
+    """Read the inputs. Raises UsageError, also if the output at `path` must not replace one."""
+    lock_file = None
+    if before is not None and before.has_only_pins:
+        lock_file = path
+    given = read_inputs(options, default, lock_file)
+    if path:
+        output_file.check_is_no_input(path, before, given)
+    return given
+
+
+def _with_kept_pins(
+    solution: Solution,
+    earlier: EarlierLock,
+    request: ResolveRequest,
+    engine: Resolver,
+    args: argparse.Namespace,
+) -> Solution:
+    solve = partial(engine.solve, with_hints=False)
+    solution = with_kept_versions(solution, earlier, request, solve)
+    upgraded = {parse_dependency(each).name for each in args.upgrade_package}
+    warnings = about_held_upgrades(solution, upgraded, earlier, request, solve)
+    return replace(solution, warnings=(*solution.warnings, *warnings))
+
+
 def _about_command(
     solution: Solution,
     request: ResolveRequest,
@@ -293,20 +325,29 @@ def _about_command(
     """Yield warnings about what the command line lacks."""
     if args.format == "requirements":
         link_of = engine.indexes.find_links.place_of
-        yield from about_unnamed_places(_emitted(solution, request, args), given, args, link_of)
+        emitted = _emitted(solution, request, args)
+        yield from about_unnamed_places(emitted, given, args, link_of)
+        yield from about_replaced_indexes(emitted, given, args)
     if not args.no_config:
         yield from input_files.about_pip_tools_settings(args.requirements)
     for path in args.files_without_output:
         yield from input_files.about_usual_output(path)
 
 
-def _print_changes(
-    before: EarlierLock, body: str, warnings: Iterable[str], args: argparse.Namespace
-) -> None:
+def _checked_changes(
+    before: EarlierLock | None,
+    body: str,
+    moves: Iterable[str],
+    given: CommandInputs,
+    args: argparse.Namespace,
+) -> list[str]:
+    """Return lines that say how the output file changes. Raises UsageError if it must not."""
+    if before is None:
+        return []
     after = read_earlier_lock(body, args.format, os.environ)
-    sys.stderr.writelines(f"{line}\n" for line in output_file.list_changes(before, after))
-    for line in (*warnings, *output_file.about_losses(args.output, before, after)):
-        _warn(args, line)
+    output_file.check_input_loses_no_pin(args.output, before, after, given)
+    warnings = (*moves, *output_file.about_losses(before, after, args))
+    return [*output_file.list_changes(before, after), *(f"warning: {line}" for line in warnings)]
 
 
 def options_of(args: argparse.Namespace) -> ResolveOptions:

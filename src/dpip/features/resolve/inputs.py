@@ -25,7 +25,7 @@ from dpip.base.errors import UsageError
 from dpip.base.file_arguments import refuse_file
 from dpip.base.http.pip_config import install_settings
 from dpip.base.http.transport import Transport, get
-from dpip.features.resolve.indexes import index_config, way_to_indexes
+from dpip.features.resolve.indexes import configured_environment, index_config, way_to_indexes
 from dpip.resolver.inputs import (
     ALL,
     ProjectReader,
@@ -93,14 +93,21 @@ class CommandInputs(msgspec.Struct, frozen=True):
         return [name for name in plain if not sources_of(name, inputs.sources)]
 
 
-def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs:
+def read_inputs(
+    options: ResolveOptions, default: DefaultIndex, lock_file: str | None = None
+) -> CommandInputs:
     """Read the command line and its files. `default` is used if they name no index.
+
+    `lock_file` is the one that the command updates. It is skipped among the constraints in pip's
+    settings, where it would prevent every upgrade.
 
     Warns of what is ignored. Raises UsageError with the file and line.
     """
     files = ProjectFiles(read_other=partial(_bytes, options, default.connection))
     own_inputs = _inputs(options, files)
-    pip_settings = install_settings(settings.load().url, os.environ)
+    pip_settings = install_settings(settings.load().url, os.environ, configured_environment())
+    if lock_file:
+        pip_settings = tuple(each for each in pip_settings if not _is_constraint(each, lock_file))
     pip = read_pip_settings(pip_settings, files, os.environ)
     # pip applies these after its settings, and before the options in files.
     if options.pre:
@@ -127,6 +134,12 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
     return CommandInputs(
         options, inputs, own_inputs, config, node, uses_upstream, files, pip_settings
     )
+
+
+def _is_constraint(setting: PipSetting, path: str) -> bool:
+    if setting.name != "constraint":
+        return False
+    return os.path.realpath(setting.value) == os.path.realpath(path)
 
 
 def make_request(given: CommandInputs) -> ResolveRequest:

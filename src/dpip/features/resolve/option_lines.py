@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from dpip import settings
 from dpip.base.http.pip_config import PipMissing, is_on_node, pip_index, public_index_url
 from dpip.base.http.urls import index_root, without_credentials
+from dpip.features.resolve.indexes import configured_environment
 from dpip.resolver.formats.requirements_txt import CHOICES
 from dpip.resolver.locking import option_lines
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -47,21 +48,34 @@ def options_text(solution: Solution, given: CommandInputs, args: argparse.Namesp
     if args.emit_find_links:
         as_written = {place: place for place in args.find_links} | inputs.written
         inputs = replace(inputs, find_links=args.find_links + inputs.find_links, written=as_written)
+        # Without this line, pip would also ask an index for the packages of those links.
+        inputs = replace(inputs, no_index=args.no_index or inputs.no_index)
     if args.emit_trusted_host:
         inputs = replace(inputs, trusted_hosts=args.trusted_host + inputs.trusted_hosts)
     if args.emit_build_options:
-        inputs = replace(inputs, choices=args.choices + inputs.choices)
+        flags = {"--pre": args.pre, "--prefer-binary": args.prefer_binary}
+        choices = [(flag, "") for flag, is_given in flags.items() if is_given]
+        inputs = replace(inputs, choices=choices + args.choices + inputs.choices)
     indexes: Sequence[str] = ()
     if _has_all_indexes(given, args):
         indexes = _indexes(given)
     lines = option_lines(solution, inputs, indexes)
-    lines = [line for line in lines if not _is_turned_off(line.split()[0], args)]
+    lines = [line for line in lines if not is_turned_off(line.split()[0], args)]
     if not lines:
         return ""
     return "\n".join(lines) + "\n\n"
 
 
-def _is_turned_off(option: str, args: argparse.Namespace) -> bool:
+def how_to_keep(option: str) -> str:
+    """Return advice on how to get a line with this option into the output."""
+    advice = "add it to an input file"
+    if switch := _SWITCH_OF.get(option):
+        advice += f", or to the command together with --{switch.replace('_', '-')}"
+    return advice
+
+
+def is_turned_off(option: str, args: argparse.Namespace) -> bool:
+    """Return whether the command asks for no lines with this option."""
     if args.emit_options is False:
         return True
     return option in _SWITCH_OF and getattr(args, _SWITCH_OF[option]) is False
@@ -73,15 +87,44 @@ def _has_all_indexes(given: CommandInputs, args: argparse.Namespace) -> bool:
 
 
 def _indexes(given: CommandInputs) -> Sequence[str]:
-    """Return all indexes that were used. The last is the main one, or the home's node."""
+    """Return the indexes to write. The last is the main one, or the home's node, or empty."""
     written, node = given.inputs.written, given.node
-    urls = [
-        url if url in written else without_credentials(url) for url in given.index_config.indexes
-    ]
+    urls = [url if url in written else without_credentials(url) for url in _without_pips(given)]
     if node is not None and given.uses_upstream and node.routes.sources != {DEFAULT_SOURCE}:
         # With upstream as its index, pip would ask there for private names.
         urls[-1] = node.index_url
     return urls
+
+
+def _without_pips(given: CommandInputs) -> Sequence[str]:
+    """Return the indexes that were used, with "" for a main index from pip's settings."""
+    options, own, used = given.options, given.own_inputs, given.index_config.indexes
+    if not (options.index_url or options.extra_index_url):
+        return used  # The user can only be asking for pip's.
+    is_configured = any(each.name.endswith("index-url") for each in given.pip_settings)
+    if not (used and is_configured):
+        return used
+    main = options.index_url or own.index_url or ""
+    return [*options.extra_index_url, *own.extra_index_urls, main]
+
+
+def about_replaced_indexes(
+    solution: Solution, given: CommandInputs, args: argparse.Namespace
+) -> Iterator[str]:
+    """Yield a warning for each index that a pin needs, but that an `--index-url` line turns off."""
+    if not _has_all_indexes(given, args) or is_turned_off("--index-url", args):
+        return
+    written = _indexes(given)
+    if not (written and written[-1]):
+        return
+    needed = {index_root(pin.file.index) for pin in solution.pins if not (pin.url or pin.written)}
+    needed -= set(map(index_root, written))
+    for url in given.inputs.extra_index_urls:
+        if index_root(url) in needed:
+            yield (
+                "the --index-url in the output turns off an index of pip's settings that pins need;"
+                f" add `--extra-index-url {without_credentials(url)}`"
+            )
 
 
 def about_unnamed_places(
@@ -104,11 +147,11 @@ def about_unnamed_places(
             by_link.setdefault(link, []).append(pin.name)
         elif index_root(pin.file.index) in of_command:
             by_index.setdefault(pin.file.index, []).append(pin.name)
-    if not (args.emit_find_links or _is_turned_off("--find-links", args)):
+    if not (args.emit_find_links or is_turned_off("--find-links", args)):
         for link, names in by_link.items():
             if link not in given.inputs.find_links:
                 yield _warning(link, names, "--emit-find-links")
-    if not (_has_all_indexes(given, args) or _is_turned_off("--index-url", args)):
+    if not (_has_all_indexes(given, args) or is_turned_off("--index-url", args)):
         for index, names in by_index.items():
             if not _needs_no_line(index, given):
                 yield _warning(index, names, "--emit-index-url")
@@ -119,7 +162,8 @@ def _needs_no_line(index: str, given: CommandInputs) -> bool:
     node_url = settings.load().url
     if is_on_node(index, node_url):
         return True
-    main = given.inputs.index_url or pip_index(node_url, os.environ) or ""
+    of_pip = pip_index(node_url, os.environ, environment=configured_environment())
+    main = given.inputs.index_url or of_pip or ""
     with suppress(PipMissing):
         main = main or public_index_url(Path(sys.executable))
     return index_root(index) in map(index_root, (main, *given.inputs.extra_index_urls))

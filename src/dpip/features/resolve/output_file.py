@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -12,13 +13,16 @@ from packaging.specifiers import SpecifierSet
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.base.output import is_stream
-from dpip.resolver.inputs import is_project, is_script
+from dpip.features.resolve.option_lines import how_to_keep, is_turned_off
+from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
 from dpip.resolver.locking import EarlierLock, moved_pins, read_earlier_lock
-from dpip.resolver.project_files import decode
+from dpip.resolver.project_files import ProjectFiles, decode
 
 if TYPE_CHECKING:
+    import argparse
     from collections.abc import Iterable, Iterator
 
+    from dpip.features.resolve.inputs import CommandInputs
     from dpip.resolver import ResolveRequest, Solution
 
 
@@ -42,18 +46,52 @@ def read_output(path: str | None, form: str, *, upgrade: bool) -> EarlierLock | 
         ) from None
 
 
-def check_is_no_input(path: str | None, before: EarlierLock | None, read: Iterable[Path]) -> None:
+def check_is_no_input(path: str, before: EarlierLock | None, given: CommandInputs) -> None:
     """Raise UsageError if the output would replace an input, unless that is a lock file."""
-    if not path or not Path(path).is_file():
-        return
-    # A build backend reads the files of a project, even those that dpip has not opened.
-    if not is_project(path) and not any(each.samefile(path) for each in read):
-        return
-    real = Path(path).resolve()
-    is_written_by_hand = real.suffix == ".in" or is_project(real) or is_script(real)
-    if is_written_by_hand or before is None or not before.has_only_pins:
+    if Path(path).is_file() and _must_stay(path, before, given):
         raise UsageError(
             f"{path} is an input, and would be overwritten", hint="name another file with -o"
+        )
+
+
+def _must_stay(path: str, before: EarlierLock | None, given: CommandInputs) -> bool:
+    options, real = given.options, Path(path).resolve()
+    # A build backend reads the files of a project, even those that dpip has not opened.
+    if is_project(path) or is_project(real):
+        return True
+    if _is_among(path, (*options.override, *options.excludes, *options.build_constraint)):
+        return True
+    if _is_among(path, given.files.texts):
+        return real.suffix == ".in" or is_script(real) or before is None or not before.has_only_pins
+    if before is not None and before.unpinned:
+        return real.suffix == ".in" or _is_named_by_project(Path(path).name, options.requirements)
+    return False
+
+
+def _is_among(path: str, others: Iterable[str | Path]) -> bool:
+    return any(Path(path).samefile(each) for each in filter(os.path.isfile, others))
+
+
+def _is_named_by_project(name: str, inputs: Iterable[str]) -> bool:
+    """Return whether a build may read dependencies from a file, as many a setup.py does."""
+    files = ProjectFiles()
+    for project in filter(is_project, inputs):
+        for each in (PROJECT_FILE, "setup.cfg", "setup.py"):
+            with suppress(UsageError):
+                if name in files.text(Path(project).with_name(each)):
+                    return True
+    return False
+
+
+def check_input_loses_no_pin(
+    path: str, before: EarlierLock, after: EarlierLock, given: CommandInputs
+) -> None:
+    """Raise UsageError if an input would lose pins, such as constraints that are not needed now."""
+    lost = {pin.name for pin in before.pins} - {pin.name for pin in after.pins} - {""}
+    if lost and _is_among(path, given.files.texts):
+        raise UsageError(
+            f"{path} is an input, and would lose its lines for {', '.join(sorted(lost))}",
+            hint="name another file with -o, or remove those lines",
         )
 
 
@@ -94,19 +132,22 @@ def about_moved_pins(
         bounds = [SpecifierSet(each.specifier) for each in required if each.name == old.name]
         if all(each.contains(old.version, prereleases=True) for each in bounds):
             yield (
-                f"{old.name} cannot stay at {old.version}, and moves to {new.version};"
-                f" to see why, add `--upgrade-package {old.name}=={old.version}`"
+                f"{old.name} moves from {old.version} to {new.version};"
+                f" to see what keeping it would take, add `-P {old.name}=={old.version} -o -`"
             )
 
 
-def about_losses(path: str, before: EarlierLock, after: EarlierLock) -> Iterator[str]:
+def about_losses(
+    before: EarlierLock, after: EarlierLock, args: argparse.Namespace
+) -> Iterator[str]:
     """Yield a warning for what the earlier file had besides versions, and the new one lacks."""
+    path = args.output
     for option, value in before.options:
-        if (option, value) not in after.options:
+        if (option, value) not in after.options and not is_turned_off(option, args):
             line = f"{option} {without_credentials(value)}".rstrip()
-            advice = "add it to an input file"
+            advice = how_to_keep(option)
             if without_credentials(value) != value:
-                advice += ", with a ${VARIABLE} for its password"
+                advice = "add it to an input file, with a ${VARIABLE} for its password"
             yield f"{path} loses the line `{line}`; to keep it, {advice}"
     pinned = {pin.name for pin in after.pins}
     for name in before.unpinned:

@@ -60,9 +60,11 @@ class EarlierLock(msgspec.Struct, frozen=True):
 
     @property
     def has_only_pins(self) -> bool:
-        """Whether it is a lock file: it has no ranges of versions, and includes no other file."""
+        """Whether it is a lock file: it has no ranges, folders, branches or included files."""
         includes = any(option in {"--requirement", "--constraint"} for option, _ in self.options)
-        return not includes and not self.unpinned
+        if includes or self.unpinned:
+            return False
+        return all(pin.version or pin.commit or pin.has_hashes for pin in self.pins)
 
     def without(self, upgraded: Collection[str]) -> EarlierLock:
         """Return the lock without the pins of some projects.

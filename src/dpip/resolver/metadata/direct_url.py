@@ -88,7 +88,13 @@ class DirectUrlReader:
             return self._from_repository(url)
         if scheme in {"", "file"}:
             path = local_path(url.partition("#")[0])
-            if path.is_dir():
+            try:
+                is_folder = path.is_dir()
+            except OSError as error:
+                return UnavailableFact("broken", f"cannot read {path}: {error.strerror}")
+            if path.exists() and not os.access(path, os.R_OK):
+                return UnavailableFact("broken", f"cannot read {path}: Permission denied")
+            if is_folder:
                 return self._from_directory(url, path)
             if not path.exists():
                 return UnavailableFact("not-found", f"{path}: no such file or directory")
