@@ -50,6 +50,7 @@ class Issuer(ThreadingHTTPServer):
         self.sends_refresh_tokens = True
         self.needs_consent = False
         """Whether a refresh token takes `prompt=consent`."""
+        self.granted_scope = "openid"
         self.userinfo: Fields = {}
         """Claims that only the userinfo endpoint has."""
         self.fixed_answers: dict[str, tuple[int, Any]] = {}
@@ -141,7 +142,7 @@ class Issuer(ThreadingHTTPServer):
         tokens = {"id_token": self.sign(claims), "access_token": ACCESS_TOKEN}
         lacks_consent = self.needs_consent and grant.get("prompt") != "consent"
         if lacks_consent or not self.sends_refresh_tokens:
-            return 200, tokens
+            return 200, tokens | {"scope": self.granted_scope}
         self.refresh_tokens.append(self._grant({"prompt": grant.get("prompt")}))
         return 200, tokens | {"refresh_token": self.refresh_tokens[-1]}
 

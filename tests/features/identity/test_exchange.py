@@ -42,7 +42,7 @@ def test_a_bad_id_token_gets_a_reason_and_no_token(company: Company) -> None:
         job(aud="pypi"): "another audience",
         job(aud="127.0.0.1"): "another audience",  # although that is the request's Host
         job(repository="evil/tool"): "the claim repository is evil/tool",
-        job(repository=None): "lacks the claim repository",
+        job(repository=None): "sent no claim repository",
         job(exp=int(time.time()) - 1): "expired",
         job(nbf=int(time.time()) + 3600): "not yet valid",
         job(exp=None): 'missing the "exp" claim',

@@ -101,9 +101,8 @@ def test_offline_no_command_asks_the_server(company: Company) -> None:
 
 
 def test_the_answer_to_another_sign_in_is_refused(company: Company) -> None:
-    for field, reason in {"state": "its state is wrong", "iss": "another issuer"}.items():
-        company.issuer.callback_fields = {field: "forged"}
-        assert reason in company.refusal("laptop", "join", company.url)
+    company.issuer.callback_fields = {"iss": "forged"}
+    assert "another issuer" in company.refusal("laptop", "join", company.url)
     assert "/acme/token" not in company.issuer.requests
     company.issuer.callback_fields, company.issuer.person["nonce"] = {}, "replayed"
     assert "its nonce is wrong" in company.refusal("laptop", "join", company.url)

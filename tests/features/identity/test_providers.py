@@ -5,6 +5,9 @@ from __future__ import annotations
 import errno
 import socket
 import time
+import urllib.error
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest.mock import patch
 
@@ -14,6 +17,8 @@ from tests.features.identity.issuer import ACCESS_TOKEN, CLIENT_ID
 from tests.ports import free_port
 from tests.timeouts import expiring
 
+from dpip.features.identity.client.callback import CallbackServer
+from dpip.features.identity.protocol import SignInFailed
 from dpip.home import Home
 
 pytestmark = pytest.mark.process
@@ -51,6 +56,50 @@ def test_consent_is_asked_for_only_if_it_is_needed(company: Company, prompts: li
     assert "/acme/userinfo" not in company.issuer.requests, "the ID token has all claims"
 
 
+def test_no_consent_is_asked_for_where_it_cannot_help(company: Company) -> None:
+    company.issuer.sends_refresh_tokens = False
+    company.trust("others", FOR_PEOPLE, "--claim=groups=others")
+    assert "no trust rule matches" in company.refusal("laptop", "join", company.url)
+    company.trust_people()
+    company.issuer.granted_scope = "openid offline_access"
+    company.join()
+    assert [each.get("prompt") for each in company.issuer.authorizations] == [None, None]
+
+
+@pytest.mark.parametrize("ending", [KeyboardInterrupt(), SignInFailed("denied"), "another account"])
+def test_a_failed_consent_keeps_the_sign_in(company: Company, ending: BaseException | str) -> None:
+    company.trust_people()
+    company.issuer.needs_consent = True
+    wait_for_code = CallbackServer.wait_for_code
+
+    def wait(callback: CallbackServer, seconds: float) -> str:
+        code = wait_for_code(callback, seconds)
+        if company.issuer.authorizations[-1].get("prompt"):
+            if isinstance(ending, BaseException):
+                raise ending
+            company.issuer.person["sub"] = ending
+        return code
+
+    with patch.object(CallbackServer, "wait_for_code", wait):
+        done = company.attempt("laptop", "join", company.url, "--no-setup")
+    assert ALICE in done.stdout
+    assert "sign in each day" in done.stderr
+
+
+def test_a_web_page_neither_completes_nor_ends_a_sign_in() -> None:
+    def browse(earlier_state: str, state: str) -> None:
+        for query in ("code=evil", "error=denied", f"code=evil&state={earlier_state}"):
+            with pytest.raises(urllib.error.HTTPError, match="400") as refused:
+                urllib.request.urlopen(f"{callback.url}?{query}")
+            refused.value.close()
+        urllib.request.urlopen(f"{callback.url}?code=own&state={state}").close()
+
+    with ThreadPoolExecutor() as pool, CallbackServer("https://login.example", 0) as callback:
+        browser = pool.submit(browse, callback.new_state(), callback.new_state())
+        assert callback.wait_for_code(60) == "own"
+        browser.result()
+
+
 def test_claims_from_userinfo_count_at_each_renewal(company: Company) -> None:
     company.trust("staff", FOR_PEOPLE, "--claim=email=*@acme.example", "--claim=groups=developers")
     move_to_userinfo(company, "groups", "email_verified")
@@ -67,7 +116,7 @@ def test_claims_from_userinfo_count_at_each_renewal(company: Company) -> None:
     company.issuer.fixed_answers.clear()
     del company.issuer.userinfo["groups"]
     laptop.run_tasks(RENEWAL)
-    assert "lacks the claim groups" in company.run("laptop", "status")
+    assert "sent no claim groups" in company.run("laptop", "status")
 
 
 def test_userinfo_adds_rights_but_its_outage_keeps_nobody_out(company: Company) -> None:
@@ -93,8 +142,13 @@ def test_userinfo_must_belong_to_the_id_token(company: Company) -> None:
         return str(body["message"])
 
     assert "another audience" in refusal(aud="wiki")
-    assert "lacks the claim groups" in refusal(aud=HOST)
+    assert "sent no claim groups" in refusal(aud=HOST)
     assert "not issued together" in refusal(at_hash="of-another-token")
+    for name in ("client_id", "azp", "cid", "appid"):
+        of_wiki = company.issuer.sign({name: "wiki"})
+        for spelling in (of_wiki, f"{of_wiki}.", f'"{of_wiki}"'):
+            assert "not issued together" in refusal(spelling)
+    assert "invalid" in refusal(f"{ACCESS_TOKEN} "), "repeated without the space, it is not masked"
     assert refusal("a\r\nHost: evil.example")
     assert "/acme/userinfo" not in company.issuer.requests
     assert "another subject" in refusal(sub="mallory")
@@ -102,6 +156,10 @@ def test_userinfo_must_belong_to_the_id_token(company: Company) -> None:
     # This pair is an example in OpenID Connect Core 1.0, A.3.
     said = refusal("jHkWEdUXMU1BwAsC4vtUsZwnNvTIxEl0z9K3vx5KF0Y", at_hash="77QmUPtjPfzWtF2AnpK9RQ")
     assert "refuses the access token" in said
+    assert "refuses the access token" in refusal(company.issuer.sign({"azp": CLIENT_ID}))
+    company.issuer.fixed_answers["/userinfo"] = 400, {"error": "in other words"}
+    assert "in other words" in refusal()
+    assert Home(company.server.home).log.read_text().count("cannot get userinfo") == 1
 
 
 def test_an_administrator_vouches_for_a_claim(company: Company) -> None:
@@ -109,7 +167,7 @@ def test_an_administrator_vouches_for_a_claim(company: Company) -> None:
     assert "--vouch-for" in company.refusal("server", *rule, "--claim=tid=7")
     company.run("server", *rule, "--claim=tid=7", "--vouch-for=tid")
     assert "vouching for the claim tid" in company.run("server", "private", "log")
-    assert "lacks the claim tid" in company.refusal("laptop", "join", company.url)
+    assert "sent no claim tid" in company.refusal("laptop", "join", company.url)
     company.issuer.person["tid"] = "7"
     assert may_read(company.server, company.join())
 

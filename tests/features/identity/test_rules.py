@@ -164,10 +164,10 @@ VERIFIED = {"email_verified": True}
 @pytest.mark.parametrize(
     ("signed", "userinfo", "reason"),
     [
-        (OURS, {}, "lacks the claim email_verified"),
-        (OURS, THEIRS | VERIFIED, "lacks the claim email_verified"),
-        (OURS, VERIFIED, "lacks the claim email_verified"),
-        (VERIFIED, OURS, "lacks the claim email_verified"),
+        (OURS, {}, "sent no claim email_verified"),
+        (OURS, THEIRS | VERIFIED, "sent no claim email_verified"),
+        (OURS, VERIFIED, "sent no claim email_verified"),
+        (VERIFIED, OURS, "sent no claim email_verified"),
         (THEIRS | VERIFIED, OURS, "the claim email is a@evil"),
         (OURS | {"email_verified": False}, OURS | VERIFIED, "not verified"),
         ({}, OURS | VERIFIED | {"sub": "2"}, "another subject"),

@@ -87,8 +87,8 @@ class TokenRequest(msgspec.Struct, frozen=True):
 
     token: str
     renew: Secret | None = None
-    access_token: Annotated[str, msgspec.Meta(pattern=r"\A[ -~]*\Z")] = ""
-    """That which came with a person's ID token. The server needs it to ask for further claims."""
+    access_token: Annotated[str, msgspec.Meta(pattern=r"\A[!-~]*\Z")] = ""
+    """The access token that came with a person's ID token, to ask for further claims."""
 
 
 class TokenResponse(msgspec.Struct, frozen=True):

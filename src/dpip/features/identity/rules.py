@@ -276,9 +276,9 @@ def _mismatches(rule: TrustRule, claims: Claims) -> list[str]:
     reasons = []
     for name, pattern in rule.claims.items():
         if not (values := _values(claims.get(name))):
-            reasons.append(f"the ID token lacks the claim {name}")
+            reasons.append(f"the issuer has sent no claim {name}")
         elif name == "email" and claims.get("email_verified") is None:
-            reasons.append("the ID token lacks the claim email_verified")
+            reasons.append("the issuer has sent no claim email_verified")
         elif name == "email" and not _has_verified_email(claims):
             reasons.append("the issuer has not verified the e-mail address")
         elif not any(_matches(name, value, pattern) for value in values):

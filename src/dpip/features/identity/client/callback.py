@@ -68,12 +68,12 @@ class CallbackServer(ThreadingTCPServer):
             raise result
         return result
 
+    def is_expected(self, fields: dict[str, str]) -> bool:
+        """Return whether a query has the `state` of the present sign-in."""
+        return hmac.compare_digest(fields.get("state", "").encode(), self._state.encode())
+
     def code_in(self, fields: dict[str, str]) -> str | SignInFailed:
         """Return the code in the query with which a browser has returned, or why there is none."""
-        # Any web page can send a browser here, with the code for its author's account.
-        if not hmac.compare_digest(fields.get("state", "").encode(), self._state.encode()):
-            hint = "run the command again, and use the new link"
-            return SignInFailed("the answer is for another sign-in: its state is wrong", hint=hint)
         # RFC 9207: a code must not be sent to another provider than the one that has made it.
         if fields.get("iss", self._issuer) != self._issuer:
             return SignInFailed(f"the answer is from another issuer than {self._issuer}")
@@ -94,7 +94,13 @@ class _Handler(BaseHTTPRequestHandler):
         if path != PATH or not query:
             self._answer(404, "There is nothing here.")
             return
-        result = self.server.code_in(dict(parse_qsl(query)))
+        fields = dict(parse_qsl(query))
+        # Any web page can send a browser here, with the code for its author's account. A registered
+        # port is easy to guess, so that must not end the sign-in either.
+        if not self.server.is_expected(fields):
+            self._answer(400, "This is for another sign-in. Use the last link in your terminal.")
+            return
+        result = self.server.code_in(fields)
         try:
             if isinstance(result, SignInFailed):
                 self._answer(400, f"dpip could not sign you in: {result.message}.")

@@ -34,8 +34,10 @@ from dpip.features.identity.protocol import SignInFailed, SignInUnavailable
 from dpip.features.identity.provider import discover
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from dpip.features.identity.json_client import JsonResponse
-    from dpip.features.identity.protocol import ProviderChoice
+    from dpip.features.identity.protocol import ProviderChoice, TokenResponse
 
 _DEVICE_GRANT = "urn:ietf:params:oauth:grant-type:device_code"
 _NOT_YET = ("authorization_pending", "slow_down")
@@ -49,6 +51,8 @@ class ProviderTokens(msgspec.Struct, frozen=True):
     id_token: str = ""
     refresh_token: str = ""
     access_token: str = ""
+    scope: str | list[str] | None = None
+    """The scopes that were granted."""
 
 
 class _DeviceCode(msgspec.Struct):
@@ -69,26 +73,53 @@ class ProviderClient:
             hint = "if its trust rule is for CI jobs, add that rule without --client-id"
             raise SignInFailed(f"people cannot sign in at {choice.issuer}", hint=hint)
 
-    def sign_in(self, *, use_browser: bool) -> ProviderTokens:
-        """Have the person sign in, with instructions on standard error."""
+    def sign_in(
+        self, exchange: Callable[[ProviderTokens], TokenResponse], *, use_browser: bool
+    ) -> tuple[TokenResponse, str]:
+        """Have the person sign in, with instructions on standard error.
+
+        Returns what `exchange` gets for their tokens, and a refresh token, which may be empty.
+        """
         if not use_browser and self._metadata.device_authorization_endpoint:
-            return self._device_flow()
+            tokens = self._device_flow()
+            return exchange(tokens), tokens.refresh_token
         with CallbackServer(self._choice.issuer, self._choice.callback_port) as callback:
             tokens = self._code_flow(callback, opens_browser=use_browser)
-            if tokens.refresh_token or "offline_access" not in self._scopes():
-                return tokens
-            _say("To keep you signed in, the provider may need your consent.")
-            try:
-                return self._code_flow(callback, opens_browser=use_browser, prompt="consent")
-            except (SignInFailed, SignInUnavailable) as error:
-                _say(f"warning: {error.message}")
-                return tokens
+            # First, because the ID token may expire while the page for consent is open.
+            issued = exchange(tokens)
+            if self._may_need_consent(tokens):
+                return issued, self._ask_for_consent(callback, tokens, opens_browser=use_browser)
+            return issued, tokens.refresh_token
 
     def refresh(self, refresh_token: str) -> ProviderTokens:
         """Return new tokens. If they have a refresh token, the old one may no longer work."""
         response = self._request_tokens("refresh_token", refresh_token=refresh_token)
         # Some providers repeat the token in their error, which goes into the node's log.
         return response._replace(secret=refresh_token).decode(ProviderTokens)
+
+    def _may_need_consent(self, tokens: ProviderTokens) -> bool:
+        if tokens.refresh_token or "offline_access" not in self._scopes():
+            return False
+        # A provider that has granted this scope withholds the refresh token for another reason.
+        return "offline_access" not in (tokens.scope or "")
+
+    def _ask_for_consent(
+        self, callback: CallbackServer, first: ProviderTokens, *, opens_browser: bool
+    ) -> str:
+        """Return a refresh token for the person with the `first` tokens; empty if there is none."""
+        _say("To keep you signed in, the provider may need your consent. Ctrl-C skips this step.")
+        try:
+            second = self._code_flow(callback, opens_browser=opens_browser, prompt="consent")
+        except KeyboardInterrupt:
+            return ""
+        except (SignInFailed, SignInUnavailable) as error:
+            _say(f"warning: {error.message}")
+            return ""
+        subject = unverified_claims(first.id_token).get("sub")
+        if unverified_claims(second.id_token).get("sub") != subject:
+            _say("warning: you have given your consent with another account")
+            return ""
+        return second.refresh_token
 
     def _new_request(self) -> tuple[dict[str, str], str]:
         """Return the fields with which both flows begin, and their PKCE verifier."""

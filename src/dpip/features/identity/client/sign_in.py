@@ -87,9 +87,11 @@ def sign_in(
         raise SignInFailed("this CI job has no ID token", hint=hint_for_jobs(url))
     choice = _choose(url, options.providers, provider)
     _announce(url, choice)
-    tokens = ProviderClient(choice).sign_in(use_browser=not no_browser and has_browser())
-    issued = _exchange(url, protocol.JOIN_PATH, _request_with(tokens))
-    if not tokens.refresh_token:
+    issued, refresh_token = ProviderClient(choice).sign_in(
+        lambda tokens: _exchange(url, protocol.JOIN_PATH, _request_with(tokens)),
+        use_browser=not no_browser and has_browser(),
+    )
+    if not refresh_token:
         sys.stderr.write(
             "warning: the provider has sent no refresh token, so you have to sign in each day\n"
             "hint: ask its administrator to allow the scope offline_access\n"
@@ -98,7 +100,7 @@ def sign_in(
     stored = StoredSignIn(
         invitation_digest=token_digest(invitation.text),
         provider=choice,
-        refresh_token=tokens.refresh_token,
+        refresh_token=refresh_token,
         name=issued.name,
         renewed_at=time.time(),
         expires=issued.expires,

@@ -150,12 +150,14 @@ class IdentityService(Service):
         endpoint = self._load_verifier().userinfo_endpoint(issuer)
         failure = None
         if endpoint and access_token and missing_claims(for_people, claims):
-            seconds = self._core.settings.timeouts.userinfo
+            client_id, seconds = for_people[0].client_id, self._core.settings.timeouts.userinfo
             try:
-                claims = await complete_claims(claims, endpoint, access_token, seconds)
+                claims = await complete_claims(claims, client_id, endpoint, access_token, seconds)
             except (SignInFailed, SignInUnavailable) as error:
-                # The ID token alone may be enough for another rule.
-                log.warning("cannot get userinfo from %s: %s", issuer, error.message)
+                # The ID token alone may be enough for another rule. The issuer's words may differ
+                # each time, and must not let a caller flood the log.
+                cause = {"cause": f"{error.slug} {endpoint}"}
+                log.warning("cannot get userinfo from %s: %s", issuer, error.message, extra=cause)
                 failure = error
         try:
             return claims, matching_rules(rules, claims, self._audience)

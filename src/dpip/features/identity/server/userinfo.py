@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
+import json
 from typing import TYPE_CHECKING, Any
 
 from dpip.features.identity.json_client import JsonClient
@@ -18,9 +19,12 @@ from dpip.features.identity.rules import with_userinfo
 if TYPE_CHECKING:
     from dpip.features.identity.rules import Claims
 
+_CLIENT_CLAIMS = ("client_id", "azp", "cid", "appid")
+"""Where an access token names its client: by RFC 9068, and at Keycloak, Okta and Entra ID."""
+
 
 async def complete_claims(
-    claims: Claims, endpoint: str, access_token: str, seconds: float
+    claims: Claims, client_id: str, endpoint: str, access_token: str, seconds: float
 ) -> Claims:
     """Return the verified claims of an ID token, with those of its issuer's userinfo `endpoint`.
 
@@ -28,7 +32,7 @@ async def complete_claims(
     refuses, and SignInUnavailable if it gives no usable answer within the `seconds`.
     """
     # With their access token for another application, a person would get their roles in that one.
-    if "at_hash" in claims and claims["at_hash"] not in _hashes_of(access_token):
+    if not _may_belong_together(claims, client_id, access_token):
         message = "the access token was not issued together with the ID token"
         raise IdentityRefused(message, hint="sign in again")
     client = await asyncio.to_thread(JsonClient, claims["iss"])
@@ -40,6 +44,24 @@ async def complete_claims(
     if response.status in {401, 403}:
         raise SignInFailed(f"{response.url} refuses the access token")
     return with_userinfo(claims, response.decode(dict[str, Any]))
+
+
+def _may_belong_together(claims: Claims, client_id: str, access_token: str) -> bool:
+    """Return False for the access token of another client. An opaque one does not show that."""
+    if "at_hash" in claims:
+        return claims["at_hash"] in _hashes_of(access_token)
+    # The issuer checks the signature. It may overlook damage for which a strict parser would take
+    # a JSON Web Token for an opaque one, so each part is read by itself.
+    for part in access_token.split("."):
+        try:
+            fields = json.loads(base64.urlsafe_b64decode(f"{part}=="))
+        except (ValueError, RecursionError):
+            continue
+        if not isinstance(fields, dict):
+            continue
+        if any(fields[name] != client_id for name in _CLIENT_CLAIMS if name in fields):
+            return False
+    return True
 
 
 def _hashes_of(access_token: str) -> list[str]:
