@@ -19,6 +19,7 @@ from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get
 from tests.simple.fixture_index import wheel
 from tests.waiting import until
 
+from dpip.features.guard.feeds.advisories import copy_of, last_fetch
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.stored_rules import RulesOutdated, Teams
 from dpip.store.bucket import connect
@@ -148,6 +149,18 @@ def test_a_feed_on_one_server_blocks_on_all_and_an_old_copy_lifts_nothing(team: 
     assert download(server, BAD_LAMP)[0] == 403
     load_feed("first", "3.0.1")
     assert download(server, BAD_LAMP)[0] == 200
+
+
+def test_a_feed_is_as_old_as_its_last_fetch_by_any_server(team: Team) -> None:
+    def fetch_on(home: str) -> float:
+        team.run(home, "rules", "osv", "update")
+        return last_fetch(copy_of(team.folder / home, "feed.json"))
+
+    team.run("first", "config", "set", "osv_feeds", "feed.json")
+    (team.folder / "first/feed.json").write_text("[]")
+    fetched_at = fetch_on("first")
+    (team.folder / "first/feed.json").unlink()
+    assert fetch_on("first") == fetch_on("second") == fetched_at > 0
 
 
 def test_members_and_their_copies_are_known_on_every_server(team: Team) -> None:

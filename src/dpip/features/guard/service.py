@@ -22,7 +22,7 @@ from dpip.features.guard.copies.judge import RulesJudge
 from dpip.features.guard.copies.uv_sweeper import UvSweeper
 from dpip.features.guard.feeds.advisories import NoOsvData
 from dpip.features.guard.feeds.feeds import local_place
-from dpip.features.guard.feeds.overdue import MAX_FEED_AGE
+from dpip.features.guard.feeds.overdue import MAX_FEED_AGE, restart_after_sleep
 from dpip.features.guard.policy.events import SignedRuleEvents
 from dpip.features.guard.policy.policy import ClientActivity
 from dpip.features.guard.policy.store import add_ruling
@@ -261,6 +261,8 @@ class GuardService(Service, Explainer):
         with contextlib.suppress(DpipError):
             alarms = await asyncio.to_thread(self.watch.untold_alarms)
         feeds = self.policy.overdue_feeds.warnings()
+        if not core.settings.offline:
+            feeds = [f"{line}; to try again, run `dpip rules osv update`" for line in feeds]
         return {"warnings": warnings, "alarms": alarms, "feeds": feeds}
 
     # What `NodeJudge` asks. Each copy is given as the fields of `Copy`.
@@ -371,7 +373,7 @@ class GuardService(Service, Explainer):
             policy.feeds_tried.set()
 
         if self._fetching_feeds is None or self._fetching_feeds.done():
-            self._fetching_feeds = asyncio.create_task(self._load_feeds())
+            self._fetching_feeds = asyncio.create_task(restart_after_sleep(self._load_feeds))
             self._fetching_feeds.add_done_callback(note_end)
         return self._fetching_feeds
 

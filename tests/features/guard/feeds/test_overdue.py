@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -15,7 +18,8 @@ from tests.node.nodes import dpip, dpip_process, node, node_process
 from tests.servers.teams import versions
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.features.guard.feeds.overdue import OverdueFeeds
+from dpip.client import control
+from dpip.features.guard.feeds.overdue import OverdueFeeds, restart_after_sleep
 from dpip.features.guard.service import GuardService
 
 HOUR = 3600.0
@@ -43,6 +47,24 @@ def test_requests_wait_once_in_an_outage() -> None:
     assert ("osv.example" in warning, "secret" in warning) == (True, False)
 
 
+@pytest.mark.parametrize("ending", ["succeeds", "fails", "hangs"])
+def test_a_fetch_begins_again_after_a_sleep(ending: str) -> None:
+    starts = []
+
+    async def fetch() -> None:
+        starts.append(clock())
+        if len(starts) == 1:
+            clock.return_value = 72 * HOUR
+            if ending == "fails":
+                raise ConnectionResetError
+            if ending == "hangs":
+                await asyncio.Event().wait()
+
+    with patch("time.time", return_value=HOUR) as clock:
+        asyncio.run(restart_after_sleep(fetch))
+    assert starts == [HOUR, 72 * HOUR]
+
+
 @pytest.mark.process
 def test_an_offline_node_does_not_wait(tmp_path: Path) -> None:
     (tmp_path / "feed.json").write_text(json.dumps(record("MAL-1", "worm", "1.0")))
@@ -54,10 +76,28 @@ def test_an_offline_node_does_not_wait(tmp_path: Path) -> None:
         node(tmp_path, "--offline", **variables),
     ):
         assert "MAL-1" in dpip("rules", "explain", "worm==1.0", **variables).stdout
+        [warning] = control.admin(tmp_path).get("warnings", since=0)["feeds"]
+        assert "to try again" not in warning
+
+
+@pytest.fixture
+def feed_url(tmp_path: Path) -> Iterator[str]:
+    """Serve feed.json. A node would notice the change of a local feed without any clock."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write((tmp_path / "feed.json").read_bytes())
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_port}/feed.json"
+        server.shutdown()
 
 
 @pytest.mark.full
-def test_malware_that_was_reported_during_sleep_is_blocked(tmp_path: Path) -> None:
+def test_malware_that_was_reported_during_sleep_is_blocked(tmp_path: Path, feed_url: str) -> None:
     clock, home, feed = WallClock(tmp_path / "clock"), tmp_path / "home", tmp_path / "feed.json"
 
     def sleep_and_miss(*malicious: str) -> None:
@@ -69,7 +109,7 @@ def test_malware_that_was_reported_during_sleep_is_blocked(tmp_path: Path) -> No
         variables: dict[str, Any] = {
             "PYTHONPATH": str(clock.folder),
             "DPIP_HOME": str(home),
-            "DPIP_OSV_FEEDS": str(feed),
+            "DPIP_OSV_FEEDS": feed_url,
             "PIP_INDEX_URL": index.url,
         }
         sleep_and_miss("9.0")
@@ -82,8 +122,9 @@ def test_malware_that_was_reported_during_sleep_is_blocked(tmp_path: Path) -> No
             assert versions(running, "lamp") == ["1.0"]
             install = ("install", "lamp", "--upgrade", f"--target={tmp_path / 'site'}")
             assert "malware feed" not in dpip_process(*install, **variables).stderr
-            feed.unlink()
+            feed.write_text("out of order")
             clock.advance(72)
             done = dpip_process(*install, **variables)
             assert "installed lamp-1.0" in done.stdout
-            assert f"warning: the malware feed {feed} was last fetched 72 h" in done.stderr
+            assert f"warning: the malware feed {feed_url} was last fetched 72 h" in done.stderr
+            assert "to try again" in done.stderr

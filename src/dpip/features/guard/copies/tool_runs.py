@@ -84,7 +84,7 @@ def _print_warnings(admin: Admin, since: float) -> set[str]:
     sys.stderr.writelines(f"dpip: warning: {line}\n" for line in _described(answer["warnings"]))
     # A node of an older release sends none of these.
     for line in answer.get("feeds", ()):
-        sys.stderr.write(f"dpip: warning: {line}; to try again, run `dpip rules osv update`\n")
+        sys.stderr.write(f"dpip: warning: {line}\n")
     for alarm in answer.get("alarms", ()):
         sys.stderr.write(f"dpip: alarm: {alarm['message']}; {alarm['hint']}\n")
     return {each["project"] for each in answer["warnings"]}

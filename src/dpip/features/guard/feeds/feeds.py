@@ -10,6 +10,7 @@ import io
 import time
 import zipfile
 import zlib
+from contextlib import suppress
 from hashlib import blake2b
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -33,6 +34,7 @@ from dpip.features.guard.feeds.advisories import (
 from dpip.features.guard.feeds.osv import decode_advisory
 from dpip.home import Home, prepare
 from dpip.store import team_config
+from dpip.store.state.notes import Note, Notes
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -47,6 +49,7 @@ MAX_UNPACKED = 4 * 2**30
 MAX_RECORD = 8 * 2**20
 MAX_KEPT = 64 * 2**20
 """Bytes of the records about malware in a feed, as a team server sends them to its members."""
+_FETCH_NOTES = "feed fetch"
 _INVALID = (ValueError, msgspec.DecodeError, RecursionError)
 # The last two are for an encrypted member and for a feature that `zipfile` lacks.
 _BAD_ZIP = (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, NotImplementedError)
@@ -66,23 +69,32 @@ def update(
 ) -> FeedCopy:
     """Load a feed if it has changed; with `shared`, for all servers of a team. Raises NoOsvData."""
     began = time.time()
-    loaded = _update(home, feed, transport, force=force, shared=shared)
-    note_fetch(copy_of(home, feed), began)
-    return loaded
-
-
-def _update(
-    home: Path, feed: str, transport: Transport, *, force: bool, shared: State | None
-) -> FeedCopy:
     target = copy_of(home, feed)
     place = local_place(home, feed)
     prepare(home)
     prepare(target.parent)
     if shared is not None:
+        # The copy is as fresh as the last fetch of any server, even if this one's fails.
+        with suppress(DpipError):  # Notes are out of reach during an outage of the database.
+            for note in Notes(shared, _FETCH_NOTES).read(containing=target.name):
+                note_fetch(target, min(note.at, began))
         if not team_config.file_digest(shared, in_database(target)):
             target.unlink(missing_ok=True)  # The database was restored, and needs it again.
         elif place is not None and not place.exists():
             return read_copy(target, shared)  # Another server has the file, which is enough.
+    loaded = _fetch(home, feed, transport, force=force, shared=shared)
+    note_fetch(target, began)
+    if shared is not None:
+        with suppress(DpipError):
+            Notes(shared, _FETCH_NOTES).write([Note(target.name, began)])
+    return loaded
+
+
+def _fetch(
+    home: Path, feed: str, transport: Transport, *, force: bool, shared: State | None
+) -> FeedCopy:
+    target = copy_of(home, feed)
+    place = local_place(home, feed)
     try:
         with FileLock(target.with_suffix(".lock")):
             try:

@@ -18,13 +18,30 @@ from dpip.base.system.clock import is_recent
 from dpip.base.units import format_duration
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
 log = logging.getLogger(__name__)
 MAX_FEED_AGE = 12 * 3600.0
 """Seconds after its last fetch from which a feed is overdue."""
 _OUTAGE_GAP = 3600.0
 """Seconds without an attempt after which a failure says nothing about the present."""
+
+
+async def restart_after_sleep(fetch: Callable[[], Awaitable[None]]) -> None:
+    """Run a fetch, and begin again if the machine sleeps for hours in the middle of it.
+
+    Its records would be old by then, or its connection dead, and either would pass for an outage.
+    """
+    while True:
+        began, task = time.time(), asyncio.ensure_future(fetch())
+        try:
+            while is_recent(began, MAX_FEED_AGE / 2):
+                if task.done():
+                    return task.result()
+                await asyncio.wait([task], timeout=0.5)
+        finally:
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
 
 
 class OverdueFeeds:
