@@ -208,7 +208,7 @@ def test_no_file_vanishes_because_of_a_route(home: Path) -> None:
         ("a closed index", wheel("demo", "1.0", size=9)),
     ],
 )
-def test_no_file_vanishes_because_another_index_has_its_project(
+def test_no_file_vanishes_with_a_change_of_index(
     home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: str, there: Archive
 ) -> None:
     name = there.filename.partition("-")[0]
@@ -232,6 +232,33 @@ def test_no_file_vanishes_because_another_index_has_its_project(
             assert OLD.sha256.encode() not in ask(f"{running.simple}demo/")[1]
             assert "vanished" not in command(home, "rules", "explain", "demo")
             assert "vanished" not in command(home, "status")
+
+
+@pytest.mark.parametrize("successor", ["upstream", "a closed index"])
+def test_no_file_vanishes_with_its_closed_index(home: Path, tmp_path: Path, successor: str) -> None:
+    def follow_index_with(archive: Archive) -> str:
+        publisher, car = tmp_path / archive.sha256[:8], str(tmp_path / f"{archive.sha256}.car")
+        with FixtureIndex() as other:
+            other.add("demo", archive)
+            with node(publisher, "--index-url", other.url) as running:
+                assert ask(running.url + path_of(archive))[0] == 200
+        root = command(publisher, "index", "publish", "--json")["root"]
+        command(publisher, "ipfs", "car", "export", root, "-o", car)
+        command(home, "ipfs", "car", "import", car)
+        command(home, "index", "use", "--only", root)
+        return str(root)
+
+    only_there = wheel("demo", "0.5")
+    first = follow_index_with(only_there)
+    with node(home) as running:
+        assert ask(running.url + path_of(only_there))[0] == 200
+    command(home, "index", "remove", first)
+    if successor == "a closed index":
+        follow_index_with(NEW)
+    with node(home) as running:
+        assert only_there.filename not in filenames(running.url, "demo")
+        assert "vanished" not in command(home, "rules", "explain", "demo")
+        assert "vanished" not in command(home, "status")
 
 
 def test_alarms_in_status_metrics_and_explain(home: Path, index: FixtureIndex) -> None:

@@ -87,8 +87,10 @@ def write_page(
     `is_closed`: the page is that of a closed index, which takes the place of upstream's.
     """
     name, now, page = record.name, record.confirmed_at, (index_url, record.name)
-    earlier = connection.execute(f"SELECT source, sender, origin FROM projects {OF_PAGE}", page)
-    old_source, old_sender, old_origin = earlier.fetchone() or (record.source, "", "")
+    earlier = connection.execute(
+        f"SELECT source, sender, origin, confirmed_at=0 FROM projects {OF_PAGE}", page
+    )
+    old_source, old_sender, old_origin, was_reset = earlier.fetchone() or (record.source, "", "", 0)
     claimed = connection.execute(f"SELECT key, filename FROM files {_CLAIMED}", page).fetchall()
     if claimed:
         connection.execute(_DROP_CLAIMS, (*page, record.sender))
@@ -136,9 +138,10 @@ def write_page(
     if default[0] is not Reason.FILTERED and not is_closed:
         known_names = {filename for _, filename in after}.union(reasons)
         pinned_elsewhere.note_missing(connection, page, record.source, known_names, now)
-    tombstones.note_former_index(
-        connection, page, _replaced_with_index(gone, record, old_origin, is_closed=is_closed)
+    replaced = _replaced_with_index(
+        gone, record, old_origin, is_closed=is_closed, was_reset=bool(was_reset)
     )
+    tombstones.note_former_index(connection, page, replaced)
     if old_source != record.source:
         tombstones.note_new_source(connection, page)
     if is_quarantined:
@@ -170,12 +173,21 @@ def _record_arrivals(
 
 
 def _replaced_with_index(
-    gone: list[File], record: PageRecord, old_origin: str, *, is_closed: bool
+    gone: list[File], record: PageRecord, old_origin: str, *, is_closed: bool, was_reset: bool
 ) -> list[str]:
-    """Return the names of the files that are gone only because another index has sent the page."""
+    """Return the names of the files that are gone only because another index has sent the page.
+
+    `was_reset`: the old page was made to expire, as all are when the followed indexes change. A
+    page does not record which of those has listed a file, so that is the only sign of the change.
+    """
     if not record.is_from(old_origin):
         return [file.filename for file in gone]
-    return [file.filename for file in gone if is_closed and not file.url.startswith("ipfs://")]
+    names = []
+    if is_closed:
+        names += [file.filename for file in gone if not file.url.startswith("ipfs://")]
+    if was_reset:
+        names += [file.filename for file in gone if file.url.startswith("ipfs://")]
+    return names
 
 
 def restore_page(
