@@ -153,7 +153,7 @@ def wrk(url: str, connections: int = 16, accept: str = "") -> float:
 def node(home: Path) -> Iterator[str]:
     """Run a node over a home and give its URL."""
     argv = [sys.executable, "-m", "dpip", "node", "run", "--offline", "--port", "0"]
-    environ = {**os.environ, "DPIP_HOME": str(home)}
+    environ = {**os.environ, "DPIP_HOME": str(home), "DPIP_LOG_LEVEL": "error"}
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, env=environ) as process:
         assert process.stdout is not None
         try:

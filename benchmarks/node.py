@@ -34,8 +34,11 @@ def cpu(*argv: str) -> float:
 def start(home: str) -> tuple[float, float]:
     """Return seconds to the ready line, and MiB resident one second later."""
     began = time.perf_counter()
+    environ = os.environ | {"DPIP_LOG_LEVEL": "error"}
     command = [sys.executable, "-m", "dpip", "node", "run", "--offline", "--port", "0"]
-    with subprocess.Popen([*command, "--home", home], stdout=subprocess.PIPE) as process:
+    with subprocess.Popen(
+        [*command, "--home", home], stdout=subprocess.PIPE, env=environ
+    ) as process:
         assert process.stdout is not None
         process.stdout.readline()
         taken = time.perf_counter() - began

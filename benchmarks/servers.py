@@ -53,9 +53,13 @@ def nginx(program: Path, root: Path, folder: Path) -> Iterator[str]:
 @contextlib.contextmanager
 def node(home: Path, upstream: str) -> Iterator[str]:
     """Run a node by its command; yields the base URL."""
+    environ = os.environ | {"DPIP_LOG_LEVEL": "error"}
     command = [sys.executable, "-m", "dpip", "node", "run", "--home", str(home)]
     process = subprocess.Popen(
-        [*command, "--port", "0", "--index-url", upstream], stdout=subprocess.PIPE, text=True
+        [*command, "--port", "0", "--index-url", upstream],
+        stdout=subprocess.PIPE,
+        env=environ,
+        text=True,
     )
     assert process.stdout is not None
     try:

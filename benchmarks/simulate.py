@@ -16,6 +16,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
+import os
 import random
 import resource
 import statistics
@@ -57,10 +58,11 @@ ROUNDS = 200
 
 def start(home: Path, projects: int) -> dict[str, float]:
     """Start a node, ask it for pages at random places and for the root list."""
+    environ = os.environ | {"DPIP_LOG_LEVEL": "error"}
     command = [sys.executable, "-m", "dpip", "node", "run", "--offline", "--port", "0"]
     began = time.perf_counter()
     with subprocess.Popen(
-        [*command, "--home", str(home)], stdout=subprocess.PIPE, text=True
+        [*command, "--home", str(home)], stdout=subprocess.PIPE, env=environ, text=True
     ) as node:
         assert node.stdout is not None
         url = node.stdout.readline().split()[1]

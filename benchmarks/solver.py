@@ -254,8 +254,9 @@ def uv_through_node(args: argparse.Namespace, index: Index, room: Path) -> list[
 @contextlib.contextmanager
 def running_node(index: Index, room: Path) -> Iterator[str]:
     program = str(Path(sys.executable).parent / "dpip")
+    environ = os.environ | {"DPIP_LOG_LEVEL": "error"}
     argv = ["node", "run", "--port", "0", "--home", str(room / "home"), "--index-url", index.url]
-    process = subprocess.Popen([program, *argv], stdout=subprocess.PIPE, text=True)
+    process = subprocess.Popen([program, *argv], stdout=subprocess.PIPE, env=environ, text=True)
     assert process.stdout is not None
     try:
         yield process.stdout.readline().split()[1]

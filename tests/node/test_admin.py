@@ -15,6 +15,7 @@ import pytest
 from tests.contract.make_home import upload
 from tests.features.peers.processes import filenames, page
 from tests.node.nodes import AnyNode, node
+from tests.ports import free_port
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.timeouts import expiring
 from tests.waiting import until
@@ -23,6 +24,7 @@ from dpip.__main__ import main
 from dpip.base.errors import DpipError, NotRunning
 from dpip.client import changes, control
 from dpip.features.private.changes import add_token
+from dpip.home import Home
 from dpip.ipc import admin as client
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import home_lock
@@ -127,6 +129,16 @@ def test_errors_are_the_same_with_and_without_a_node(running: AnyNode, tmp_path:
 
 @patch.dict(os.environ, expiring(node_start=0.1))
 def test_nothing_is_changed_behind_a_node_that_cannot_be_reached(tmp_path: Path) -> None:
-    with home_lock(tmp_path), pytest.raises(client.NodeUnreachable):
+    with home_lock(tmp_path), pytest.raises(client.NodeUnreachable, match="maintenance"):
         changes.change(tmp_path, set_route, pattern="demo", source="private")
+    assert routes_at(tmp_path).source_of("demo") == "upstream"
+
+
+@patch.dict(os.environ, expiring(node_settling=0.1))
+def test_nothing_is_changed_behind_a_node_that_does_not_listen(tmp_path: Path) -> None:
+    record = {"pid": os.getpid(), "url": f"http://127.0.0.1:{free_port()}"}
+    with home_lock(tmp_path):
+        Home(tmp_path).node_record.write_text(json.dumps(record))
+        with pytest.raises(client.NodeUnreachable, match="cannot be reached"):
+            changes.change(tmp_path, set_route, pattern="demo", source="private")
     assert routes_at(tmp_path).source_of("demo") == "upstream"

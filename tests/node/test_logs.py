@@ -110,3 +110,14 @@ with logging_to(pathlib.Path(sys.argv[1]), "info", to_stderr=True):
             process.stderr.close()
         assert process.wait() == 0
     assert len(lines(tmp_path / "log")) == 5000
+
+
+def test_dropped_lines_are_counted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("dpip.node.monitoring.logs._MAX_WAITING", 0)
+    with logging_to(tmp_path / "log", "info", to_stderr=True):
+        log.info("one")
+        log.info("two")
+    assert "2 lines were not read in time" in capfd.readouterr().err
+    assert lines(tmp_path / "log") == ["one", "two"]

@@ -51,12 +51,13 @@ def started_node(home: Path) -> RunningNode | None:
     """
     if not _is_starting(home):
         return read_record(home)
-    with announcing_slow_start():
+    # A migration and a recovery hold the same lock as a node.
+    with announcing_slow_start("the node is starting or under maintenance"):
         for _ in attempts(Timeouts.from_environment().node_start, 0.05):
             if not _is_starting(home):
                 return read_record(home)
     hint = "try again in a moment, or see `dpip node logs`"
-    raise NotRunning(f"the node on {home} is still starting", hint=hint)
+    raise NotRunning(f"the node on {home} is still starting, or under maintenance", hint=hint)
 
 
 def _is_starting(home: Path) -> bool:
@@ -64,9 +65,9 @@ def _is_starting(home: Path) -> bool:
 
 
 @contextlib.contextmanager
-def announcing_slow_start() -> Iterator[None]:
+def announcing_slow_start(reason: str = "starting the node") -> Iterator[None]:
     """Tell the user what the command is waiting for, if the block takes more than a moment."""
-    message = "dpip: starting the node, please wait\n"
+    message = f"dpip: {reason}, please wait\n"
     seconds = Timeouts.from_environment().silent_node_start
     timer = threading.Timer(seconds, sys.stderr.write, [message])
     timer.start()

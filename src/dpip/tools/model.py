@@ -301,8 +301,10 @@ class CommandLine:
 
     @property
     def runs_other_programs(self) -> bool:
-        """Whether it is more than a package tool at its own work, as a script or `uv run` is."""
-        return "run" in self.argv or self.begins_with("uvx") or not self.tool.is_known
+        """Whether it may run any program, as a script, `uv run` and `poetry shell` do."""
+        if "run" in self.argv or "shell" in self.argv:
+            return True
+        return self.begins_with("uvx") or not self.tool.is_known
 
     def may_start(self, tool: Tool) -> bool:
         """Return whether it is a command of a tool, or may run that, as any script can."""

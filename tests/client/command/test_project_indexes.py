@@ -24,6 +24,7 @@ def found(command: str, folder: Path) -> list[str]:
         ("pdm sync", True),
         ("make install", True),
         ("uv run make", True),
+        ("poetry shell", True),
         ("uvx pdm sync", True),
         ("uv sync", False),
         ("pip install lamp", False),

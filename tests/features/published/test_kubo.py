@@ -7,11 +7,13 @@ import ipaddress
 import json
 import subprocess
 import sys
+import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from cryptography import x509
@@ -27,11 +29,14 @@ from tests.ports import free_port
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
+from dpip.features.published.kubo import FULL_INTERVAL, KuboConnection
 from dpip.home import Home
 from dpip.ipfs.cid import CID
 from dpip.ipfs.kubo.rpc import Kubo
+from dpip.settings import Settings
 from dpip.store.archives.content_store import opened
 from dpip.store.archives.owner_files import OwnerFiles
+from dpip.store.databases import Databases
 
 pytestmark = pytest.mark.process
 
@@ -243,3 +248,19 @@ def test_daemon_holds_what_the_home_holds(tmp_path: Path, monkeypatch: pytest.Mo
             run(home, "store", "unpin", root)
             run(home, "store", "gc", "--cache", "--grace", "0")
             assert pins(rpc) == set()
+
+
+def test_the_daemon_is_checked_in_full_after_a_sleep(tmp_path: Path) -> None:
+    settings = Settings(home=tmp_path, kubo=f"http://127.0.0.1:{free_port()}")
+    with (
+        Databases(tmp_path) as databases,
+        opened(tmp_path) as archives,
+        patch("dpip.features.published.kubo.KuboEngine") as engine,
+        patch("dpip.features.published.kubo.REST", 0),
+    ):
+        connection = KuboConnection(settings, databases, archives)
+        for slept, checks in ((0, 1), (1, 1), (FULL_INTERVAL + 1, 2)):
+            with patch("time.time", return_value=time.time() + slept):
+                connection.sync(if_due=True)
+            assert engine.return_value.forget.call_count == checks
+        connection.close()
