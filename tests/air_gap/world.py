@@ -120,6 +120,12 @@ class Machine:
 
     def run(self, commands: str, *, fails: bool = False) -> str:
         """Run commands in a new shell, and return all output. With `fails`, one has to fail."""
+        done = self.attempt(commands)
+        assert bool(done.returncode) == fails, done.stdout
+        return done.stdout
+
+    def attempt(self, commands: str) -> subprocess.CompletedProcess[str]:
+        """Run commands that may fail. The result has all output in `stdout`."""
         done = subprocess.run(
             ["bash", "-ec", commands],
             cwd=self.project,
@@ -133,8 +139,7 @@ class Machine:
             start_new_session=True,
         )
         print(f"{self.home.name}$ {commands}\n{done.stdout}")
-        assert bool(done.returncode) == fails, done.stdout
-        return done.stdout
+        return done
 
     def write(self, files: dict[str, str]) -> None:
         for name, text in files.items():
