@@ -11,6 +11,12 @@ from typing import Any, ClassVar, Literal, Self
 
 Side = Literal["ours", "theirs"]
 
+FAULT_NOTICE = (
+    "This is a fault of dpip {version}. To report it, see docs/how-to/troubleshooting.md in its"
+    " source code."
+)
+"""The line after a traceback."""
+
 
 class DpipError(Exception):
     """An error with a stable slug, a message, a hint and an exit code.
@@ -143,3 +149,11 @@ class NotRunning(DpipError):
     slug = "not-running"
     exit_code = 6
     default_hint = "start one with `dpip node start`"
+
+
+def missing_extra(extra: str, needed_by: str) -> UsageError:
+    """Return the error for an extra of dpip, such as "postgres", that is not installed."""
+    return UsageError(
+        f"{needed_by} needs dpip's extra `{extra}`, which is not installed",
+        hint=f"install dpip again with it, as in `uv tool install --reinstall '.[{extra}]'`",
+    )
