@@ -219,9 +219,13 @@ parity: installation ## The same for bug reports and COUNT=1000 random combinati
 	$(WITH_INSTALLED) $(BIN)/python -m tests.parity --count $(COUNT) --seed $(SEED)
 
 # Installs on random indexes, by dpip and by the oldest and the newest pip.
-.PHONY: oracle
+.PHONY: oracle air-gap-oracle
 oracle: $(STAMP) ## Compare dpip install with pip on random indexes
 	$(BIN)/python -m tests.features.install.oracle --count $(COUNT) --seed $(SEED) $(OPTIONS)
+
+air-gap-oracle: COUNT = 200
+air-gap-oracle: $(STAMP) ## Install random projects from snapshots and wheelhouses
+	$(BIN)/python -m tests.air_gap.oracle --count $(COUNT) --seed $(SEED) $(OPTIONS)
 
 # Mutated requests, uploads, queries and recipes, for twenty minutes; before that, mutated
 # archives and blocks, a hundred kills of a process that writes to the block store, and a hundred

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import PageFetcher
     from dpip.cli.additions import DoctorReport
     from dpip.client.run.tool_additions import ToolRun
-    from dpip.features.prefetch.stored_packages import SnapshotFiles
+    from dpip.features.prefetch.stored.index import SnapshotFiles
     from dpip.ipc.admin import Admin
     from dpip.ipc.process import RunningNode
     from dpip.ipfs import CID

@@ -34,6 +34,7 @@ from tests.air_gap.world import Machine, World
 from tests.isolation import leave_the_network
 from tests.parity.network import PUBLIC, PUBLIC_FILES
 from tests.ports import free_port
+from tests.timeouts import expiring
 
 Versions = dict[str, str]
 """The packages in an environment, by name."""
@@ -56,6 +57,8 @@ class Story:
         world.network.hosts |= dict.fromkeys((PUBLIC, PUBLIC_FILES), self.index)
         self.connected = world.connected("connected")
         self.connected.environ["DPIP_PORT"] = str(free_port())
+        # The index changes faster here than a real one.
+        self.connected.environ |= expiring(confirmed_page=0)
         self.connected.write(self.case.files())
         self.configure(self.connected)
         self.forbidden: set[tuple[str, str]] = set()
@@ -153,7 +156,8 @@ class Story:
         command = f"dpip snapshot create --include-private --format {self.case.format} -o ../../out"
         if self.case.names_python:
             command += f" --python {self.case.python}"
-        verdicts, followed = [], set()
+        verdicts: list[str] = []
+        followed: set[str] = set()
         for _ in range(MAX_ATTEMPTS):
             done = self.connected.attempt(command)
             assert "Traceback" not in done.stdout, "dpip has crashed"
@@ -215,7 +219,9 @@ class Story:
     def empty_environment(self, machine: Machine) -> None:
         name = f"python-{self.case.python}"
         python = programs.require(name, f"{name}/bin/python")
-        machine.run(f"rm -rf .venv ~/.cache/{{pip,uv,pypoetry}}; uv venv -q --no-project -p {python}")
+        machine.run(
+            f"rm -rf .venv ~/.cache/{{pip,uv,pypoetry}}; uv venv -q --no-project -p {python}"
+        )
 
     def install(self, machine: Machine, command: str) -> Versions | None:
         """Return what a command installs, or None if it fails. It leaves no new lock file."""

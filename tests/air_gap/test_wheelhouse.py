@@ -147,9 +147,11 @@ def test_extras_that_exclude_each_other_have_a_file_each(world: World, lock: str
     text += "[dependency-groups]\nnew = ['bulb==2.0']\n"
     text += "[tool.uv]\nconflicts = [[{extra = 'old'}, {group = 'new'}]]\n"
     connected.write({"pyproject.toml": text})
-    old, new = pip_lines(connected.run(f"{lock}; {CREATE}"))
+    old, new, production = pip_lines(connected.run(f"{lock}; {CREATE}"))
     assert old.endswith("requirements-old.txt")
     closed, both = world.without_dpip("closed"), {"desk 1.0 by PyPI", "lamp 1.0 by PyPI"}
+    closed.run(production)
+    assert "saw 1.0 by PyPI" not in closed.installed()
     closed.run(new)
     assert closed.installed() == {*both, "bulb 2.0 by PyPI"}
     closed.run(old)

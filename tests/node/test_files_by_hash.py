@@ -113,6 +113,7 @@ def test_dpip_run_waits_until_its_files_are_stored(
             assert done.returncode == 0, done.stderr
             assert stored.catalog.is_stored(lamp.sha256) != is_disk_full
             assert ("dpip: not cached: storing a file failed" in done.stderr) == is_disk_full
+            assert ("set DPIP_HOME" in done.stderr) == is_disk_full
 
 
 def test_a_locked_file_is_served_before_it_is_stored(tmp_path: Path) -> None:

@@ -11,12 +11,13 @@ from typing import Any
 
 import pytest
 from tests.cli.test_gc import FETCHED, UPLOADED, store
+from tests.features.prefetch.reading import read
 from tests.node.nodes import node
 from tests.timeouts import expiring, patient
 
 from dpip.cli.commands.status import _store_lines
-from dpip.features.prefetch import projects, readiness
-from dpip.features.prefetch.planner import Plan
+from dpip.features.prefetch.fetching.kept import keep
+from dpip.features.prefetch.planning.plan import Plan
 from dpip.ipfs.disk import size_limit
 from dpip.node.maintenance.default_limit import limit_in_force
 from dpip.node.maintenance.schedule import StoreMaintenance
@@ -111,8 +112,8 @@ def test_a_round_that_has_begun_spares_what_a_prefetch_finds_stored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "requirements.txt").write_text("demo\n")
-    tasks = projects.read([tmp_path / "requirements.txt"], [], [])
-    plans = [Plan({CandidateFile(FETCHED.filename, "", "wheel")}) for _ in tasks]
+    tasks = read([tmp_path / "requirements.txt"])
+    plans = [Plan(other_files=(CandidateFile(FETCHED.filename, "", "wheel"),)) for _ in tasks]
     for archive in (FETCHED, UPLOADED):
         store(tmp_path, archive, "upstream")
     with Databases(tmp_path) as databases, opened(tmp_path) as archives:
@@ -122,7 +123,7 @@ def test_a_round_that_has_begun_spares_what_a_prefetch_finds_stored(
         enforce = size_limit.enforce_limit
 
         def after_prefetch(*arguments: Any, **options: Any) -> size_limit.LimitResult:
-            readiness.keep(tmp_path, tasks, plans, is_final=True)
+            keep(tmp_path, tasks, plans, is_final=True)
             return enforce(*arguments, **options)
 
         monkeypatch.setattr("dpip.ipfs.disk.enforce_limit", after_prefetch)

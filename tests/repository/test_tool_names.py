@@ -28,7 +28,7 @@ OTHER_MEANINGS = {
     # The project on the index, for which pip looks to update itself.
     "node/monitoring/refusals.py": {"pip"},
     # Build backends.
-    "features/prefetch/build_needs.py": {"pdm", "poetry"},
+    "features/prefetch/reading/build_needs.py": {"pdm", "poetry"},
     # Formats of files.
     "resolver/formats/lock_parser.py": {"uv", "poetry", "pdm", "pipenv"},
 }

@@ -224,7 +224,9 @@ name = "local"
 directory = {{ path = "./local" }}
 """
     assert read_locks.read(name, text, LINUX) == Lock(
-        (LockedPackage("web", "3.0", (WHEEL,), INDEX), LockedPackage("checker", "1")), ("./local",)
+        (LockedPackage("web", "3.0", (WHEEL,), INDEX), LockedPackage("checker", "1")),
+        ("./local",),
+        production=(LockedPackage("web", "3.0", (WHEEL,), INDEX),),
     )
 
 
@@ -243,6 +245,7 @@ def test_pipenv() -> None:
     assert found == Lock(
         (LockedPackage("web", "3.0", (LockedFile("", "", "a" * 64),)), LockedPackage("theme", "2")),
         (".",),
+        production=found.packages[:1],
     )
 
 

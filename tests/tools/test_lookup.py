@@ -81,6 +81,9 @@ def test_user_agents(header: str, tool: str, properties: str) -> None:
         ("pip lock lamp", None),
         ("pdm lock", None),
         ("make", None),
+        ("pre-commit install --install-hooks", []),
+        ("python -m pre_commit install-hooks", []),
+        ("pre-commit run uv-lock", None),
     ],
 )
 def test_where_a_command_may_write_urls(

@@ -115,7 +115,7 @@ class DiskFull(DpipError):
 
     slug = "disk-full"
     exit_code = 3
-    default_hint = "free some space, or run `dpip store gc`"
+    default_hint = "free some space, run `dpip store gc`, or set DPIP_HOME to a larger disk"
 
 
 class PortTaken(DpipError):

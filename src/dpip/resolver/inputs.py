@@ -28,12 +28,20 @@ from dpip.resolver.project.setuptools_files import DynamicProject
 from dpip.resolver.project.sources import sources_of_project
 from dpip.resolver.project.workspace import ProjectFolder
 from dpip.resolver.search.index_rule import INDEX_STRATEGIES, IndexRule, IndexStrategy
-from dpip.resolver.search.request import ALL, RESOLUTIONS, FormatControl, Resolution
+from dpip.resolver.search.request import (
+    ALL,
+    NEVER,
+    RESOLUTIONS,
+    FormatControl,
+    ReleaseControl,
+    Resolution,
+)
 from dpip.resolver.search.sources import sources_of
 
 __all__ = [
     "ALL",
     "INDEX_STRATEGIES",
+    "NEVER",
     "PROJECT_FILE",
     "PROJECT_FILES",
     "RESOLUTIONS",
@@ -43,6 +51,7 @@ __all__ = [
     "IndexStrategy",
     "ProjectFolder",
     "ProjectReader",
+    "ReleaseControl",
     "Resolution",
     "apply_settings",
     "dependencies_of",

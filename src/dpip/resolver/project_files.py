@@ -10,13 +10,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.resolver.formats.toml_document import BadProject, TomlDocument, script_metadata
-from dpip.resolver.project.files import ProjectFiles, decode, repository_of
+from dpip.resolver.project.files import MAX_SIZE, ProjectFiles, decode, repository_of
 from dpip.resolver.project.indexes import credentials_of, declared_indexes
 
 if TYPE_CHECKING:
     from dpip.resolver.formats.lock_parser import LockedPackage
 
 __all__ = [
+    "MAX_SIZE",
     "BadProject",
     "ProjectFiles",
     "TomlDocument",

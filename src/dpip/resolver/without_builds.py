@@ -23,7 +23,8 @@ from dpip.base import toml
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import path_of
 from dpip.resolver.formats import pyproject, requirements_txt
-from dpip.resolver.formats.lock_parser import LockedPackage
+from dpip.resolver.formats.lock_parser import LockedPackage, LockedRepository
+from dpip.resolver.formats.read_locks import Lock
 from dpip.resolver.formats.read_locks import read as read_lock
 from dpip.resolver.locations import file_url, is_web_url, without_password
 from dpip.resolver.markers import algebra
@@ -53,7 +54,9 @@ if TYPE_CHECKING:
 
 __all__ = [
     "BuildSystem",
+    "Lock",
     "LockedPackage",
+    "LockedRepository",
     "archive_build_requires",
     "build_requires",
     "not_fetched",
@@ -84,9 +87,9 @@ def read_everything(
 ) -> list[tuple[Inputs, list[Path]]]:
     """Return what a file requires of indexes, and the local projects that an install builds.
 
-    The first element has all extras and groups of a project. One for each of them follows, because
-    they may exclude each other. Errors of single lines are in `Inputs.problems`; others raise
-    UsageError.
+    The first element has all extras and groups of a project. If there are any, the second has none
+    of them, and one for each follows, because they may exclude each other. Errors of single lines
+    are in `Inputs.problems`; others raise UsageError.
 
     Args:
         path: A requirements file, a script, or a project file such as pyproject.toml.
@@ -101,10 +104,11 @@ def read_everything(
         project = ProjectFolder(path.parent, files)
         extras = [extra for extra in dependencies_of(project)[1] if extra]
         groups = pyproject.group_names(project.document)
-        parts = [(extras, groups)]
+        if extras or groups:
+            parts.insert(0, (extras, groups))
         parts += [([each], []) for each in extras]
         parts += [([], [each]) for each in groups]
-        parts = parts if len(parts) <= MAX_PARTS else parts[:1]
+        parts = parts if len(parts) <= MAX_PARTS else parts[:2]
     # The files in requirements/ are installed from the folder above.
     directory = path.absolute().parents[path.absolute().parent.name == "requirements"]
     results = []

@@ -29,7 +29,10 @@ class StoreFailure:
     is_mended: bool = False
 
     def __str__(self) -> str:
-        return f"storing a {self.kind} failed: {self.reason}"
+        line = f"storing a {self.kind} failed: {self.reason}"
+        if self.hint:
+            line += f"; {self.hint}"
+        return line
 
 
 class StoreFailures:

@@ -17,7 +17,7 @@ from dpip.tools.pip_tools import PIP_COMPILE, PIP_SYNC
 from dpip.tools.pipenv import PIPENV
 from dpip.tools.pixi import PIXI
 from dpip.tools.poetry import POETRY
-from dpip.tools.programs import program_of
+from dpip.tools.programs import only_installs_hooks, program_of
 from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
@@ -45,6 +45,8 @@ def lock_files_of(command: CommandLine) -> list[Path] | None:
     """Return all files into which any command may write URLs; None if that is unknown."""
     if command.tool.is_known:
         return command.tool.lock_files(command)
+    if only_installs_hooks(command.argv):
+        return []
     # As in `timeout 60 pip install six`. Such a program may also change the folder.
     inner = (command_line(command.argv[at:], command.folder, command.environ) for at in (1, 2))
     return [] if any(each.tool.lock_files(each) == [] for each in inner) else None

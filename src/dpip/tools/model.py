@@ -21,7 +21,7 @@ _PROJECT = re.compile(r"\0--(?:project|directory)[=\0]([^\0]{1,255})")
 
 
 class IndexChoice(Enum):
-    """How a tool chooses among several indexes; `features/prefetch/tool_indexes.py` has each."""
+    """How a tool chooses among several indexes: `prefetch/reading/index_rules.py`."""
 
     BEST_VERSION = auto()
     BY_STRATEGY = auto()
@@ -144,6 +144,8 @@ class Tool:
     """The key in its table of pyproject.toml that says whether the project is built."""
     keys_that_fetch_more: tuple[tuple[str, ...], ...] = ()
     """Keys in that table with which an install needs more than the lock file has."""
+    keys_with_groups: tuple[str, ...] = ()
+    """Keys in that table with groups of dependencies that dpip reads only from a lock file."""
     manages_pythons = False
     """Whether it installs Pythons, and ignores an active environment."""
     names_python_in_project = False

@@ -45,6 +45,7 @@ class _Pdm(Tool):
     expands_index_urls = True
     index_choice = IndexChoice.BY_PATTERNS
     install_command = "install"
+    keys_with_groups = ("dev-dependencies",)
     options_for_everything = ("--group=:all",)
     package_switch = "distribution"
     keys_that_fetch_more = (

@@ -39,6 +39,7 @@ class _Poetry(Tool):
     index_tables = ((PROJECT_FILE, _SOURCES),)
     index_choice = IndexChoice.BY_PRIORITY
     install_command = "install"
+    keys_with_groups = ("group", "dev-dependencies")
     options_for_everything = ("--all-extras", "--all-groups")
     package_switch = "package-mode"
     keys_that_fetch_more = (("requires-plugins",), ("build-constraints",))

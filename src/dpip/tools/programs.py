@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from itertools import dropwhile, takewhile
+from itertools import dropwhile, pairwise, takewhile
 from pathlib import PurePath
 from typing import TYPE_CHECKING
 
@@ -46,6 +46,15 @@ def only_prints(program: str, argv: Sequence[str]) -> bool:
     """
     printing = {"--version", "--help", "-h", "--list", "-l", "list"}
     return all(printing.intersection(arguments) for arguments in _runs_of(program, argv))
+
+
+def only_installs_hooks(argv: Sequence[str]) -> bool:
+    """Return whether a command has pre-commit install its hooks, and runs none of them."""
+    # It may follow `timeout 60` or `python -m`.
+    return any(
+        _name_in(program) == "pre-commit" and action in {"install", "install-hooks"}
+        for program, action in pairwise(argv[:4])
+    )
 
 
 def _runs_of(program: str, argv: Sequence[str]) -> Iterator[list[str]]:

@@ -14,7 +14,7 @@ from dpip.base.http.pip_config import (
     PipMissing,
     PipSettings,
     environment_python,
-    extra_index_urls,
+    install_settings,
     pip_indexes,
     pip_settings,
 )
@@ -155,7 +155,9 @@ def test_indexes_and_connection_settings_of_pip(tmp_path: Path) -> None:
         environ.pop(name, None)
     found = pip_indexes(OWN, environ)
     assert found.index_url == "http://a.invalid/simple"
-    assert extra_index_urls(OWN, environ) == ("http://b.invalid/",)
+    assert [x.value for x in install_settings(OWN, environ) if x.name == "extra-index-url"] == [
+        "http://b.invalid/"
+    ]
     settings = pip_config.install_settings(OWN, environ)
     assert [each.value for each in settings if each.name == "find-links"] == ["/one", "/two"]
     assert found.connection.trusted_hosts == ("a.invalid",)

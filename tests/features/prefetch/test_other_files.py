@@ -5,9 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from tests.features.prefetch.reading import doubts, problems, read
 
-from dpip.features.prefetch import projects
-from dpip.features.prefetch.unread import unread_files
+from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
+from dpip.features.prefetch.reading.unread import unread_files
 from dpip.tools import environment_managers_in, may_reuse_tox_environments, only_prints
 
 ENVIRONMENT = """
@@ -31,11 +32,14 @@ def in_a_project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_pip_section_is_read_for_the_python_of_the_file() -> None:
     Path("environment.yml").write_text(ENVIRONMENT)
     Path("more.txt").write_text("bulb")
-    [task] = projects.read([Path()])
-    [[request]] = task.needs.requests
-    assert (task.python, task.needs.problems, task.needs.doubts) == ("3.10", [], [])
+    [task] = read([Path()])
+    assert task.needs.requirements
+    request = task.needs.requirements.everything
+    assert (task.target.python, problems(task.needs), doubts(task.needs)) == ("3.10.4", [], [])
     assert [each.requirement.name for each in request.requirements] == ["lamp", "desk", "bulb"]
-    assert [each.url for each in task.needs.repositories] == ["git+https://git.example/stool@main"]
+    assert [each.url for each in task.needs.requirements.repositories] == [
+        "git+https://git.example/stool@main"
+    ]
 
 
 @pytest.mark.parametrize(
@@ -49,8 +53,8 @@ def test_the_pip_section_is_read_for_the_python_of_the_file() -> None:
 )
 def test_an_invalid_environment_file_is_a_problem(text: str, problem: str) -> None:
     Path("lab.yml").write_text(text)
-    [task] = projects.read([Path("lab.yml")])
-    assert problem in " ".join(task.needs.problems)
+    [task] = read([Path("lab.yml")])
+    assert problem in " ".join(problems(task.needs))
 
 
 @pytest.mark.parametrize(
@@ -75,7 +79,7 @@ def test_a_file_is_named_if_it_asks_for_packages(name: str, text: str, programs:
 @pytest.mark.parametrize("name", ["pixi.lock", "tox.ini", ".pre-commit-config.yaml"])
 def test_such_a_file_is_not_taken_for_requirements(name: str) -> None:
     Path(name).write_text("version: 6\npackages:\n- conda: lamp\n")
-    assert projects.read([Path(name)]) == []
+    assert read([Path(name)]) == []
 
 
 @pytest.mark.parametrize(
@@ -113,3 +117,14 @@ def test_only_its_own_options_make_tox_start_afresh(command: str, may_reuse: boo
 def test_only_its_own_options_make_a_program_print() -> None:
     assert only_prints("nox", ["uvx", "nox", "-l"])
     assert not only_prints("tox", ["bash", "-l", "-c", "tox --version; tox -- -l"])
+
+
+def test_a_script_is_named_unless_it_is_read() -> None:
+    Path("tools").mkdir()
+    for name, dependencies in (("report", ["lamp"]), ("plain", [])):
+        Path(f"tools/{name}.py").write_text(
+            f"# /// script\n# dependencies = {dependencies}\n# ///\n"
+        )
+    [found] = read_projects(PrefetchRequest([Path()]), {}).unread
+    assert found.path == Path("tools/report.py")
+    assert read_projects(PrefetchRequest([Path(), found.path], ["3.12"]), {}).unread == ()

@@ -7,17 +7,20 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests.features.prefetch.reading import doubts, problems, read
 from tests.simple.fixture_index import wheel
 from tests.systems import needs_special_files, needs_symlinks
 
 from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import public_index
 from dpip.base.http.urls import index_root
-from dpip.features.prefetch import projects
-from dpip.features.prefetch.build_needs import build_needs
-from dpip.features.prefetch.project_pythons import Pythons
-from dpip.features.prefetch.project_tools import install_commands
-from dpip.features.prefetch.projects import LocalProject, Needs, needs_of
+from dpip.features.prefetch.reading import search
+from dpip.features.prefetch.reading.build_needs import build_needs
+from dpip.features.prefetch.reading.files import RemoteIncludes
+from dpip.features.prefetch.reading.needs import LocalProject, Needs
+from dpip.features.prefetch.reading.project import needs_of
+from dpip.features.prefetch.reading.pythons import Pythons
+from dpip.features.prefetch.reading.tools import install_commands
 from dpip.resolver.markers.environment import target
 from dpip.tools import package_tool
 
@@ -39,14 +42,17 @@ def write(path: Path, text: str = "") -> Path:
 
 
 def needs(folder: Path, name: str, text: str) -> Needs:
-    return needs_of(LocalProject(write(folder / name, text)), HERE)
+    found = needs_of(LocalProject(write(folder / name, text)), HERE, RemoteIncludes())
+    assert found
+    return found
 
 
 def names(found: Needs) -> list[list[str]]:
     """Return the requirements of each request, as far as they are to be met together."""
-    return [
-        sorted(str(each.requirement) for each in each[0].requirements) for each in found.requests
-    ]
+    requests = [build.needs.requires for build in found.builds]
+    if found.requirements:
+        requests.append(found.requirements.everything.requirements)
+    return [sorted(str(each.requirement) for each in request) for request in requests]
 
 
 def test_projects_are_found_and_environments_skipped(tmp_path: Path) -> None:
@@ -61,18 +67,20 @@ def test_projects_are_found_and_environments_skipped(tmp_path: Path) -> None:
         write(tmp_path / name)
     (tmp_path / "g/setup.py").write_text("from setuptools import setup")
 
-    found = [each.path.relative_to(tmp_path).as_posix() for each in projects.find([tmp_path])]
+    found = [
+        each.path.relative_to(tmp_path).as_posix() for each in search.find([tmp_path]).projects
+    ]
     plain = ["a/uv.lock", "a/dev-requirements.txt", "b/requirements/test.txt", "c/pyproject.toml"]
     plain += ["d/requirements.in", "e/setup.py", "e/requirements-dev.txt", "f/Pipfile"]
     assert sorted(found) == sorted([*plain, "g/setup.py"])
 
 
 def test_too_large_folder_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(projects, "MAX_FOLDERS", 3)
+    monkeypatch.setattr(search, "MAX_FOLDERS", 3)
     for name in "abc":
         (tmp_path / name).mkdir()
     with pytest.raises(UsageError, match="more than 3 folders"):
-        list(projects.find([tmp_path]))
+        list(search.find([tmp_path]).projects)
 
 
 def test_a_project_needs_all_its_extras_and_groups_and_its_build(tmp_path: Path) -> None:
@@ -94,7 +102,8 @@ build-backend = "hatchling.build"
         ["checker", "speedups", "web", "writer", "writer"],
     ]
     # Extras may exclude each other, so they can be resolved apart.
-    assert len(found.requests[1]) == 4
+    assert found.requirements
+    assert [name for name, _ in found.requirements.parts] == ["fast", "dev", "docs"]
 
 
 def test_a_workspace_is_one_project(tmp_path: Path) -> None:
@@ -103,7 +112,7 @@ def test_a_workspace_is_one_project(tmp_path: Path) -> None:
     write(tmp_path / "uv.lock", f"version = 1\n{package}{source}")
     build = '[build-system]\nrequires = ["backend"]'
     write(tmp_path / "packages/member/pyproject.toml", f'[project]\nname = "member"\n{build}')
-    [task] = projects.read([tmp_path])
+    [task] = read([tmp_path])
     assert task.project.folder == tmp_path
     assert names(task.needs) == [["backend", "wheel"]]
 
@@ -118,8 +127,11 @@ def test_requirements_files_with_what_they_include(tmp_path: Path) -> None:
         ["setuptools>=40.8.0", "wheel"],
         [" @ https://files.example/x-1.tar.gz", "deep", "web==1.0"],
     ]
-    assert [str(each.requirement) for each in found.requests[1][0].constraints] == ["other<2"]
-    assert found.problems == []
+    assert found.requirements
+    assert [str(each.requirement) for each in found.requirements.everything.constraints] == [
+        "other<2"
+    ]
+    assert problems(found) == []
 
 
 def test_paths_mean_the_same_from_the_folder_above(
@@ -132,9 +144,9 @@ def test_paths_mean_the_same_from_the_folder_above(
     )
     write(tmp_path / "app/setup.py", setup)
     monkeypatch.chdir(tmp_path)
-    _, task = projects.read([Path()])
+    _, task = read([Path()])
     assert names(task.needs) == [["setuptools>=40.8.0", "wheel"], ["db", "pytest", "web"]]
-    [problem] = task.needs.problems
+    [problem] = problems(task.needs)
     assert "dev.txt, line 2: invalid requirement" in problem
 
 
@@ -153,8 +165,7 @@ def test_setup_cfg_counts_if_setup_py_adds_nothing(
     write(tmp_path / "setup.cfg", "[options]\ninstall_requires =\n  web>1  # why\n")
     found = needs(tmp_path, "requirements.txt", "-e .\npytest")
     assert names(found)[-1] == (["pytest", "web>1"] if is_known else ["pytest"])
-    assert not found.problems
-    assert bool(found.doubts) != is_known
+    assert bool(problems(found)) != is_known
 
 
 def test_local_packages_are_not_requested_from_an_index(tmp_path: Path) -> None:
@@ -177,17 +188,17 @@ def test_includes_stay_inside_the_repository(tmp_path: Path, line: str) -> None:
     if "link" in line:
         (tmp_path / "clone/link").symlink_to(token)
     write(tmp_path / "clone/requirements.txt", f"{line.format(tmp_path.as_uri())}\nlamp")
-    [task] = projects.read([tmp_path])
+    [task] = read([tmp_path])
     assert "s3cret" not in str(task.needs)
-    assert "it is outside of" in task.needs.problems[0]
+    assert "it is outside of" in problems(task.needs)[0]
     assert names(task.needs) == [["lamp"]]
 
 
 def test_an_unknown_index_is_not_replaced_by_upstream(tmp_path: Path) -> None:
     source = '[[tool.pdm.source]]\nname = "a"\nurl = "${URL}"\ninclude_packages = ["acme-*"]'
     found = needs(tmp_path, "pyproject.toml", f'[project]\ndependencies = ["acme-a"]\n{source}')
-    assert not found.requests
-    assert found.problems[0].endswith("acme-a: the URL of its index has a variable")
+    assert not found.requirements
+    assert problems(found)[0].endswith("acme-a: the URL of its index has a variable")
 
 
 def test_secrets_are_not_put_into_requirements(
@@ -217,14 +228,14 @@ def test_secrets_are_not_put_into_requirements(
 )
 def test_hostile_files_are_problems(tmp_path: Path, name: str, text: str) -> None:
     write(tmp_path / "other.txt", "web")
-    assert needs(tmp_path, name, text).problems
+    assert problems(needs(tmp_path, name, text))
 
 
 @needs_special_files
 def test_pipes_are_not_read(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "requirements.txt")
-    [task] = projects.read([tmp_path])
-    assert "no regular file" in task.needs.problems[0]
+    [task] = read([tmp_path])
+    assert "no regular file" in problems(task.needs)[0]
 
 
 def fake_python(path: Path, version: str) -> None:
@@ -365,11 +376,7 @@ def limited(kind: str, requirement: str) -> dict[str, str]:
         (LOCKED, "PIP_CONSTRAINT", ""),
         (LOCKED, "UV_PYTHON", "the variable UV_PYTHON is not taken into account"),
         (LOCKED, "UV_NO_BINARY", "the variable UV_NO_BINARY is not taken into account"),
-        (
-            {"requirements.txt": "web"},
-            "PIP_CONSTRAINT",
-            "the variable PIP_CONSTRAINT is not taken into account",
-        ),
+        ({"requirements.txt": "web"}, "PIP_NO_DEPS", "pip's setting no-deps is ignored"),
         (
             {"requirements.txt": "-f https://links.example?a\nweb"},
             "",
@@ -392,8 +399,6 @@ def limited(kind: str, requirement: str) -> dict[str, str]:
         (limited("constraint", "web<1; python_version < '3'"), "", ""),
         (LOCKED | {"uv.toml": "new-key = true"}, "", "new-key is ignored"),
         (LOCKED | {".python-version": "3.98"}, "", "Python 3.98 is not installed"),
-        ({"pyproject.toml": "[project]\ndynamic = ['dependencies']"}, "", "in [project]"),
-        ({"Pipfile": ""}, "", "it has no Pipfile.lock"),
         (
             {"poetry.lock": "", "poetry.toml": "installer.no-binary = ':all:'"}
             | {"pyproject.toml": backend("poetry.core.masonry.api", "poetry-core")},
@@ -412,9 +417,9 @@ def test_what_is_not_read_is_a_doubt(
     for name, text in files.items():
         write(tmp_path / name, text)
     monkeypatch.setenv(variable or "UNRELATED", "1")
-    found = projects.read([tmp_path])[0].needs
-    assert not found.problems
-    assert [each[-len(doubt) :] for each in found.doubts] == ([doubt] if doubt else [])
+    found = read([tmp_path])[0].needs
+    assert not problems(found)
+    assert [each[-len(doubt) :] for each in doubts(found)] == ([doubt] if doubt else [])
 
 
 @pytest.mark.process
@@ -422,9 +427,9 @@ def test_only_pip_uses_the_mirror_of_pip(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setenv("PIP_INDEX_URL", "https://mirror.example/simple/")
     write(tmp_path / "pyproject.toml", APP)
     write(tmp_path / "requirements.txt", "web")
-    uv, pip = (task.needs for task in projects.read([tmp_path], ["3.12"]))
-    assert (uv.indexes, uv.default_index) == ((), index_root(public_index().url))
-    assert (pip.indexes, pip.default_index) == ((), "https://mirror.example/simple/")
+    uv, pip = (task.needs for task in read([tmp_path], ["3.12"]))
+    assert (uv.indexes.extra, uv.indexes.default) == ((), index_root(public_index().url))
+    assert (pip.indexes.extra, pip.indexes.default) == ((), "https://mirror.example/simple/")
 
 
 def test_a_trial_does_not_give_the_sources_of_uv_to_pip(tmp_path: Path) -> None:
@@ -447,8 +452,8 @@ def test_a_project_does_not_get_the_password_of_the_users_index(
             tmp_path / folder / "uv.toml",
             f'[[index]]\nname = "corp"\nurl = "https://{host}.example"',
         )
-    [task] = projects.read([tmp_path / "clone"])
-    assert task.needs.credentials == {"https://company.example/": ("", "s3cret")}
+    [task] = read([tmp_path / "clone"])
+    assert task.needs.indexes.credentials == {"https://company.example/": ("", "s3cret")}
 
 
 def test_a_password_in_a_variable_is_only_for_the_chosen_project(
@@ -460,7 +465,7 @@ def test_a_password_in_a_variable_is_only_for_the_chosen_project(
     for folder, host in ((tmp_path, "company"), (tmp_path / "clone", "stranger")):
         write(folder / "requirements.txt", "demo")
         write(folder / "uv.toml", f'[[index]]\nname = "my-index"\nurl = "https://{host}.example"')
-    credentials = [task.needs.credentials for task in projects.read([tmp_path])]
+    credentials = [task.needs.indexes.credentials for task in read([tmp_path])]
     assert credentials == 2 * [{"https://company.example/": ("", "s3cret")}]
 
 
@@ -468,3 +473,42 @@ def test_a_folder_of_pythons_that_cannot_be_read_has_none(tmp_path: Path) -> Non
     # Unlike a missing permission, a name that is too long also stops root.
     environ = {"PATH": "", "PYENV_ROOT": str(tmp_path / ("x" * 300))}
     assert Pythons(environ).program("3.98") is None
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "remedy"),
+    [
+        ("Pipfile", "", "pipenv lock"),
+        ("pyproject.toml", "[tool.poetry.dependencies]\nweb = '*'", "poetry lock"),
+        ("pyproject.toml", f"{APP}[tool.poetry.group.dev.dependencies]\na = '*'", "poetry lock"),
+        ("pyproject.toml", f"{APP}[tool.pdm.dev-dependencies]\ndev = ['a']", "pdm lock"),
+        ("pyproject.toml", "[project]\ndynamic = ['dependencies']", "uv lock"),
+        ("setup.py", "setup(install_requires=read())", "dpip prefetch --build"),
+    ],
+)
+def test_unread_dependencies_have_a_remedy(
+    tmp_path: Path, name: str, text: str, remedy: str
+) -> None:
+    [problem] = [each for each in needs(tmp_path, name, text).concerns if each.is_problem]
+    assert problem.remedy.startswith(f"run `{remedy}")
+
+
+OWN_FIRST = f"3.{sys.version_info.minor}.0"
+
+
+@pytest.mark.parametrize(
+    ("files", "python"),
+    [
+        (LOCKED | {".python-version": "3.9"}, "3.9.99"),
+        (LOCKED | {".python-version": "3.9", ".venv/pyvenv.cfg": "version = 3.9.1"}, "3.9.1"),
+        (LOCKED | {".python-version": OWN_FIRST}, OWN_FIRST),
+        ({"pyproject.toml": f"{APP}requires-python = '>=3.97.0'"}, "3.97.99"),
+        ({"pyproject.toml": f"{APP}requires-python = '==3.97.1'"}, "3.97.1"),
+        ({"Pipfile": "[requires]\npython_version = '3.9'"}, "3.9.99"),
+        ({"environment.yml": "dependencies:\n- python=3.9\n- pip: [web]"}, "3.9.99"),
+    ],
+)
+def test_only_a_whole_version_is_exact(tmp_path: Path, files: dict[str, str], python: str) -> None:
+    for name, text in files.items():
+        write(tmp_path / name, text)
+    assert [task.target.python for task in read([tmp_path])] == [python]

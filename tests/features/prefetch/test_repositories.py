@@ -216,7 +216,7 @@ def test_dependencies_that_only_a_build_shows_get_a_warning(site: Site) -> None:
     text = "[build-system]\nrequires = []\nbuild-backend = 'poetry.core.masonry.api'\n"
     room = site.forge.commit("maker/room", {"pyproject.toml": text})
     site.require(f"git+https://{FORGE}/maker/room@{room}")
-    assert "dependencies of room are known only after a build" in dpip("snapshot", "create").stderr
+    assert "a build may need more packages: room" in dpip("snapshot", "create").stderr
 
 
 @pytest.mark.process

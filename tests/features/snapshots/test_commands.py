@@ -299,11 +299,9 @@ def test_a_snapshot_that_may_be_incomplete_says_why(index: FixtureIndex, tmp_pat
     argv, home = ("snapshot", "create", str(wanted)), tmp_path / "home"
     with node(home, "--index-url", index.url):
         certain = dpip(*argv, DPIP_HOME=str(home))
-        doubted = dpip(*argv, DPIP_HOME=str(home), PIP_CONSTRAINT="limits.txt")
+        doubted = dpip(*argv, DPIP_HOME=str(home), PIP_NO_DEPS="1")
     assert (doubted.returncode, doubted.stdout) == (0, certain.stdout)
-    assert (
-        "requirements.txt: the variable PIP_CONSTRAINT is not taken into account" in doubted.stderr
-    )
+    assert "requirements.txt: pip's setting no-deps is ignored" in doubted.stderr
     assert "may need more" not in certain.stderr
 
 

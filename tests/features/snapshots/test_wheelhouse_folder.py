@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from dpip.base.errors import OutputNotWritable
-from dpip.features.prefetch.projects import WHEELHOUSE_LIST, find
+from dpip.features.prefetch.reading.search import WHEELHOUSE_LIST, find
 from dpip.features.snapshots.wheelhouse import Wheelhouse
 from dpip.features.snapshots.wheelhouse_folder import write_wheelhouse
 from dpip.home import prepare
@@ -87,4 +87,4 @@ def test_its_requirements_are_not_taken_for_a_project(write: Write, folder: Path
     write(LAMP)
     for each in (folder, folder.parent):
         (each / "requirements.txt").write_text("lamp")
-    assert [each.folder for each in find([folder.parent])] == [folder.parent]
+    assert [each.folder for each in find([folder.parent]).projects] == [folder.parent]

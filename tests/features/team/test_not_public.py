@@ -16,7 +16,6 @@ from dpip.base.errors import DiskFull
 from dpip.base.system.files import is_private
 from dpip.cache.sharing import UpstreamSharing
 from dpip.compose import CompleteNode
-from dpip.features.prefetch.fetch import PrefetchResult
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published.kubo import _PublicContent
 from dpip.features.snapshots import creating
@@ -103,7 +102,7 @@ def test_a_snapshot_of_what_needed_credentials_comes_with_a_warning(
 ) -> None:
     car = tmp_path / "shop.car"
     argv = ["snapshot", "create", str(tmp_path), "-o", str(car), "--home", str(tmp_path / "home")]
-    nothing = creating._Contents([], PrefetchResult(), [], set(), [], "")
+    nothing = creating._Contents()
     with patch.object(creating, "_gather", return_value=nothing):
         assert (main(argv), "warning" in capsys.readouterr().err) == (0, False)
         UpstreamSharing(Settings(home=tmp_path / "home")).note_credentials()

@@ -418,12 +418,6 @@ def _files_from_command(python: Path, environ: Mapping[str, str]) -> dict[str, l
     return {kind: [*map(Path, paths)] for kind, paths in files.items()}
 
 
-def extra_index_urls(own_url: str, environ: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the extra indexes of the user's pip, except the node at `own_url`."""
-    settings = install_settings(own_url, environ)
-    return tuple(each.value for each in settings if each.name == "extra-index-url")
-
-
 def _variable(option: str) -> str:
     return f"PIP_{option.upper().replace('-', '_')}"
 

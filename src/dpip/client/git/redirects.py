@@ -179,8 +179,7 @@ class Redirects:
         """Return a pinned commit, or the one that was recorded for a branch or a tag."""
         if source.commit:
             return self._node.find_valid(source)
-        record, ref = self._node.find_ref(source)
-        self._report.archives.add(record.filename)
+        _, ref = self._node.find_ref(source)
         return self._node.find_valid(source._replace(revision=ref.commit))._replace(ref=ref.name)
 
     @contextmanager
@@ -199,10 +198,8 @@ class Redirects:
             f"{x}: {self._errors[x]}" for x in self._errors.keys() & locations
         }
         for source, stored in self._sources.items():
-            if stored and source.location in report.stored_repositories:
-                report.archives.add(stored.archive.filename)
-                if not source.commit:
-                    report.recorded_refs.add(source.describe(stored.commit))
+            if stored and source.location in report.stored_repositories and not source.commit:
+                report.recorded_refs.add(source.describe(stored.commit))
 
 
 def _remotes_of(folder: Path) -> set[str]:

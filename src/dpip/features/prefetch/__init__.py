@@ -1,13 +1,16 @@
 """`dpip prefetch`: fetch what projects need, so that they install offline.
 
-`projects.py` finds and reads the projects, `planner.py` chooses their files, and `fetch.py` gets
-them through the node. The choice is the tool's, on every machine of a platform (`tool_indexes.py`,
-`platforms.py`, decision 56). Git dependencies are in `repositories.py` (decision 57). `seeds.py`
-adds what tools fetch for a new environment.
+There is one way from a project to its files. `dpip prefetch`, its `--check`, snapshots and
+wheelhouses all take it. Each step returns an immutable value, and imports only the steps before it:
 
-For the settings of tox and the like, `unread.py` only warns. `recording.py` runs such a program,
-and `additions.py` keeps what it has fetched (decision 68).
+    1. reading/      files and settings  →  an `InstallTask` for each project, Python and platform
+    2. planning/     a task              →  a `Plan`: the files that its own tool would choose
+    3. fetching/     plans               →  the same plans, with what could not be stored
+    4. verdict.py    a plan              →  a `Verdict`: complete, unknown or incomplete
 
-`readiness.py` says whether a project installs offline, by resolving it with `stored_packages.py`.
-With `--build`, `trial_install.py` tries it with the real tool.
+What stands in the way of an install travels along as a `Concern` (`concerns.py`). `stored/` reads
+the home as an index, and `platforms.py` knows which wheels the versions of a system choose.
+
+No step runs a project's code. What only a real run can show comes from `recording/`, for `--build`
+and `-- COMMAND`. It leaves a `Recording` (`records.py`), which the next plan includes.
 """

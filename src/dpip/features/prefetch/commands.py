@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import os
 import sys
-from functools import partial
+from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
@@ -19,31 +19,43 @@ from dpip.cli.output import print_result
 from dpip.cli.text import printable
 from dpip.client import control
 from dpip.client.environments.target_environment import users_path
+from dpip.client.proxy.own_proxy import HomeNode
 from dpip.client.servers import note_only_here
-from dpip.features.prefetch import additions, projects, readiness, unread
-from dpip.features.prefetch.fetch import PrefetchResult, prefetch
-from dpip.features.prefetch.project_pythons import Pythons
-from dpip.features.prefetch.readiness import OfflineAnswer, OfflineStatus
-from dpip.features.prefetch.recording import record
-from dpip.features.prefetch.seeds import fetch_seeds
-from dpip.features.prefetch.stored_packages import team_snapshots
-from dpip.features.prefetch.trial_install import Trial, try_install
+from dpip.features.prefetch import report
+from dpip.features.prefetch.concerns import missing
+from dpip.features.prefetch.fetching.check import check, checked
+from dpip.features.prefetch.fetching.fetch import (
+    FetchedPlans,
+    fetch,
+    plan_without_wheels,
+    print_commits,
+)
+from dpip.features.prefetch.fetching.seeds import fetch_seeds
+from dpip.features.prefetch.reading import unread
+from dpip.features.prefetch.reading.pythons import Pythons
+from dpip.features.prefetch.reading.tasks import (
+    PrefetchRequest,
+    folders_in,
+    read_projects,
+    with_trials,
+)
+from dpip.features.prefetch.reading.tools import working_directory
+from dpip.features.prefetch.recording.command import record
+from dpip.features.prefetch.recording.trial import TrialInstall
+from dpip.features.prefetch.records import forget_recordings, load_recordings, save_recording
+from dpip.features.prefetch.report import OfflineAnswer
+from dpip.features.prefetch.stored.packages import offline_packages, team_snapshots
+from dpip.features.prefetch.verdict import Completeness, InstallFrom, Verdict, verdict_on
+from dpip.features.team.status import ensure_current
 from dpip.home import Home
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Iterator
+    from collections.abc import Sequence
 
     from dpip.client.run.tool_additions import ToolAdditions
-    from dpip.features.prefetch.additions import FolderAdditions
-    from dpip.features.prefetch.projects import InstallTask
+    from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.settings import Settings
-
-    Answers = list[tuple[InstallTask, OfflineAnswer]]
-
-
-MAX_LINES = 5
-"""Number of missing packages that are printed for each project."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -70,7 +82,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     mode(
         "--forget",
         action="store_true",
-        help="Drop what `dpip prefetch -- COMMAND` has added to these projects",
+        help="Drop what --build and `-- COMMAND` have recorded for these projects",
     )
     parser.set_defaults(users_command=())
     parser.epilog = (
@@ -88,63 +100,121 @@ def run(args: argparse.Namespace) -> int:
     loaded = settings.load()
     if "--" in args.argv:
         return _record(args, loaded)
-    added = additions.find(loaded.home, args.places)
     if args.forget:
-        return _forget(added, loaded, as_json=args.json)
-    # With a tag, --check answers for that very system.
-    all_versions = bool(args.platform) and not args.check
-    tasks = projects.read(
+        return _forget(args.places, loaded, as_json=args.json)
+    request = PrefetchRequest(
         args.places,
         args.python,
         args.platform,
-        all_versions=all_versions,
+        # With a tag, --check answers for that very system.
+        all_versions=bool(args.platform) and not args.check,
         requirements=args.requirements,
     )
-    of_projects = [task for task in tasks if not task.project.requirement]
-    tasks += additions.tasks_of(added, tasks, args.python, args.platform, all_versions=all_versions)
-    not_read = additions.still_unread(args.places, tasks, added)
-    if not tasks:
-        unread.warn_of(not_read)
+    read = read_projects(request, load_recordings(loaded.home), offline=loaded.offline)
+    if not read.tasks:
+        unread.warn_of(read.unread)
         raise UsageError(
             "no lock file, requirements file or pyproject.toml found",
             hint="name the folders with your projects",
         )
-    if not args.check:
-        _warn_if_only_here(loaded)
-    fetched = PrefetchResult() if args.check else _fetch(tasks, loaded, args)
-    trials = _build(of_projects, loaded, args.command_table, quiet=args.quiet) if args.build else []
+    if args.check:
+        fetched = FetchedPlans()
+        answers, notes = _with_team(_check(read.tasks, loaded, args), loaded, args)
+    else:
+        fetched, answers = _prefetch(read.tasks, loaded, args)
+        notes = [_about_downloads(fetched)]
+
+    result = {
+        "files": [file.filename for file in fetched.downloaded],
+        "bytes": sum(file.size or 0 for file in fetched.downloaded),
+        "projects": list(report.projects_as_json(answers)),
+        "unread": [file.as_json() for file in read.unread],
+        "git_refs": fetched.git_refs(),
+    }
+    lines = [*report.lines_for_files(answers), *notes]
+    lines += report.summary(answers, len(read.unread), has_built=args.build)
+    unread.warn_of(read.unread)
+    print_result(result, *lines, as_json=args.json, is_prose=True)
+    return int(report.worst(answers) is not Completeness.COMPLETE)
+
+
+def _check(
+    tasks: Sequence[InstallTask], loaded: Settings, args: argparse.Namespace
+) -> list[OfflineAnswer]:
+    """Return whether each task installs with what is stored now."""
     with args.command_table.open_snapshots(loaded) as snapshots:
-        answers = _with_reasons(readiness.check(tasks, loaded, snapshots), fetched, trials)
-    team_notes: list[str] = []
-    if args.check and any(answer.missing for answer in answers) and team_snapshots(loaded):
-        answers, team_notes = _with_team(tasks, answers, loaded, args)
-    by_file: dict[str, Answers] = {}
-    by_folder: dict[Path, Answers] = {}
-    for task, answer in zip(tasks, answers, strict=True):
-        by_file.setdefault(str(task.project), []).append((task, answer))
-        by_folder.setdefault(task.project.folder, []).append((task, answer))
-    size = sum(file.size or 0 for file in fetched.files)
-    listed = [_as_json(folder, each) for folder, each in by_folder.items()]
-    result = {"files": [file.filename for file in fetched.files], "bytes": size, "projects": listed}
-    result |= {"unread": [file.as_json() for file in not_read], "git_refs": fetched.git_refs()}
-    lines = [
-        printable(f"{path}: {line}") for path, each in by_file.items() for line in _lines(each)
-    ]
-    if fetched.files:
-        lines.append(f"Downloaded {counted(len(fetched.files), 'file')} ({format_size(size)})")
-    elif not args.check:
-        lines.append("Nothing to download")
-    statuses = [each["status"] for each in listed]
-    lines.append(f"{statuses.count(OfflineStatus.READY)} of {len(listed)} projects install offline")
-    if not_read:
-        lines[-1] += f", apart from what {counted(len(not_read), 'unread file')} may need"
-    if (unknown := statuses.count(OfflineStatus.UNKNOWN)) and not args.build:
-        lines.append(
-            f"{unknown} unknown: `dpip prefetch --build` finds out, and runs the project's code"
+        plans = check(tasks, loaded, snapshots)
+    verdicts = (verdict_on(plan, InstallFrom.THIS_HOME) for plan in plans)
+    return list(map(OfflineAnswer, tasks, verdicts))
+
+
+def _prefetch(
+    tasks: Sequence[InstallTask], loaded: Settings, args: argparse.Namespace
+) -> tuple[FetchedPlans, list[OfflineAnswer]]:
+    """Fetch what tasks need. Whether that is enough is then decided as by --check."""
+    _warn_if_only_here(loaded)
+    if control.health(control.ensure_running(loaded).url).get("offline"):
+        raise UsageError(
+            "the node works offline, so it downloads nothing",
+            hint="run `dpip node stop`, or use --check",
         )
-    unread.warn_of(not_read)
-    print_result(result, *lines, *team_notes, as_json=args.json, is_prose=True)
-    return int(statuses.count(OfflineStatus.READY) < len(listed))
+    for_trials = FetchedPlans()
+    if args.build:
+        for_trials = _build(tasks, loaded, args.command_table, quiet=args.quiet)
+        recordings = load_recordings(loaded.home)
+        tasks = [with_trials(task, recordings) for task in tasks]
+    fetched = fetch(tasks, loaded, quiet=args.quiet, spares=True)
+    print_commits(fetched.commits)
+    seeds = fetch_seeds((task.machines for task in tasks), loaded, quiet=args.quiet, spares=True)
+
+    answers = []
+    for answer, plan in zip(_check(tasks, loaded, args), fetched.plans, strict=True):
+        task, verdict = answer.task, answer.verdict
+        # Why a file could not be fetched says more than its absence. And if the node has failed to
+        # store a page, the project may only seem to be ready with an older one.
+        reasons = verdict_on(plan, InstallFrom.THIS_HOME).problems
+        if reasons and (verdict.problems or fetched.not_stored):
+            verdict = replace(verdict, problems=reasons)
+        if args.build:
+            verdict = _after_trial(verdict, task)
+        answers.append(OfflineAnswer(task, verdict))
+    downloaded = (*for_trials.downloaded, *fetched.downloaded, *seeds.downloaded)
+    return replace(fetched, downloaded=downloaded), answers
+
+
+def _build(
+    tasks: Sequence[InstallTask], loaded: Settings, features: ToolAdditions, *, quiet: bool
+) -> FetchedPlans:
+    """Record a trial install of each project; return what was fetched beforehand."""
+    # An earlier trial would hide which builds are in question.
+    tasks = [replace(task, recordings=()) for task in tasks if not task.project.is_additions]
+    fetched = fetch(tasks, loaded, quiet=quiet, spares=True)
+    # The tools run in other folders.
+    os.environ["DPIP_HOME"] = str(loaded.home.absolute())
+    node, pythons = HomeNode(loaded, ensure_current(loaded)), Pythons(os.environ)
+    for task, plan in zip(tasks, fetched.plans, strict=True):
+        if not quiet:
+            doing = f"installing a copy of {task.project} with Python {task.python}"
+            sys.stderr.write(f"dpip: {printable(doing)}\n")
+        trial = TrialInstall(task, plan, pythons.program(task.python), node, features)
+        save_recording(loaded.home, working_directory(task.project.path), trial.run())
+    return fetched
+
+
+def _after_trial(verdict: Verdict, task: InstallTask) -> Verdict:
+    """Make a problem of a trial that has just failed offline. Later, that is only a doubt."""
+    for recording in task.recordings:
+        trial = recording.trial
+        if trial and trial.command and trial.failure:
+            return Verdict(problems=(missing(trial.failure), *verdict.problems))
+    return verdict
+
+
+def _about_downloads(fetched: FetchedPlans) -> str:
+    if not fetched.downloaded:
+        return "Nothing to download"
+    size = sum(file.size or 0 for file in fetched.downloaded)
+    return f"Downloaded {counted(len(fetched.downloaded), 'file')} ({format_size(size)})"
 
 
 def _record(args: argparse.Namespace, loaded: Settings) -> int:
@@ -164,13 +234,18 @@ def _record(args: argparse.Namespace, loaded: Settings) -> int:
     )
 
 
-def _forget(added: list[FolderAdditions], loaded: Settings, *, as_json: bool) -> int:
-    additions.forget(loaded.home, added)
-    lines = [f"Dropped the {additions.describe(each)}" for each in added]
-    names = sorted({file.filename for each in added for file in each.files})
-    print_result(
-        {"files": names}, *lines or ["There are no additions"], as_json=as_json, is_prose=True
-    )
+def _forget(places: Sequence[Path], loaded: Settings, *, as_json: bool) -> int:
+    recordings = load_recordings(loaded.home)
+    lines, filenames = [], set[str]()
+    for folder in folders_in(places, recordings):
+        forget_recordings(loaded.home, folder)
+        files = [file for each in recordings[folder] for file in each.files]
+        filenames.update(file.filename for file in files)
+        names = ", ".join(sorted({file.name for file in files})) or "no packages"
+        lines.append(printable(f"Dropped what was recorded in {folder}: {names}"))
+    if not lines:
+        lines.append("Nothing is recorded")
+    print_result({"files": sorted(filenames)}, *lines, as_json=as_json, is_prose=True)
     return 0
 
 
@@ -184,12 +259,15 @@ def _warn_if_only_here(loaded: Settings) -> None:
 
 
 def _with_team(
-    tasks: list[InstallTask], local: list[OfflineAnswer], loaded: Settings, args: argparse.Namespace
+    local: list[OfflineAnswer], loaded: Settings, args: argparse.Namespace
 ) -> tuple[list[OfflineAnswer], list[str]]:
     """Return the answers of --check with the snapshots of a closed team, and lines that say so.
 
     Behind an air gap, a member installs from the team server, so it need not store the files.
     """
+    if not (any(each.verdict.problems for each in local) and team_snapshots(loaded)):
+        return local, []
+    tasks = [each.task for each in local]
     not_asked = "Only what is on this machine was counted, and not the snapshots of the team: {}"
     try:
         node = control.ensure_running(loaded)
@@ -197,105 +275,28 @@ def _with_team(
             return local, [not_asked.format("the node works offline")]
         if problem := control.admin(loaded.home).get("team")["problem"]:
             return local, [not_asked.format(printable(problem["message"]))]
-        plans = prefetch(tasks, loaded, quiet=args.quiet, with_wheels=False).plans
+        plans = plan_without_wheels(tasks, loaded, quiet=args.quiet)
     except DpipError as error:
         return local, [not_asked.format(printable(error.message))]
+    answers = []
     # The node has now stored those pages of the snapshots that the plans need.
-    with args.command_table.open_snapshots(loaded) as snapshots:
-        of_team = readiness.check_with_team(tasks, plans, loaded, snapshots)
-    answers = [new if own.missing else own for own, new in zip(local, of_team, strict=True)]
-    remote = {name for answer in answers for name in answer.on_team_node}
+    with (
+        args.command_table.open_snapshots(loaded) as snapshots,
+        offline_packages(tasks, loaded, snapshots) as stored,
+    ):
+        for own, plan in zip(local, plans, strict=True):
+            if not own.verdict.problems:
+                answers.append(own)
+                continue
+            absent = stored.missing(plan.files)
+            remote = [x for x in absent if stored.for_file(x).is_offered_by_snapshot(x)]
+            verdict = verdict_on(checked(plan, stored, remote), InstallFrom.THIS_HOME)
+            answers.append(OfflineAnswer(own.task, verdict, tuple(x.filename for x in remote)))
+    names = {name for answer in answers for name in answer.on_team_node}
+    if not names:
+        return answers, []
     note = (
-        f"This needs the team server for {counted(len(remote), 'file')}; to install away from it,"
+        f"This needs the team server for {counted(len(names), 'file')}; to install away from it,"
         " run `dpip prefetch` first"
     )
-    return answers, [note] if remote else []
-
-
-def _with_reasons(
-    answers: list[OfflineAnswer], fetched: PrefetchResult, trials: list[Trial]
-) -> list[OfflineAnswer]:
-    for answer, plan in zip(answers, fetched.plans, strict=False):
-        # The reason why a file could not be fetched says more than its absence.
-        answer.missing = answer.missing and (plan.problems or answer.missing)
-        # An older page may be stored, with which the project only seems to be ready.
-        answer.missing = answer.missing or fetched.not_stored
-    for number, trial in enumerate(trials):
-        answers[number] = readiness.after_trial(answers[number], trial)
-    return answers
-
-
-def _as_json(folder: Path, answers: Answers) -> dict[str, Any]:
-    """Return the answer for the files in a folder. `pythons` are those for which all are ready."""
-    each = [answer for _, answer in answers]
-    pythons = dict.fromkeys(task.python for task, _ in answers)
-    failing = {task.python for task, answer in answers if answer.status is not OfflineStatus.READY}
-    return {
-        "folder": str(folder),
-        "files": list(dict.fromkeys(_file_name(task) for task, _ in answers)),
-        "status": readiness.worst(each),
-        "pythons": [python for python in pythons if python not in failing],
-        "missing": list(dict.fromkeys(line for answer in each for line in answer.missing)),
-        "unknown": list(dict.fromkeys(line for answer in each for line in answer.unknown)),
-        "on_team_node": sorted({name for answer in each for name in answer.on_team_node}),
-        "proved_by": list(dict.fromkeys(answer.proved_by for answer in each if answer.proved_by)),
-    }
-
-
-def _file_name(task: InstallTask) -> str:
-    if task.project.is_additions:
-        return "additions"
-    return str(task.project) if task.project.requirement else task.project.path.name
-
-
-def _lines(answers: Answers) -> Iterator[str]:
-    """Yield the answer for one file. Pythons with the same answer share their lines."""
-    pythons: dict[tuple[OfflineStatus, tuple[str, ...]], list[str]] = {}
-    for python in dict.fromkeys(task.python for task, _ in answers):
-        each = [answer for task, answer in answers if task.python == python]
-        reasons = [line for answer in each for line in (*answer.missing, *answer.unknown)]
-        proofs = [f"`{x.proved_by}` has run without the network" for x in each if x.proved_by]
-        key = readiness.worst(each), tuple(dict.fromkeys(reasons or proofs))
-        pythons.setdefault(key, []).append(python)
-    for (status, details), versions in pythons.items():
-        start = f"{status} for Python {', '.join(versions)}"
-        if details:
-            yield from (f"{start}: {line}" for line in _shortened(list(details)))
-        else:
-            yield start
-
-
-def _build(
-    tasks: list[InstallTask], loaded: Settings, features: ToolAdditions, *, quiet: bool
-) -> list[Trial]:
-    """Try to install each project, for --build."""
-    # The tools run in other folders.
-    os.environ["DPIP_HOME"] = str(loaded.home.absolute())
-    machine, trials = Pythons(os.environ), []
-    for task in tasks:
-        if not quiet:
-            doing = f"installing a copy of {task.project} with Python {task.python}"
-            sys.stderr.write(f"dpip: {printable(doing)}\n")
-        trials.append(try_install(task, machine.program(task.python), features))
-        readiness.remember(task, trials[-1], loaded.home)
-    return trials
-
-
-def _shortened(lines: list[str]) -> list[str]:
-    if len(lines) <= MAX_LINES:
-        return lines
-    return [*lines[:MAX_LINES], f"and {len(lines) - MAX_LINES} more (--json prints all)"]
-
-
-def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace) -> PrefetchResult:
-    node = control.ensure_running(loaded)
-    if control.health(node.url).get("offline"):
-        raise UsageError(
-            "the node works offline, so it downloads nothing",
-            hint="run `dpip node stop`, or use --check",
-        )
-    keep = partial(readiness.keep, loaded.home, tasks, is_final=False)
-    fetched = prefetch(tasks, loaded, quiet=args.quiet, keep=keep)
-    keep(fetched.plans, is_final=True)
-    fetched.files += fetch_seeds(tasks, loaded, quiet=args.quiet, keep=True).downloaded
-    return fetched
+    return answers, [note]

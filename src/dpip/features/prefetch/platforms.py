@@ -7,6 +7,7 @@ it is enough to ask what each of those versions would choose. musl is a system o
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.installer.compatibility import PlatformTag
@@ -103,6 +104,17 @@ def platform_name(tag: PlatformTag) -> str:
         return str(tag)
     library = f" ({system.versioned_part})" if system.name == "Linux" else ""
     return f"{system.name} {tag.machine}{library}"
+
+
+def platform_of(target: Target) -> str:
+    """Return the `platform_name` of a target."""
+    return platform_name(system_of(target))
+
+
+def pythons_of(filenames: Iterable[str]) -> list[str]:
+    """Return the versions of Python, such as "3.12", that some wheels are compiled for."""
+    matches = (re.search(r"-cp3(\d+)-cp3\d+-", name) for name in filenames)
+    return sorted({f"3.{match[1]}" for match in matches if match})
 
 
 def coverage(filenames: Iterable[str]) -> list[str]:

@@ -1,8 +1,8 @@
 """Snapshots: the packages of a project in one file, for a machine without a network.
 
-`creating.py` lets `features/prefetch/` fetch what the projects need, and `snapshot.py` writes that
-as a published index in a CAR file. On the other machine, `importing.py` verifies and stores it, and
-`checks.py` says what is in it.
+`creating.py` lets `features/prefetch/` fetch what the projects need, and `verdicts.py` says whether
+that is enough. `snapshot.py` writes it as a published index in a CAR file. On the other machine,
+`importing.py` verifies and stores it, and `checks.py` says what is in it.
 
 For a machine without dpip, `wheelhouse.py` lays out the same files as a folder. `pythons.py` adds
 Python itself to either (decision 67).

@@ -8,15 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.git_sources import is_repository_archive
 from dpip.cache.configured import ConfiguredIndex
-from dpip.features.guard.policy.catalogs import Guards
-from dpip.features.guard.policy.policy import Guard, GuardPolicy
-from dpip.features.guard.rules import Action, NoticeKind
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.private.public_names import NOT_CHECKED, check_route, is_served, listed_by
 from dpip.features.published.following.comparison import WORKERS, upstream_files
@@ -29,10 +26,8 @@ from dpip.tools.uv_pythons import PYTHON_PROJECT, python_version_in
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
-    from dpip.features.prefetch.planner import PlannedPackage
     from dpip.features.snapshots.snapshot import SnapshotFile
     from dpip.settings import Settings
-    from dpip.store.catalog.file_records import FileRecord
     from dpip.store.databases import Databases
 
 
@@ -101,33 +96,6 @@ async def compare_with_index(
     async with contextlib.aclosing(_upstream(settings, databases)) as upstream:
         await asyncio.gather(*(work(upstream) for _ in range(WORKERS)))
     return comparison
-
-
-def why_blocked(
-    settings: Settings,
-    databases: Databases,
-    records: Iterable[FileRecord],
-    packages: Iterable[PlannedPackage],
-) -> tuple[list[str], list[str]]:
-    """Return the reason for each stored file that is blocked, and so must not enter a snapshot.
-
-    The node applies its rules to pages and downloads, but a stored archive by URL needs neither.
-    `packages` tell the projects of such archives, whose names may be like `main.zip`, and of git
-    repositories. The second list names those that have blocked releases, but no known version.
-    """
-    policy, source_of = GuardPolicy(settings, databases.state), databases.routes().source_of
-    guards = Guards(Guard(policy, databases.catalog, source_of, lambda: settings.index_url or ""))
-    notices = [guards.of(x.index_url).about_file(x.sha256 or "", x.filename) for x in records]
-    undecided = set()
-    for package in packages:
-        if not any(file.index for file in package.files):
-            rules = replace(guards.main.rules(package.name), quarantine=None)
-            notices.append(rules.block(package.version))
-            has_blocks = any(entry.action is Action.BLOCK for entry in rules.rule_entries)
-            if not package.version and (has_blocks or rules.malicious):
-                undecided.add(package.name)
-    reasons = {each.message for each in notices if each and each.kind is NoticeKind.BLOCKED}
-    return sorted(reasons), sorted(undecided)
 
 
 async def check_private_names(

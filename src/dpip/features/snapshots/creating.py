@@ -4,31 +4,33 @@ from __future__ import annotations
 
 import json
 import sys
-from dataclasses import dataclass, replace
-from functools import partial
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from packaging.version import Version
 
 from dpip.base import output
-from dpip.base.errors import DpipError, OutputNotWritable, UsageError
+from dpip.base.errors import OutputNotWritable, UsageError
 from dpip.base.git_sources import is_repository_archive
-from dpip.base.units import format_size
+from dpip.base.units import counted, format_size
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cli import team_pins
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
-from dpip.features.prefetch import additions, platforms, projects, unread
-from dpip.features.prefetch.excluded import task_without
-from dpip.features.prefetch.fetch import prefetch
-from dpip.features.prefetch.project_pythons import in_version_file
-from dpip.features.prefetch.project_tools import tool_of
-from dpip.features.prefetch.seeds import SEEDS, fetch_seeds
-from dpip.features.prefetch.stored_packages import project_for_hash
+from dpip.features.prefetch.fetching.fetch import FetchedPlans, fetch, print_commits
+from dpip.features.prefetch.fetching.seeds import SEEDS, fetch_seeds
+from dpip.features.prefetch.platforms import platform_of
+from dpip.features.prefetch.reading import unread
+from dpip.features.prefetch.reading.pythons import in_version_file
+from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
+from dpip.features.prefetch.reading.tools import tool_of
+from dpip.features.prefetch.records import load_recordings
+from dpip.features.prefetch.stored.index import project_for_hash
+from dpip.features.prefetch.verdict import Completeness, InstallFrom, verdict_on
 from dpip.features.published import kubo
 from dpip.features.published.commands import following
-from dpip.features.snapshots.checks import why_blocked
+from dpip.features.snapshots import verdicts
 from dpip.features.snapshots.common import (
     PrivateInSnapshot,
     coverage_of,
@@ -44,6 +46,7 @@ from dpip.features.snapshots.common import (
 )
 from dpip.features.snapshots.pythons import find_pythons
 from dpip.features.snapshots.snapshot import PIN, SnapshotFile, blocks_of, make_snapshot, write_car
+from dpip.features.snapshots.verdicts import IncompleteSnapshot, JudgedInstall
 from dpip.features.snapshots.wheelhouse import lay_out
 from dpip.features.snapshots.wheelhouse_folder import check_folder, write_wheelhouse
 from dpip.home import prepare
@@ -60,10 +63,8 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterable, Sequence
 
-    from dpip.features.prefetch.additions import FolderAdditions
-    from dpip.features.prefetch.fetch import PrefetchResult
-    from dpip.features.prefetch.projects import InstallTask
-    from dpip.features.prefetch.unread import UnreadFile
+    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.features.prefetch.reading.unread import UnreadFile
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
     from dpip.store.catalog.file_records import FileRecord
@@ -71,37 +72,55 @@ if TYPE_CHECKING:
 
 OLDEST_PYTHON = Version("3.11")
 """The oldest Python on which dpip runs."""
+_SOURCES = {"car": InstallFrom.SNAPSHOT, "wheelhouse": InstallFrom.WHEELHOUSE}
 
 
-class IncompleteSnapshot(DpipError):
-    """A snapshot was not made, because a package that the project needs is not available."""
-
-    slug = "incomplete-snapshot"
-
-
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class _Contents:
     """What goes into a snapshot, in either format."""
 
-    tasks: list[InstallTask]
-    """Those of the projects, of `--with` and of `--with-python`. `fetched` has their plans."""
-    fetched: PrefetchResult
-    records: list[FileRecord]
+    installs: Sequence[JudgedInstall] = ()
+    """Those of the projects, of `--with`, of recorded commands and of `--with-python`."""
+    fetched: FetchedPlans = field(default_factory=FetchedPlans)
+    records: Sequence[FileRecord] = ()
     """All files, with the seed packages."""
-    seeds: set[str]
+    seeds: frozenset[str] = frozenset()
     """The projects that only the seed packages have brought."""
-    made_for: list[str]
-    uv_version: str
+    made_for: Sequence[str] = ()
+    uv_version: str = ""
     """That of the uv which has chosen the archives of Python; empty if there are none."""
     not_read: Sequence[UnreadFile] = ()
+    warnings: Sequence[str] = ()
+
+    @property
+    def tasks(self) -> list[InstallTask]:
+        return [each.task for each in self.installs]
 
     def details(self) -> dict[str, object]:
-        """Return the parts of the JSON that say what was added, left unread or taken from git."""
+        """Return the parts of the JSON that both formats have."""
+        added = [each.plan for each in self.installs if each.task.project.is_additions]
         return {
-            "additions": sorted({x.filename for task in self.tasks for x in task.needs.added}),
+            "verdict": verdicts.overall(self.installs).name.lower(),
+            "unbuilt": verdicts.unbuilt_packages(self.installs),
+            "additions": sorted({file.filename for plan in added for file in plan.files}),
             "unread": [file.as_json() for file in self.not_read],
             "git_refs": self.fetched.git_refs(),
         }
+
+    def print_verdict(self, args: argparse.Namespace) -> None:
+        """Print the verdict. It comes after all notes, so that it is seen."""
+        sys.stderr.writelines(f"{line}\n" for line in self.warnings)
+        if args.quiet or verdicts.overall(self.installs) is not Completeness.COMPLETE:
+            return
+        exceptions = []
+        if args.exclude:
+            exceptions.append("what you have left out")
+        if self.not_read:
+            exceptions.append(f"what {counted(len(self.not_read), 'unread file')} may need")
+        if exceptions:
+            sys.stderr.write(f"It is complete, apart from {' and '.join(exceptions)}\n")
+        else:
+            sys.stderr.write("It is complete\n")
 
 
 def create_snapshot(config: Settings, args: argparse.Namespace) -> None:
@@ -175,6 +194,7 @@ def _create_car(config: Settings, args: argparse.Namespace) -> None:
         mention_pythons([*public, *private])
         _mention_uv(contents, args)
     _warn_of_old_pythons(contents.tasks, has_python=args.with_python)
+    contents.print_verdict(args)
     answer = {
         "root": str(snapshot.root),
         "private_root": snapshot.private_root and str(snapshot.private_root),
@@ -203,8 +223,7 @@ def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> None:
         raise UsageError(f"{option} does not work with --format wheelhouse")
     check_folder(folder)
     contents = _gather(config, args)
-    planned = list(zip(contents.tasks, contents.fetched.plans, strict=True))
-    house = lay_out(contents.records, planned, contents.fetched.records)
+    house = lay_out(contents.records, contents.installs, contents.fetched.records)
     public, private = _needed_files(config, contents, args)
     is_secret = bool(private) or UpstreamSharing(config).is_restricted()
     with opened(config.home) as archives, Progress("writing", unit="B", quiet=args.quiet) as bar:
@@ -215,7 +234,8 @@ def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> None:
         sys.stderr.write(f"Wrote a wheelhouse of {summary} to {folder}\n")
         print_coverage(covers)
         _mention_uv(contents, args)
-    sys.stderr.writelines(f"note: {printable(x)}\n" for x in house.about_local_packages(folder))
+    sys.stderr.writelines(f"{printable(line)}\n" for line in house.notes(folder))
+    contents.print_verdict(args)
     answer = {
         "folder": str(folder),
         "files": list(house.archives),
@@ -226,6 +246,8 @@ def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> None:
             {
                 "file": each.name,
                 "for": each.title,
+                "production": each.packages.is_production,
+                "source_archives": each.source_archives,
                 "pip_command": each.pip_command(folder),
                 "uv_command": each.uv_command(folder),
             }
@@ -239,63 +261,68 @@ def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> None:
 
 def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
     """Store all files that the arguments ask for. Raises IncompleteSnapshot."""
-    read = partial(projects.read, pythons=args.python, platforms=args.platform, all_versions=True)
-    tasks = read(args.places, requirements=args.requirements)
-    added = additions.find(config.home, args.places)
-    tasks += additions.tasks_of(added, tasks, args.python, args.platform, all_versions=True)
-    not_read = additions.still_unread(args.places, tasks, added)
-    unread.warn_of(not_read)
-    _mention_additions(added, args)
-    if not (tasks or args.with_python):
+    request = PrefetchRequest(
+        args.places,
+        args.python,
+        args.platform,
+        all_versions=True,
+        requirements=args.requirements,
+        excluded=frozenset(args.exclude),
+    )
+    read = read_projects(request, load_recordings(config.home), offline=config.offline)
+    unread.warn_of(read.unread)
+    _mention_additions(read.tasks)
+    if not (read.tasks or args.with_python):
         raise UsageError(
             f"no requirements found in {', '.join(str(each.absolute()) for each in args.places)}",
             hint="name a lock file, a requirements file, or the folder of a project",
         )
-    # A Python without a project is for the same targets as a package without one.
-    targets = tasks or read((), requirements=SEEDS[:1])
     if args.exclude:
-        tasks = [task_without(task, args.exclude) for task in tasks]
         sys.stderr.write(f"warning: left out of the snapshot: {', '.join(args.exclude)}\n")
-    if args.format == "wheelhouse":
-        # Its requirements files are for pip, which makes no lock file for other platforms.
-        tasks = [replace(task, needs=replace(task.needs, universal=None)) for task in tasks]
+    tasks = targets = read.tasks
+    if not targets:
+        # A Python without a project is for the same machines as a package without one.
+        targets = read_projects(replace(request, places=(), requirements=SEEDS[:1]), {}).tasks
     uv_version = ""
     if args.with_python:
         pythons = find_pythons(targets, args.python)
-        tasks, uv_version = (
-            [*map(_without_doubt_of_python, tasks), *pythons.tasks],
-            pythons.uv_version,
-        )
-    fetched = _fetch(config, tasks, quiet=args.quiet)
-    seeds = _seeds_to_add(config, fetched.needed, targets, args)
-    systems = ((x.python, platforms.platform_name(platforms.system_of(x.target))) for x in targets)
+        tasks, uv_version = (*tasks, *pythons.tasks), pythons.uv_version
+
+    fetched = fetch(tasks, config, quiet=args.quiet)
+    print_commits(fetched.commits)
+    installs = []
+    for task, plan in zip(tasks, fetched.plans, strict=True):
+        verdict = verdict_on(plan, _SOURCES[args.format], brings_python=args.with_python)
+        installs.append(JudgedInstall(task, plan, verdict))
+    verdicts.refuse_if_incomplete(installs, has_store_failed=bool(fetched.not_stored))
+
+    needed = list(fetched.records.values())
+    seeds = _seeds_to_add(config, needed, targets, args)
     return _Contents(
-        tasks=tasks,
+        installs=installs,
         fetched=fetched,
-        records=[*fetched.needed, *seeds],
-        seeds={x.project for x in seeds} - {project_of(x.project) for x in fetched.needed},
-        made_for=sorted({f"Python {python} on {system}" for python, system in systems}),
+        records=[*needed, *seeds],
+        seeds=frozenset(x.project for x in seeds) - {project_of(x.project) for x in needed},
+        made_for=sorted({f"Python {x.python} on {platform_of(x.target)}" for x in targets}),
         uv_version=uv_version,
-        not_read=not_read,
+        not_read=read.unread,
+        warnings=list(verdicts.warnings(installs, request)),
     )
 
 
-def _mention_additions(added: Sequence[FolderAdditions], args: argparse.Namespace) -> None:
+def _mention_additions(tasks: Sequence[InstallTask]) -> None:
     """Name what no file of the project shows, even with --quiet: somebody has to approve it."""
-    for each in added:
-        sys.stderr.write(f"note: it has the {additions.describe(each, args.exclude)}\n")
+    added = {task.project: task for task in tasks if task.project.is_additions}
+    for project, task in added.items():
+        names = ", ".join(sorted({file.name for file in task.recorded_files()})) or "none"
+        line = f"note: it has the {project} from `dpip prefetch -- COMMAND`: {names}"
+        sys.stderr.write(f"{printable(line)}\n")
     if added:
         sys.stderr.write(
             "note: these are only what your commands have fetched, and not what other environments"
             " of tox and the like need\n"
             "hint: --exclude NAME leaves one out; `dpip prefetch --forget` drops all\n"
         )
-
-
-def _without_doubt_of_python(task: InstallTask) -> InstallTask:
-    doubt = projects.PYTHON_MISSING.format(task.python)
-    doubts = [each for each in task.needs.doubts if each != doubt]
-    return replace(task, needs=replace(task.needs, doubts=doubts))
 
 
 def _seeds_to_add(
@@ -305,7 +332,8 @@ def _seeds_to_add(
     args: argparse.Namespace,
 ) -> list[FileRecord]:
     """Fetch the seed packages, and return the files that change nothing for the `needed` ones."""
-    seeds = fetch_seeds(targets, config, quiet=args.quiet, excluded=args.exclude).records
+    machines, excluded = [task.machines for task in targets], frozenset(args.exclude)
+    seeds = list(fetch_seeds(machines, config, quiet=args.quiet, excluded=excluded).records)
     with opened(config.home) as archives, Databases(config.home) as databases:
         routes, private_files = databases.routes(), PrivateFiles.of(databases, archives)
         # A private one would need --include-private, and would hide its project on the other side.
@@ -318,7 +346,7 @@ def _seeds_to_add(
     unwanted = set(private)
     if args.format == "wheelhouse":
         # Its line applies no build constraints, so a build would take the newer seed package.
-        constraints = (x for task in targets for x in task.needs.tool_settings.build_constraints)
+        constraints = (x for task in targets for x in task.needs.limits.build_constraints)
         needed_names = {project_of(each.project) for each in needed}
         unwanted |= needed_names.intersection(each.requirement.name for each in constraints)
     seeds = [x for x in seeds if x.filename not in taken and project_of(x.project) not in unwanted]
@@ -336,19 +364,7 @@ def _needed_files(
 ) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
     """Return the public and the private files. Raises IncompleteSnapshot, PrivateInSnapshot."""
     with opened(config.home) as archives, Databases(config.home) as databases:
-        packages = (package for plan in contents.fetched.plans for package in plan.packages)
-        blocked, undecided = why_blocked(config, databases, contents.records, packages)
-        if blocked:
-            raise IncompleteSnapshot(
-                f"the snapshot would be incomplete: {printable('; '.join(shortened(blocked)))}",
-                hint="--exclude NAME makes the snapshot without that package",
-            )
-        for name in undecided:
-            sys.stderr.write(
-                f"warning: releases of {printable(name)} are blocked, and dpip cannot tell without"
-                " a build whether the snapshot has one of them\n"
-            )
-        has_cutoff = any(task.needs.has_cutoff for task in contents.tasks)
+        has_cutoff = any(task.needs.limits.has_cutoff for task in contents.tasks)
         files = _stored_files(databases, contents.records, with_times=has_cutoff)
         public, private = _by_audience(
             files, databases.routes(), PrivateFiles.of(databases, archives)
@@ -392,7 +408,7 @@ def _mention_uv(contents: _Contents, args: argparse.Namespace) -> None:
         )
 
 
-def _mention_other_hosts(tasks: list[InstallTask], records: list[FileRecord]) -> None:
+def _mention_other_hosts(tasks: list[InstallTask], records: Sequence[FileRecord]) -> None:
     """Say what a tool would request from other hosts than the server of the closed network."""
     # Lock files name PyPI even if upstream is a mirror, and a server answers for both.
     elsewhere = {
@@ -412,33 +428,6 @@ def _mention_other_hosts(tasks: list[InstallTask], records: list[FileRecord]) ->
         if tool.needs_mirror_plugin:
             needed = "`dpip run`, or a mirror plugin,"
             sys.stderr.write(f"note: {tool.name} needs {needed} to use a snapshot\n")
-
-
-def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> PrefetchResult:
-    """Let the node download what is missing. Raises IncompleteSnapshot."""
-    fetched = prefetch(tasks, config, quiet=quiet)
-    if problems := _listed(tasks, [plan.problems for plan in fetched.plans]):
-        hint = "--exclude NAME makes the snapshot without that package"
-        if len({task.project.folder for task in tasks}) > 1:
-            # A search of subfolders also finds examples, and the fixtures of tests.
-            hint += "; to leave a project out, name the files of the others as arguments"
-        raise IncompleteSnapshot(
-            f"the snapshot would be incomplete:{problems}",
-            hint="see `dpip doctor`" if fetched.not_stored else hint,
-        )
-    if doubts := _listed(tasks, [plan.doubts for plan in fetched.plans]):
-        sys.stderr.write(f"warning: an install may need more than the snapshot has:{doubts}\n")
-    return fetched
-
-
-def _listed(tasks: list[InstallTask], reasons: list[list[str]]) -> str:
-    """Return the reasons of all tasks, each on a new, indented line."""
-    lines = dict.fromkeys(
-        printable(f"{task.project}: {each}")
-        for task, task_reasons in zip(tasks, reasons, strict=True)
-        for each in task_reasons
-    )
-    return "".join(f"\n  {line}" for line in shortened([*lines]))
 
 
 def _stored_files(

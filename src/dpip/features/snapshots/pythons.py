@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import subprocess
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -19,15 +19,14 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import filename_in, index_root, without_credentials
 from dpip.base.system.programs import find_program
 from dpip.features.prefetch import platforms
-from dpip.features.prefetch.project_pythons import in_version_file, minor
-from dpip.features.prefetch.projects import LocalProject, Needs
+from dpip.features.prefetch.reading.needs import InstallTask, LocalProject
+from dpip.features.prefetch.reading.pythons import in_version_file, minor
 from dpip.tools.uv import UV
 from dpip.tools.uv_pythons import PythonArchive
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from dpip.features.prefetch.projects import InstallTask
 
 TIMEOUT = 120.0
 _LIST = ("python", "list", "--only-downloads", "--all-platforms", "--all-arches", "--all-versions")
@@ -85,7 +84,7 @@ def find_pythons(tasks: Sequence[InstallTask], chosen: Sequence[str]) -> PythonD
         for version in _versions_for(task, chosen):
             url = _url_for(task, version, downloads(version))
             project = LocalProject(Path("--with-python"))
-            by_url[url] = replace(task, project=project, needs=Needs(downloads=[url]))
+            by_url[url] = InstallTask(project, task.machines, downloads=(url,))
     # Such as "uv 0.9.5 (x86_64-unknown-linux-gnu)".
     return PythonDownloads([*by_url.values()], "".join(_ask(uv, "--version").split()[1:2]))
 

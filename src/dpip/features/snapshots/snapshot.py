@@ -79,7 +79,7 @@ def make_snapshot(
 ) -> Snapshot:
     """Store and pin the index of the public files, and make that of the private ones in memory.
 
-    `seeds` are those public projects that nothing has asked for (`prefetch/seeds.py`). Raises the
+    `seeds` are those public projects that nothing has asked for (`fetching/seeds.py`). Raises the
     errors of the content store.
     """
     total, done = sum(file.size for file in (*public, *private)), 0

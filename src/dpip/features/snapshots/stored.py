@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cache
 from typing import TYPE_CHECKING
 
-from dpip.features.prefetch.stored_packages import team_snapshots
+from dpip.features.prefetch.stored.packages import team_snapshots
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content
 from dpip.features.published.following import snapshot_rules as rules

@@ -2,6 +2,7 @@
 
     flask-3.1.0-py3-none-any.whl, …    all packages, for `--find-links`
     requirements.txt                   pins and hashes; one file for each project and target
+    requirements-production.txt        the same without extras and groups
     python/BUILD/cpython-….tar.gz      with `--with-python`: a mirror for `uv python install`
 
 A requirements file lists all that gets installed, and is used with `--no-deps`. So pip resolves
@@ -16,14 +17,17 @@ from __future__ import annotations
 import re
 import shlex
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import PurePath, PurePosixPath
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
+from packaging.specifiers import SpecifierSet
+
 from dpip.base.errors import DpipError
 from dpip.base.git_sources import is_repository_archive, repository_name
-from dpip.features.prefetch import platforms
+from dpip.features.prefetch.platforms import platform_of
+from dpip.resolver.markers.environment import admits_exactly
 from dpip.simple.filenames import is_safe_filename, parse_version, release_of
 from dpip.simple.model import SDIST_SUFFIXES
 from dpip.tools.uv_pythons import PythonArchive
@@ -31,8 +35,9 @@ from dpip.tools.uv_pythons import PythonArchive
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-    from dpip.features.prefetch.planner import Plan, PlannedPackage
-    from dpip.features.prefetch.projects import InstallTask
+    from dpip.features.prefetch.planning.plan import PackageSet, PlannedPackage
+    from dpip.features.prefetch.reading.needs import InstallTask, LocalProject
+    from dpip.features.snapshots.verdicts import JudgedInstall
     from dpip.resolver.search.facts import CandidateFile
     from dpip.store.catalog.file_records import FileRecord
 
@@ -49,34 +54,44 @@ class NotForWheelhouse(DpipError):
 
 @dataclass(frozen=True, slots=True)
 class RequirementsFile:
-    """The pinned packages of one task. `needs_build` says that some are source archives.
-
-    If extras or groups of the task exclude each other, it is for one of them: the `alternative`.
-    """
+    """The pinned packages of one task: all of them, or those for one choice of extras."""
 
     name: str
     task: InstallTask
-    alternative: str
-    pins: list[str]
-    needs_build: bool
+    packages: PackageSet
+    pins: Sequence[str]
 
     @property
     def title(self) -> str:
         """What it is for, such as "uv.lock, Python 3.9 on Linux x86_64 (glibc)"."""
-        system = platforms.platform_name(platforms.system_of(self.task.target))
-        project = _project_name(self.task) + (
-            f" with {self.alternative}" if self.alternative else ""
-        )
+        project = _project_name(self.task)
+        if self.packages.is_production:
+            project += " without extras and groups"
+        elif self.packages.alternative:
+            project += f" with {self.packages.alternative}"
+        title = f"{project}, Python {self.task.python} on {platform_of(self.task.target)}"
         # A line break in a name would end the comment in which this is written.
-        return " ".join(f"{project}, Python {self.task.python} on {system}".split())
+        return " ".join(title.split())
+
+    @property
+    def source_archives(self) -> list[str]:
+        """The names of the packages that the closed machine must build."""
+        return _built_among(self.packages.packages)
 
     def pip_command(self, folder: PurePath) -> str:
         """Return the line that installs it with pip, from a wheelhouse at `folder`."""
-        python = "python" if self._is_for_windows else "python3"
-        # Without that option, an old pip runs a setup.py directly, which then tries to download
-        # its `setup_requires`.
-        build = " --use-pep517" if self.needs_build else ""
-        return f"{python} -m pip install{build} {self._options(folder)}"
+        command = "python3 -m pip install"
+        if self._is_for_windows:
+            command = "python -m pip install"
+        if self.source_archives:
+            # Without this option, an old pip runs a setup.py directly, which then tries to download
+            # its `setup_requires`.
+            command += " --use-pep517"
+        files = (file for package in self.packages.packages for file in package.files)
+        if not all(admits_exactly(self.task.target.python, x.requires_python) for x in files):
+            # The project's tool has ignored an upper bound, as uv does.
+            command += " --ignore-requires-python"
+        return f"{command} {self._options(folder)}"
 
     def uv_command(self, folder: PurePath) -> str:
         """Return the same for uv, which must not apply the project's settings a second time."""
@@ -101,15 +116,15 @@ class RequirementsFile:
         return f"--no-index --find-links {paths[0]} --no-deps --require-hashes -r {paths[1]}"
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class Wheelhouse:
     """`archives` has the SHA-256 of each stored file, by its path below the folder."""
 
-    archives: dict[str, str] = field(default_factory=dict)
-    requirements: list[RequirementsFile] = field(default_factory=list)
-    pythons: list[str] = field(default_factory=list)
+    archives: dict[str, str]
+    requirements: Sequence[RequirementsFile] = ()
+    pythons: Sequence[str] = ()
     """The versions of Python that it has."""
-    has_additions: bool = False
+    installs: Sequence[JudgedInstall] = ()
 
     def python_command(self, folder: PurePath) -> str:
         """Return the line with which uv installs its Pythons. uv needs an absolute URL."""
@@ -125,7 +140,7 @@ class Wheelhouse:
             yield "# Their versions may differ, so use a virtual environment for each of these:"
         for each in self.requirements:
             yield from (f"# {each.title}", each.pip_command(folder))
-        if self.has_additions:
+        if any(each.task.project.is_additions for each in self.installs):
             # tox passes these variables on. uv has none that turns the index off.
             place = shlex.quote(folder.as_posix())
             place = place if folder.is_absolute() else f'"$PWD"/{place}'
@@ -135,67 +150,75 @@ class Wheelhouse:
         if self.requirements:
             yield "# The line for uv is at the top of each requirements file."
 
-    def about_local_packages(self, folder: PurePath) -> Iterator[str]:
-        """Yield what the requirements files lack, because it is part of a project's folder."""
-        tasks = [each.task for each in self.requirements]
-        names = {name for task in tasks for name in task.needs.local_names}
-        names |= {path.resolve().name for task in tasks for path in task.needs.built}
-        if names:
+    def notes(self, folder: PurePath) -> Iterator[str]:
+        """Yield what the closed machine needs besides the wheelhouse and its lines."""
+        plans = [each.plan for each in self.installs if each.is_read]
+        if local := sorted({name for plan in plans for name in plan.local_packages}):
             yield (
-                f"local projects and archives are not included: {', '.join(sorted(names))}. Copy"
+                f"note: local projects and archives are not included: {', '.join(local)}. Copy"
                 " them, and install each one last, with `pip install --no-index --find-links"
                 f" {shlex.quote(folder.as_posix())} --no-deps PATH`"
             )
+        if built := _built_among(package for plan in plans for package in plan.packages):
+            yield (
+                "note: the closed machine must build these source archives, which may need a"
+                f" compiler and header files there: {', '.join(built)}. To build them beforehand,"
+                " see `pip wheel` in the guide to snapshots"
+            )
+        if (local or built) and (unmet := sorted(set(self._unmet_build_constraints()))):
+            yield (
+                "warning: give pip your build constraints on the closed machine too, because the"
+                f" wheelhouse also has releases that do not meet them: {', '.join(unmet)}"
+            )
+
+    def _unmet_build_constraints(self) -> Iterator[str]:
+        releases = list(filter(None, map(release_of, self.archives)))
+        for install in self.installs:
+            for given in install.task.needs.limits.build_constraints:
+                limit = given.requirement
+                allowed = SpecifierSet(limit.specifier, prereleases=True)
+                if any(name == limit.name and version not in allowed for name, version in releases):
+                    yield f"{limit.name}{limit.specifier}"
+
+
+def _built_among(packages: Iterable[PlannedPackage]) -> list[str]:
+    return sorted({x.name for x in packages if any(file.kind != "wheel" for file in x.files)})
 
 
 def lay_out(
     records: Collection[FileRecord],
-    planned: Sequence[tuple[InstallTask, Plan]],
+    installs: Sequence[JudgedInstall],
     record_of: Mapping[CandidateFile, FileRecord],
 ) -> Wheelhouse:
-    """Return the wheelhouse with stored files, and with a requirements file for each plan.
+    """Return the wheelhouse with stored files, and the requirements files for some installs.
 
-    `record_of` has the records for the files of the plans. Raises NotForWheelhouse.
+    `record_of` has the records for the files of their plans. Raises NotForWheelhouse.
     """
     _refuse_repositories(records)
+    # Additions have no sets: they may be of several environments, which differ.
+    sets = [(each.task, x) for each in installs if each.is_read for x in each.plan.sets]
     # The names of those files whose own names would mean nothing to pip or uv.
     renamed: dict[str | None, str] = {}
-    house = Wheelhouse()
-    for task, plan in planned:
-        for file in plan.files if task.needs.downloads else ():
+    pythons = set()
+    for _, plan, _ in installs:
+        for file in plan.other_files:
             if python := PythonArchive.parse(file.filename):
                 renamed[record_of[file].sha256] = f"{PYTHONS}/{python.build}/{file.filename}"
-                house.pythons = sorted({*house.pythons, python.version})
-        for package in plan.packages:
+                pythons.add(python.version)
+        for package in set(plan.packages).union(*(each.packages for each in plan.sets)):
             for file in package.files:
                 if name := _new_name(package, file):
                     renamed[record_of[file].sha256] = name
-    house.archives = _by_path((renamed.get(x.sha256, x.filename), x.sha256 or "") for x in records)
-    # Additions get no requirements file: they may be of several environments, which differ.
-    house.has_additions = any(task.project.is_additions for task, _ in planned)
-    installs = [
-        (task, alternative, packages)
-        for task, plan in planned
-        if not (task.needs.downloads or task.project.is_additions)
-        for alternative, packages in _by_alternative(plan).items()
-    ]
-    releases = filter(None, map(release_of, house.archives))
+    archives = _by_path((renamed.get(x.sha256, x.filename), x.sha256 or "") for x in records)
+
+    releases = filter(None, map(release_of, archives))
     with_local = {name for name, version in releases if version.local}
-    names = _file_names([each[0] for each in installs], [each[1] for each in installs])
-    for name, (task, alternative, packages) in zip(names, installs, strict=True):
-        pins = _pins(task, packages, record_of, with_local)
-        needs_build = any(file.kind != "wheel" for each in packages for file in each.files)
-        house.requirements.append(RequirementsFile(name, task, alternative, pins, needs_build))
-    return house
-
-
-def _by_alternative(plan: Plan) -> dict[str, list[PlannedPackage]]:
-    """Return the packages that go with each extra or group; all under "" if they go together."""
-    chosen = {
-        name: [each for each in plan.packages if (each.name, each.version) in releases]
-        for name, releases in plan.alternatives.items()
-    }
-    return chosen or {"": plan.packages}
+    unread = {each.task.project for each in installs if not each.is_read}
+    requirements = []
+    for name, (task, packages) in zip(_file_names(sets, unread), sets, strict=True):
+        pins = _pins(task, packages.packages, record_of, with_local)
+        requirements.append(RequirementsFile(name, task, packages, pins))
+    return Wheelhouse(archives, requirements, sorted(pythons), installs)
 
 
 def _refuse_repositories(records: Iterable[FileRecord]) -> None:
@@ -287,20 +310,26 @@ def _pins(
     return lines
 
 
-def _file_names(tasks: Sequence[InstallTask], alternatives: Sequence[str]) -> list[str]:
-    """Return a name for the requirements file of each task, with the parts in which they differ."""
-    has_one_project = len({x.project for x in tasks if not x.project.requirement}) == 1
-    has_one_python = len({task.python for task in tasks}) == 1
-    systems = [platforms.platform_name(platforms.system_of(task.target)) for task in tasks]
+def _file_names(
+    sets: Sequence[tuple[InstallTask, PackageSet]], unread: set[LocalProject]
+) -> list[str]:
+    """Return a name for each requirements file, with the parts in which they differ."""
+    # The file for docs/ must not pass for that of the application, if that was not read.
+    projects = unread | {task.project for task, _ in sets if not task.project.requirement}
+    pythons = {task.python for task, _ in sets}
+    systems = {platform_of(task.target) for task, _ in sets}
     names: list[str] = []
-    for task, alternative, system in zip(tasks, alternatives, systems, strict=True):
-        project = re.sub(r"requirements|\.txt$", "", _project_name(task))
-        parts = (
-            "" if has_one_project and not task.project.requirement else project,
-            alternative,
-            "" if has_one_python else f"py{task.python}",
-            "" if len(set(systems)) == 1 else system,
-        )
+    for task, packages in sets:
+        parts = []
+        if projects != {task.project}:
+            parts.append(re.sub(r"requirements|\.txt$", "", _project_name(task)))
+        if packages.is_production:
+            parts.append("production")
+        parts.append(packages.alternative)
+        if len(pythons) > 1:
+            parts.append(f"py{task.python}")
+        if len(systems) > 1:
+            parts.append(platform_of(task.target))
         words = (
             re.sub(r"[^a-z0-9_.]+", "-", x.lower())[:_MAX_NAME_PART].strip("-.") for x in parts
         )

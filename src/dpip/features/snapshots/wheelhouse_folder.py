@@ -17,7 +17,7 @@ from dpip.base import output
 from dpip.base.errors import OutputNotWritable
 from dpip.base.system import files
 from dpip.cli.text import printable
-from dpip.features.prefetch.projects import WHEELHOUSE_LIST
+from dpip.features.prefetch.reading.search import WHEELHOUSE_LIST
 from dpip.resolver.project_files import ProjectFiles
 from dpip.store.archives.content_store import StoreDamaged, ipfs_errors
 

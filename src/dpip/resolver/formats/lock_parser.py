@@ -212,6 +212,7 @@ class UvPackage(msgspec.Struct, rename="kebab"):
 
 
 class _UvManifest(msgspec.Struct, rename="kebab"):
+    members: list[str] = []
     requirements: list[UvDependency] = []
     dependency_groups: _UvGroups = {}
 
@@ -303,6 +304,7 @@ class Pylock(msgspec.Struct, rename="kebab"):
     packages: list[PylockPackage] = []
     extras: list[str] = []
     dependency_groups: list[str] = []
+    default_groups: list[str] = []
 
 
 # poetry.lock
@@ -333,6 +335,8 @@ class PoetryPackage(msgspec.Struct):
     """For the package, or for each group. The oldest lock files have `marker` instead."""
     groups: list[str] = []
     """The groups that need it. Only poetry 2 and later write these and `markers`."""
+    optional: bool = False
+    """Whether only extras of the project need it."""
     files: list[FileEntry] = []
     source: _PoetrySource = msgspec.field(default_factory=_PoetrySource)
     dependencies: dict[str, Any] = {}
@@ -382,6 +386,7 @@ class PdmPackage(msgspec.Struct):
     version: str = ""
     marker: str = ""
     extras: list[str] = []
+    groups: list[str] = []
     files: list[FileEntry] = []
     url: str = ""
     path: str = ""
@@ -423,7 +428,7 @@ class PdmLock(msgspec.Struct):
 
 
 class PipenvPackage(msgspec.Struct):
-    """A package of Pipfile.lock. `_parse_pipenv` fills in `name` and `index_url`."""
+    """A package of Pipfile.lock. `_parse_pipenv` fills in `name`, `category` and `index_url`."""
 
     name: str = ""
     version: str = ""
@@ -431,6 +436,7 @@ class PipenvPackage(msgspec.Struct):
     hashes: list[str] = []
     index: str | None = None
     index_url: str = ""
+    category: str = ""
     file: str = ""
     path: str = ""
     git: str = ""
@@ -475,14 +481,16 @@ def _parse_pipenv(text: str) -> PipenvLock:
     tables = msgspec.convert(json.loads(text), dict[str, Any])
     meta = msgspec.convert(tables.pop("_meta", {}), _PipenvMeta)
     # Besides "default" and "develop", a project may have categories of its own.
-    categories = msgspec.convert([*tables.values()], list[dict[str, PipenvPackage]])
+    categories = msgspec.convert(tables, dict[str, dict[str, PipenvPackage]])
     # A source may also be a variable.
     urls = {each.name: each.url if REMOTE.match(each.url) else "" for each in meta.sources}
     default = next(iter(urls.values()), "")
     packages = [
-        replace(package, name=name, index_url=urls.get(package.index or "", default))
+        replace(
+            package, name=name, category=category, index_url=urls.get(package.index or "", default)
+        )
         for category in categories
-        for name, package in category.items()
+        for name, package in categories[category].items()
     ]
     return PipenvLock(packages)
 

@@ -2,7 +2,8 @@
 
 The formats agree on names, versions and hashes, but not on what an environment needs: pylock.toml,
 pdm.lock, Pipfile.lock and recent versions of poetry.lock give each package a marker. uv.lock has a
-graph of dependencies with markers, which is followed here. All extras and groups are included.
+graph of dependencies with markers, which is followed here. All extras and groups are included,
+except in `Lock.production`.
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ from dpip.resolver.formats.lock_parser import (
 from dpip.resolver.markers.parser import InvalidMarker
 from dpip.resolver.names import normalize
 from dpip.simple.model import is_valid_name
+from dpip.tools.files import table
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
@@ -67,6 +69,8 @@ class Lock(msgspec.Struct, frozen=True):
     alternatives: dict[str, tuple[LockedPackage, ...]] = {}
     """If `packages` has several versions of one: what is needed with each of the extras and groups
     that exclude each other, by its name. Of uv.lock and poetry.lock only."""
+    production: tuple[LockedPackage, ...] | None = None
+    """What is needed without extras and groups. None if there are none, or the lock cannot tell."""
 
 
 def read(
@@ -92,6 +96,8 @@ def read(
             lock = _select_by_markers(document, target, project or {})
         if target is not None and (repeated := _repeated(lock.packages)):
             lock = replace(lock, alternatives=dict(_alternatives(document, target, repeated)))
+        if target is not None:
+            lock = replace(lock, production=_production(document, lock, target, project or {}))
     except (ValueError, RecursionError) as error:
         # A marker may be nested too deeply, or have a number that is too long.
         raise BadLockFile(f"{filename} is invalid: {error}") from None
@@ -166,25 +172,94 @@ def _alternatives(
             yield extra, tuple(each.locked() for each in needed)
 
 
-def _follow_graph(lock: UvLock, target: Target | None, omitted: Collection[str] = ()) -> Lock:
-    """`omitted` are the extras and groups to leave out, each as its `UvConflict.in_markers`."""
+def _production(
+    document: UvLock | Pylock | PoetryLock | PdmLock | PipenvLock,
+    lock: Lock,
+    target: Target,
+    project: dict[str, Any],
+) -> tuple[LockedPackage, ...] | None:
+    """Return `Lock.production`, which is a part of the packages of `lock`."""
+    needed: Iterable[UvPackage | _MarkedPackage]
+    match document:
+        case UvLock():
+            local = [each for each in document.packages if each.source.folder is not None]
+            has_parts = any(each.optional_dependencies or each.dev_dependencies for each in local)
+            has_parts |= bool(document.manifest.dependency_groups)
+            needed = _production_of_uv(document, local, target)
+        case Pylock():
+            has_parts = bool(document.extras or document.dependency_groups)
+            named = {"extras": "", "dependency_groups": str(document.default_groups)}
+            plain = replace(target, variables={**target.variables, **named})
+            needed = [each for each in document.packages if _applies(each.marker, plain)]
+        case PoetryLock():
+            needed = _production_of_poetry(document, target, project)
+            has_parts = len(_production_of_poetry(document, None, project)) < len(document.packages)
+        case PdmLock():
+            has_parts = any(set(each.groups) - {"default"} for each in document.packages)
+            needed = [each for each in document.packages if "default" in each.groups]
+        case PipenvLock():
+            has_parts = any(each.category != "default" for each in document.packages)
+            needed = [each for each in document.packages if each.category == "default"]
+    if not has_parts:
+        return None
+    chosen = {each.locked() for each in needed}
+    return tuple(each for each in lock.packages if each in chosen and not _is_local(each))
+
+
+def _production_of_uv(lock: UvLock, local: list[UvPackage], target: Target) -> list[UvPackage]:
+    """Return what `uv sync --no-default-groups` installs."""
+    roots = [each for each in local if each.source.folder == "."]
+    if not roots:
+        # The root of the workspace is no project.
+        roots = [each for each in local if each.name in lock.manifest.members]
+    wanted = [UvDependency(each.name, each.version, each.source) for each in roots]
+    omitted = {item.in_markers for each in lock.conflicts for item in each}
+    return list(_reached(lock, wanted, target, omitted).values())
+
+
+def _production_of_poetry(
+    lock: PoetryLock, target: Target | None, project: dict[str, Any]
+) -> list[PoetryPackage]:
+    """Return what `poetry install --only main` installs."""
+    if not any(each.groups for each in lock.packages):
+        return _production_of_old_poetry(lock, project)
+    needed = []
+    for package in lock.packages:
+        marker = package.markers
+        if not isinstance(marker, str):
+            marker = marker.get("main", "")
+        extras = {name for _, name in re.findall(_EXTRA, marker)}
+        is_in_main = "main" in package.groups and not package.optional
+        if is_in_main and _applies(_without_extras(marker, extras), target):
+            needed.append(package)
+    return needed
+
+
+def _production_of_old_poetry(lock: PoetryLock, project: dict[str, Any]) -> list[PoetryPackage]:
+    """Follow the main dependencies of a project. Before version 2, poetry wrote no groups."""
+    main = table(project, "tool", "poetry", "dependencies")
+    if not main:
+        return lock.packages
+    requires: dict[str, list[str]] = {}
+    for package in lock.packages:
+        requires.setdefault(normalize(package.name), []).extend(package.dependencies)
+    waiting = [name for name in main if not table(main, name).get("optional")]
+    while waiting:
+        waiting += requires.pop(normalize(waiting.pop()), [])
+    # What is left in `requires` was not reached.
+    return [x for x in lock.packages if normalize(x.name) not in requires and not x.optional]
+
+
+def _reached(
+    lock: UvLock, roots: Iterable[UvDependency], target: Target | None, omitted: Collection[str]
+) -> dict[Hashable, UvPackage]:
+    """Return the packages that some dependencies lead to, by their keys."""
     by_name: dict[str, list[UvPackage]] = {}
     for package in lock.packages:
         by_name.setdefault(package.name, []).append(package)
     needed: dict[Hashable, UvPackage] = {}
     seen: set[tuple[Hashable, str]] = set()
-    # The projects themselves; a locked script has requirements instead.
-    local = [package for package in lock.packages if package.source.folder is not None]
-    waiting = [
-        UvDependency(each.name, each.version, each.source, [*each.optional_dependencies])
-        for each in local
-    ]
-    waiting += lock.manifest.requirements
-    groups = [("", lock.manifest.dependency_groups), *((x.name, x.dev_dependencies) for x in local)]
-    for owner, by_group in groups:
-        for group, dependencies in by_group.items():
-            if UvConflict(owner, group=group).in_markers not in omitted:
-                waiting += dependencies
+    waiting = list(roots)
     while waiting:
         wanted = waiting.pop()
         if not _applies(_without_extras(wanted.marker, omitted), target):
@@ -201,6 +276,24 @@ def _follow_graph(lock: UvLock, target: Target | None, omitted: Collection[str] 
                     seen.add(key)
                     more = package.optional_dependencies.get(extra, [])
                     waiting += more if extra else package.dependencies
+    return needed
+
+
+def _follow_graph(lock: UvLock, target: Target | None, omitted: Collection[str] = ()) -> Lock:
+    """`omitted` are the extras and groups to leave out, each as its `UvConflict.in_markers`."""
+    # The projects themselves; a locked script has requirements instead.
+    local = [package for package in lock.packages if package.source.folder is not None]
+    roots = [
+        UvDependency(each.name, each.version, each.source, [*each.optional_dependencies])
+        for each in local
+    ]
+    roots += lock.manifest.requirements
+    groups = [("", lock.manifest.dependency_groups), *((x.name, x.dev_dependencies) for x in local)]
+    for owner, by_group in groups:
+        for group, dependencies in by_group.items():
+            if UvConflict(owner, group=group).in_markers not in omitted:
+                roots += dependencies
+    needed = _reached(lock, roots, target, omitted)
     packages = (each for each in needed.values() if each.source.folder is None)
     return Lock(
         tuple(each.locked() for each in packages),
@@ -269,12 +362,7 @@ def _excluded_by_dependents(packages: list[PoetryPackage], target: Target | None
 
 def _poetry_groups(project: dict[str, Any]) -> Iterator[PoetryPackage]:
     """Yield each group of dependencies in a pyproject.toml as a package that requires them."""
-
-    def table(parent: object, key: str) -> dict[str, Any]:
-        value = parent.get(key) if isinstance(parent, dict) else None
-        return value if isinstance(value, dict) else {}
-
-    settings = table(table(project, "tool"), "poetry")
+    settings = table(project, "tool", "poetry")
     yield PoetryPackage("", dependencies=table(settings, "dev-dependencies"))
     for group in (settings, *table(settings, "group").values()):
         yield PoetryPackage("", dependencies=table(group, "dependencies"))

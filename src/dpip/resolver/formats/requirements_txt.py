@@ -36,6 +36,7 @@ _COMMENT = re.compile(r"(^|(?<!\s)\s+)#.*$")
 _OPTIONS_START = re.compile(r"\s(?=--?[a-zA-Z])")
 _EDITABLE = re.compile(r"(?:-e|--editable)[\s=]*(?=[^\s='\"])")
 _SCHEME = re.compile(r"(?:git|hg|svn|bzr)(?:\+[a-z+]+)?://|(?:https?|ftp)://|file:", re.IGNORECASE)
+_WEB = re.compile("https?://", re.IGNORECASE)
 _NAMED = re.compile(r"(?P<name>[A-Za-z0-9][\w.-]*\s*(?:\[[^\]]*\])?)\s*@\s*(?P<location>.+)")
 _TRAILING_EXTRAS = re.compile(r"(?P<location>[^#]+?)\s*(?P<extras>\[[^\[\]]*\])")
 
@@ -320,8 +321,12 @@ class RequirementsReader(msgspec.Struct):
     def _option(self, option: str, written: str, origin: str) -> None:
         value = self._expand(written)
         if option in {"--requirement", "--constraint"}:
+            included = _relative(self._open[-1], value)
+            if _WEB.match(self._open[-1]) and not _WEB.match(included):
+                # Any line of a local file could pass for a package, and be sent to an index.
+                raise BadLine(f"a file on the web cannot include {written}")
             # As in pip, `-r` gives requirements even in a constraints file.
-            self.read(_relative(self._open[-1], value), constraints=option == "--constraint")
+            self.read(included, constraints=option == "--constraint")
         elif option in REQUIREMENT_OPTIONS | {"--editable"}:
             self.inputs.warnings.append(f"{origin}: {option} is ignored here")
         elif option == "--find-links":

@@ -36,15 +36,23 @@ class ProjectFiles:
 
     By default these are regular files of this machine. `read_other` returns the bytes of anything
     else, such as a URL or a pipe. With `inside`, requirements files must be below that folder: any
-    line of any file could pass for the name of a package, and be sent to an index.
+    line of any file could pass for the name of a package, and be sent to an index. `read_url`
+    returns the bytes of those on the web, for a caller that allows nothing else.
     """
 
     def __init__(
-        self, *, inside: Path | None = None, read_other: Callable[[str], bytes] | None = None
+        self,
+        *,
+        inside: Path | None = None,
+        read_other: Callable[[str], bytes] | None = None,
+        read_url: Callable[[str], bytes] | None = None,
     ) -> None:
         self.texts: dict[Path, str] = {}
         """All regular files that were read."""
+        self.remote_texts: dict[str, str] = {}
+        """All that `read_url` has returned."""
         self.has_read_other = False
+        self._read_url = read_url
         self._inside = inside and inside.resolve()
         self._read_other = read_other
         self._documents: dict[Path, TomlDocument] = {}
@@ -57,6 +65,9 @@ class ProjectFiles:
         """
         name = str(location)
         try:
+            if self._read_url is not None and _is_on_web(name):
+                self.remote_texts[name] = decode(self._read_url(name))
+                return self.remote_texts[name]
             path = path_of(name) if name.startswith("file:") else Path(name)
             if name != "-" and path.is_file() and path.stat().st_size <= MAX_SIZE:
                 self.texts[path] = decode(path.read_bytes())
@@ -78,8 +89,11 @@ class ProjectFiles:
         def text(location: str) -> str:
             nonlocal size
             real = os.path.realpath(path_of(location) if location.startswith("file:") else location)
-            if self._inside and not Path(real).is_relative_to(self._inside):
+            is_remote = self._read_url is not None and _is_on_web(location)
+            if self._inside and not is_remote and not Path(real).is_relative_to(self._inside):
                 raise UsageError(f"{location} is not read: it is outside of {self._inside}")
+            if size > MAX_SIZE:
+                raise UsageError("too many files are included")
             content = self.text(location)
             size += len(content) + INCLUDE_COST
             if size > MAX_SIZE:
@@ -98,6 +112,10 @@ class ProjectFiles:
             text = self.text(path) if os.path.lexists(path) else ""
             self._documents[path] = TomlDocument(text, _shown(path))
         return self._documents[path]
+
+
+def _is_on_web(location: str) -> bool:
+    return location.lower().startswith(("http://", "https://"))
 
 
 def decode(data: bytes) -> str:

@@ -3,9 +3,9 @@
 Each install has a row in `state.db`, with the path of its project and the names of its files. The
 next prefetch replaces it, and it no longer counts once that path is gone.
 
-What `dpip prefetch -- COMMAND` has added to a project has a row for each file or repository, with
-the path of the project's folder. Its key describes it (`features/prefetch/additions.py`). These
-rows stay until the user drops them.
+Each recording of `dpip prefetch --build` or `-- COMMAND` is an *addition*. It has such a row with
+the path of the project's folder, and one in `prefetch_trials` with the recording itself
+(`features/prefetch/records.py`). These rows stay until the user drops them.
 """
 
 from __future__ import annotations
@@ -16,13 +16,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.state.state import State
 
 ADDITION = "addition "
 """The beginning of the keys of additions."""
+_KEEP = (
+    "INSERT INTO prefetches (install, path, filenames) VALUES (?,?,?) ON CONFLICT (install)"
+    " DO UPDATE SET path=excluded.path, filenames=excluded.filenames"
+)
 
 
 def keep_prefetched(
@@ -36,11 +40,7 @@ def keep_prefetched(
         query = "SELECT filenames FROM prefetches WHERE install=?"
         if not replace and (row := connection.execute(query, (install,)).fetchone()):
             names.update(json.loads(row[0]))
-        connection.execute(
-            "INSERT INTO prefetches (install, path, filenames) VALUES (?,?,?) ON CONFLICT (install)"
-            " DO UPDATE SET path=excluded.path, filenames=excluded.filenames",
-            (install, path, json.dumps(sorted(names))),
-        )
+        connection.execute(_KEEP, (install, path, json.dumps(sorted(names))))
 
 
 def prefetched_names(state: State, *, with_missing: bool = False) -> set[str]:
@@ -53,16 +53,34 @@ def prefetched_names(state: State, *, with_missing: bool = False) -> set[str]:
     }
 
 
-def read_additions(state: State) -> list[tuple[str, Path]]:
-    """Return the key and the folder of each addition."""
-    query = "SELECT install, path FROM prefetches WHERE install LIKE ? ORDER BY install"
-    return [(key, Path(json.loads(path))) for key, path in state.read(query, f"{ADDITION}%")]
+def keep_addition(
+    state: State, key: str, folder: Path, filenames: Iterable[str], recording: str
+) -> None:
+    """Store or replace an addition. Its folder has no links in its path."""
+    with state.local_transaction() as connection:
+        connection.execute(_KEEP, (key, json.dumps(str(folder)), json.dumps(sorted(filenames))))
+        connection.execute(
+            "INSERT INTO prefetch_trials (install, result) VALUES (?,?)"
+            " ON CONFLICT (install) DO UPDATE SET result=excluded.result",
+            (key, recording),
+        )
 
 
-def drop_additions(state: State, keys: Iterable[str]) -> None:
+def read_additions(state: State) -> list[tuple[str, Path, str | None]]:
+    """Return the key, the folder and the recording of each addition. Old ones have only a key."""
+    query = (
+        "SELECT install, path, result FROM prefetches LEFT JOIN prefetch_trials USING (install)"
+        " WHERE install LIKE ? ORDER BY install"
+    )
+    rows = state.read(query, f"{ADDITION}%")
+    return [(key, Path(json.loads(path)), recording) for key, path, recording in rows]
+
+
+def drop_additions(state: State, keys: Sequence[str]) -> None:
     """Delete additions. Their files stay in the store, but are no longer spared."""
     with state.local_transaction() as connection:
         connection.executemany("DELETE FROM prefetches WHERE install=?", zip(keys))
+        connection.executemany("DELETE FROM prefetch_trials WHERE install=?", zip(keys))
 
 
 def has_additions(state: State, folder: Path) -> bool:

@@ -1,0 +1,77 @@
+"""Why an install may fail without a network. Each step adds what it finds; `verdict.py` weighs it.
+
+No step raises an error for a single package or line, because the others are still worth fetching.
+"""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass
+
+
+class ConcernKind(enum.Enum):
+    """What a concern is about. That decides how grave it is, and what ends it."""
+
+    MISSING = enum.auto()
+    """A file is known to be needed, and cannot be had."""
+    UNSOLVED = enum.auto()
+    """dpip cannot follow a requirement, or finds no solution. The project's own tool may."""
+    UNREAD = enum.auto()
+    """A file has dependencies that dpip cannot read."""
+    UNBUILT = enum.auto()
+    """Only a build can show all that a package needs."""
+    UNCERTAIN = enum.auto()
+    """The tool may choose differently, for example because of a setting that dpip ignores."""
+    NO_LOCK = enum.auto()
+    """The tool would first make a lock file, which takes the metadata of other platforms too."""
+    OUTDATED_LOCK = enum.auto()
+    """The tool would first update its lock file."""
+    NO_PYTHON = enum.auto()
+    """The tool would have to download the project's Python."""
+    REMOTE_FILE = enum.auto()
+    """The tool reads a requirements file from the web for each install."""
+    WITHDRAWN = enum.auto()
+    """An index has yanked or deleted a recorded file. A snapshot has no way to say that."""
+
+
+@dataclass(frozen=True, slots=True)
+class Concern:
+    """One reason why an install may fail. `remedy` says what to do, if dpip knows."""
+
+    kind: ConcernKind
+    reason: str
+    remedy: str = ""
+    package: str = ""
+    """Of an unbuilt package: its name."""
+    source: str = ""
+    """Of an unbuilt package: the SHA-256 of its archive, its commit, or its place."""
+
+    @property
+    def is_problem(self) -> bool:
+        """Whether something is known to be lacking. Otherwise it is a doubt."""
+        return self.kind in {ConcernKind.MISSING, ConcernKind.UNSOLVED, ConcernKind.UNREAD}
+
+    def __str__(self) -> str:
+        if self.remedy:
+            return f"{self.reason}; {self.remedy}"
+        return self.reason
+
+
+def missing(reason: str, remedy: str = "") -> Concern:
+    """Return the concern for a file that cannot be had."""
+    return Concern(ConcernKind.MISSING, reason, remedy)
+
+
+def unsolved(reason: str) -> Concern:
+    """Return the concern for a requirement that dpip cannot meet."""
+    return Concern(ConcernKind.UNSOLVED, reason)
+
+
+def unbuilt(reason: str, package: str, source: str) -> Concern:
+    """Return the concern for a package whose build may need more."""
+    return Concern(ConcernKind.UNBUILT, reason, package=package, source=source)
+
+
+def uncertain(reason: str) -> Concern:
+    """Return the concern for a choice that dpip cannot foresee."""
+    return Concern(ConcernKind.UNCERTAIN, reason)

@@ -1,0 +1,64 @@
+"""Checks the files of plans: each has to be stored, and no rule may block it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from dpip.features.guard.rules import Action, NoticeKind
+from dpip.features.prefetch.concerns import missing, uncertain
+from dpip.features.prefetch.planning.plan import Plan
+from dpip.features.prefetch.planning.planner import Planner
+from dpip.features.prefetch.planning.view import IndexView
+from dpip.features.prefetch.stored.packages import offline_packages
+from dpip.features.prefetch.stored.repositories import StoredRepositories
+from dpip.home import Home
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Sequence
+
+    from dpip.features.prefetch.concerns import Concern
+    from dpip.features.prefetch.planning.plan import PlannedPackage
+    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.features.prefetch.stored.index import SnapshotFiles
+    from dpip.features.prefetch.stored.packages import StoredPackages
+    from dpip.resolver.search.facts import CandidateFile
+    from dpip.settings import Settings
+
+
+def check(
+    tasks: Sequence[InstallTask], settings: Settings, snapshots: SnapshotFiles | None
+) -> list[Plan]:
+    """Return the checked plan of each task, from what an offline node would offer."""
+    if not Home(settings.home).has_state():
+        return [Plan(concerns=(missing("nothing is stored yet"),)) for _ in tasks]
+    with (
+        offline_packages(tasks, settings, snapshots) as stored,
+        StoredRepositories(settings, snapshots=snapshots) as repositories,
+    ):
+        planner = Planner(IndexView(stored), repositories)
+        return [checked(planner.plan(task), stored) for task in tasks]
+
+
+def checked(plan: Plan, stored: StoredPackages, skipped: Collection[CandidateFile] = ()) -> Plan:
+    """Add a concern for each file that an offline node would not serve, except `skipped` ones."""
+    reasons = (stored.for_file(file).why_not(file) for file in plan.files if file not in skipped)
+    concerns = [missing(reason) for reason in reasons if reason]
+    for package in plan.packages:
+        if not any(file.index for file in package.files):
+            concerns += _blocks_by_name(package, stored)
+    return plan.with_concerns(concerns)
+
+
+def _blocks_by_name(package: PlannedPackage, stored: StoredPackages) -> Iterator[Concern]:
+    """Apply blocks to a package from git or from a URL, whose file has a name like `main.zip`."""
+    rules = replace(stored.guards.main.rules(package.name), quarantine=None)
+    notice = rules.block(package.version)
+    has_blocks = any(entry.action is Action.BLOCK for entry in rules.rule_entries)
+    if notice and notice.kind is NoticeKind.BLOCKED:
+        yield missing(notice.message)
+    elif not package.version and (has_blocks or rules.malicious):
+        yield uncertain(
+            f"releases of {package.name} are blocked, and dpip cannot tell without a build whether"
+            " this is one of them"
+        )

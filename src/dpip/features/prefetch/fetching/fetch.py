@@ -1,0 +1,196 @@
+"""Lets the node download the files of plans. What fails is reported, and does not stop the rest."""
+
+from __future__ import annotations
+
+import sys
+import time
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from dpip.base.http.pip_config import connection_settings
+from dpip.base.http.urls import index_root, split_credentials
+from dpip.cli.text import printable
+from dpip.client import control
+from dpip.client.proxy.own_proxy import HomeNode, own_proxy
+from dpip.features.prefetch.concerns import missing
+from dpip.features.prefetch.fetching.check import checked
+from dpip.features.prefetch.fetching.kept import keep
+from dpip.features.prefetch.fetching.node_client import PrefetchClient
+from dpip.features.prefetch.fetching.node_view import NodeView
+from dpip.features.prefetch.planning.locked import other_wheels
+from dpip.features.prefetch.planning.plan import Plan
+from dpip.features.prefetch.planning.planner import Planner
+from dpip.features.prefetch.stored.packages import extra_indexes_of, stored_packages
+from dpip.features.prefetch.stored.repositories import StoredRepositories
+from dpip.features.team.status import ensure_current
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from dpip.features.prefetch.planning.plan import RecordedCommit
+    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.resolver.search.facts import CandidateFile
+    from dpip.settings import Settings
+    from dpip.store.catalog.file_records import FileRecord
+
+_NOT_STORED = "the node could not store it"
+
+
+@dataclass(frozen=True, slots=True)
+class FetchedPlans:
+    """What `fetch` has done."""
+
+    plans: tuple[Plan, ...] = ()
+    """One for each task. Its concerns include the files that could not be had."""
+    records: Mapping[CandidateFile, FileRecord] = field(default_factory=dict)
+    """What the store knows of each of their other files."""
+    downloaded: tuple[CandidateFile, ...] = ()
+    not_stored: tuple[str, ...] = ()
+    """What the node has failed to store meanwhile, and why. The plans have these concerns too."""
+
+    @property
+    def commits(self) -> list[RecordedCommit]:
+        """The commit that each branch and tag of a git dependency has."""
+        return [each for plan in self.plans for each in plan.commits]
+
+    def git_refs(self) -> list[dict[str, str]]:
+        """Return the same for `--json`."""
+        rows = sorted({(x.source.location, x.source.ref, x.commit) for x in self.commits})
+        return [dict(zip(("repository", "ref", "commit"), row, strict=True)) for row in rows]
+
+
+def print_commits(commits: Iterable[RecordedCommit]) -> None:
+    """Say on standard error which commits were taken for branches and tags."""
+    lines = []
+    for source, commit, is_earlier in commits:
+        label = "note:"
+        if is_earlier:
+            label = "warning: the host was not reached; as last prefetched,"
+        lines.append(printable(f"{label} {source.describe(commit)}"))
+    sys.stderr.writelines(f"{line}\n" for line in dict.fromkeys(lines))
+
+
+def fetch(
+    tasks: Sequence[InstallTask], settings: Settings, *, quiet: bool, spares: bool = False
+) -> FetchedPlans:
+    """Plan tasks, and store their files. If it `spares` them, the size limit leaves them alone."""
+    began = time.time()
+    with _connected(tasks, settings, quiet=quiet) as downloads:
+        while True:
+            plans = downloads.plan(tasks)
+            if spares:
+                # Before the download, so that the size limit does not remove the first files to
+                # make room for the last.
+                keep(settings.home, tasks, plans, is_final=False)
+            if not downloads.get(Plan.sum(plans).files):
+                break
+        downloads.get_other_metadata(tasks)
+        records = downloads.records_of(Plan.sum(plans).files)
+        plans = [downloads.checked(plan, records) for plan in plans]
+        downloaded = downloads.arrived(records, began)
+    not_stored = tuple(control.admin(settings.home).post("end_command", since=began))
+    # First, because a long list of problems is cut off, and this is their reason.
+    plans = [Plan(concerns=tuple(map(missing, not_stored))) + plan for plan in plans]
+    if spares:
+        keep(settings.home, tasks, plans, is_final=True)
+    return FetchedPlans(tuple(plans), records, downloaded, not_stored)
+
+
+def plan_without_wheels(
+    tasks: Sequence[InstallTask], settings: Settings, *, quiet: bool
+) -> list[Plan]:
+    """Plan tasks through the node, but leave the wheels of indexes where they are."""
+    with _connected(tasks, settings, quiet=quiet) as downloads:
+        # No page says whether an archive at a URL can be had.
+        is_at_url = downloads.stored.urls.is_place_of
+        while True:
+            plans = downloads.plan(tasks)
+            files = Plan.sum(plans).files
+            if not downloads.get(x for x in files if x.kind != "wheel" or is_at_url(x)):
+                return plans
+
+
+class _Downloads:
+    """The downloads of one command. Each URL is tried once."""
+
+    def __init__(self, client: PrefetchClient, view: NodeView, planner: Planner) -> None:
+        self.stored = view.stored
+        self._client = client
+        self._view = view
+        self._planner = planner
+        self._tried: dict[str, CandidateFile] = {}
+        self._errors: dict[str, str] = {}
+
+    def plan(self, tasks: Sequence[InstallTask]) -> list[Plan]:
+        """Return the plans as far as the stored source archives tell."""
+        plans = [self._planner.plan(task) for task in tasks]
+        self._view.wait_for_pages()
+        return plans
+
+    def get(self, files: Iterable[CandidateFile]) -> bool:
+        """Download the missing ones of some files; return whether there were any."""
+        # Two plans may describe the file at one URL differently, as with and without its hash.
+        wanted = {x.url: x for x in self.stored.missing(files) if x.url not in self._tried}
+        if not wanted:
+            return False
+        self._tried |= wanted
+        for file, why in self._client.download(list(wanted.values())).items():
+            self._errors[file.url] = why
+        return True
+
+    def get_other_metadata(self, tasks: Sequence[InstallTask]) -> None:
+        """Store what `uv add` and `poetry add` read, because they resolve for all environments."""
+        wheels = {file for task in tasks for file in other_wheels(self._view, task)}
+        self._client.store_metadata(wheels)
+
+    def records_of(self, files: Iterable[CandidateFile]) -> dict[CandidateFile, FileRecord]:
+        """Return the files that are stored, and whose pages are."""
+        records = {}
+        for file in files:
+            # The node also sends files that it cannot keep, as on a full disk.
+            place = self.stored.for_file(file)
+            if place.has(file) and (record := place.record(file)):
+                records[file] = record
+        return records
+
+    def checked(self, plan: Plan, records: Mapping[CandidateFile, FileRecord]) -> Plan:
+        """Add a concern for each file that has not arrived, or is blocked."""
+        lacking = [file for file in plan.files if file not in records]
+        reasons = (f"{x.filename}: {self._errors.get(x.url, _NOT_STORED)}" for x in lacking)
+        return checked(plan.with_concerns(map(missing, reasons)), self.stored, lacking)
+
+    def arrived(self, files: Iterable[CandidateFile], since: float) -> tuple[CandidateFile, ...]:
+        """Return what was downloaded. Among `files`, the planner may have got archives by URL."""
+        by_url = {file.url: file for file in self.stored.urls.stored_since(files, since)}
+        failed = set(self.stored.missing(self._tried.values()))
+        by_url |= {url: file for url, file in self._tried.items() if file not in failed}
+        return tuple(by_url.values())
+
+
+@contextmanager
+def _connected(
+    tasks: Sequence[InstallTask], settings: Settings, *, quiet: bool
+) -> Iterator[_Downloads]:
+    """Connect to the node. Without `cache_extra_indexes`, everything is looked up on upstream."""
+    node = HomeNode(settings, ensure_current(settings))
+    upstream, known = index_root(node.upstream_url), node.answers_for()
+
+    def is_relayed(url: str) -> bool:
+        # For the others that it knows, such as the public index, the node's own index stands in.
+        return url == upstream or (settings.cache_extra_indexes and url not in known)
+
+    relayed = extra_indexes_of(tasks, is_relayed)
+    credentials: dict[str, tuple[str, str]] = {}
+    for task in tasks:
+        credentials.update(task.needs.indexes.credentials)
+    if upstream and (of_upstream := split_credentials(node.upstream_url)[1]):
+        credentials.setdefault(upstream, of_upstream)
+    with (
+        own_proxy(node, connection_settings(), relayed) as proxy,
+        closing(PrefetchClient(node, proxy, credentials, quiet=quiet)) as client,
+        stored_packages(settings, relayed, upstream) as stored,
+        StoredRepositories(settings, node.link) as repositories,
+    ):
+        view = NodeView(stored, client)
+        yield _Downloads(client, view, Planner(view, repositories))

@@ -1,0 +1,196 @@
+"""The requests of `dpip prefetch` to the home's node: for pages, metadata and files.
+
+The node downloads the files, so that its peers, routes and rules apply as always. It is asked as
+the tools will ask it (`client/proxy/own_proxy.py`), so it stores each page where they will look for
+it.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+from dpip.base.cache_directory import default_directory
+from dpip.base.errors import DpipError
+from dpip.base.http.transport import Request, get
+from dpip.base.threads import in_parallel
+from dpip.cli.output import Progress
+from dpip.client.run.failure import withheld_reason
+from dpip.features.prefetch.stored.index import OWN
+from dpip.resolver import IndexConfig, ResolveCache, Resolver
+from dpip.resolver.inputs import IndexRule
+from dpip.resolver.search.facts import (
+    CandidateFile,
+    FactRequest,
+    ProjectPage,
+    UnavailableFact,
+)
+from dpip.settings import MAX_PAGE_SIZE
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping, Sequence
+
+    from dpip.base.http.transport import Response
+    from dpip.client.proxy.own_proxy import HomeNode, OwnProxy
+
+MAX_ERROR = 2**16
+"""Maximum size of an error response in bytes."""
+FIRST_INDEX = IndexRule()
+MAX_TRANSFERS = 8
+ATTEMPTS = 3
+"""Number of requests for a file whose transfer breaks off. The node resumes its own download."""
+
+
+class PrefetchClient:
+    """Requests through the home's node. Indexes are named as in `stored/index.py`.
+
+    `credentials` are user names and passwords by index. Unless it is `quiet`, it shows its
+    progress.
+    """
+
+    def __init__(
+        self,
+        node: HomeNode,
+        proxy: OwnProxy,
+        credentials: Mapping[str, tuple[str, str]],
+        *,
+        quiet: bool,
+    ) -> None:
+        self._node = node
+        self.proxy = proxy
+        self._credentials = credentials
+        self._reading = Progress("resolving", quiet=quiet)
+        self._loading = Progress("downloading", unit="B", quiet=quiet)
+        self._resolvers: dict[tuple[object, ...], Resolver] = {}
+
+    def close(self) -> None:
+        """Close all connections, and remove the progress line."""
+        for resolver in self._resolvers.values():
+            resolver.close()
+        self._loading.close()
+        self._reading.close()
+
+    def url_of(self, index: str) -> str:
+        """Return the URL at which an index is asked."""
+        return self._node.index_url if index == OWN else index
+
+    def _with_credentials(self, index: str) -> str:
+        if index not in self._credentials:
+            return self.url_of(index)
+        user, password = (quote(part, safe="") for part in self._credentials[index])
+        return index.replace("://", f"://{user}:{password}@", 1)
+
+    def resolver(
+        self,
+        indexes: tuple[str, ...],
+        sources: tuple[str, ...] = (),
+        links: tuple[str, ...] = (),
+        rule: IndexRule = FIRST_INDEX,
+    ) -> Resolver:
+        """Return a resolver that reads indexes through the node, and builds nothing.
+
+        It has the credentials of these and of `sources` only: it sends them to the whole
+        host. `links` are pages of --find-links.
+        """
+        key = indexes, sources, links, rule
+        if key not in self._resolvers:
+            config = IndexConfig(
+                tuple(map(self._with_credentials, indexes)),
+                find_links=links,
+                credentials=tuple(map(self._with_credentials, sources)),
+                # Every page must be requested, so that the node stores it.
+                refresh=True,
+                connection=self.proxy.connection,
+                may_build=False,
+                rule=rule.with_urls({index: self.url_of(index) for index in indexes}),
+            )
+            # A cache of its own would hide from the node which pages are needed.
+            cache, folder = ResolveCache(None), Path(default_directory())
+            resolver = Resolver(config, cache, folder, time.time(), self._reading.show)
+            self._resolvers[key] = resolver
+        return self._resolvers[key]
+
+    def store_link_page(self, url: str) -> None:
+        """Let the node store a page of --find-links, if it can."""
+        self.proxy.named_files.add_link_pages([url])
+        with suppress(DpipError):
+            get(self.resolver((OWN,)).transport, url, {"Accept": "text/html"}, MAX_PAGE_SIZE)
+        self.proxy.wait_for_pages()
+
+    def page(
+        self, name: str, indexes: tuple[str, ...], rule: IndexRule = FIRST_INDEX
+    ) -> ProjectPage | UnavailableFact:
+        """Return a project from the indexes that a rule chooses."""
+        facts = self.resolver(indexes, rule=rule).facts
+        try:
+            while (page := facts.project(name)) is None:
+                facts.fetch(FactRequest(projects=(name,)))
+        except DpipError as error:
+            return UnavailableFact("broken", in_one_line(error))
+        return page
+
+    def why_withheld(self, text: str) -> str:
+        """Return why the node withholds files of a project that a string names; may be empty."""
+        with suppress(DpipError):
+            # The node answers from the stored pages.
+            self.proxy.wait_for_pages()
+            return withheld_reason(self._node.settings.home, text)
+        return ""
+
+    def store_metadata(self, wheels: Collection[CandidateFile]) -> None:
+        """Let the node store the metadata of wheels, as far as it can. It keeps what is read."""
+        self.proxy.add_file_hosts(wheels)
+        readers = {file: self.resolver((file.index or OWN,)).readers.metadata for file in wheels}
+
+        def read(file: CandidateFile) -> None:
+            # Installs do not need these wheels.
+            with suppress(DpipError):
+                readers[file].read(file)
+
+        in_parallel([partial(read, file) for file in wheels], MAX_TRANSFERS)
+
+    def download(self, files: Sequence[CandidateFile]) -> dict[CandidateFile, str]:
+        """Let the node download files; return the errors."""
+        total, done = sum(file.size or 0 for file in files), dict.fromkeys(files, 0)
+        self.proxy.add_file_hosts(files)
+        transports = {file: self.resolver((file.index or OWN,)).transport for file in files}
+
+        def fetch(file: CandidateFile) -> str:
+            error = ""
+            for _ in range(ATTEMPTS):
+                done[file] = 0
+                try:
+                    with transports[file].send(Request(file.url)) as response:
+                        # The node has answered, as for a blocked file, and would say the same
+                        # again.
+                        if response.status != 200:
+                            return _reason(response)
+                        # The bytes are only counted: it is the node that stores the file.
+                        for chunk in response.chunks():
+                            done[file] += len(chunk)
+                            self._loading.show(total, sum(done.values()), file.filename)
+                        return ""
+                except DpipError as broken:
+                    error = broken.message
+            return error
+
+        errors = in_parallel([partial(fetch, file) for file in files], MAX_TRANSFERS)
+        return {file: why for file, why in zip(files, errors, strict=True) if why}
+
+
+def _reason(response: Response) -> str:
+    """Return the message of an error response."""
+    try:
+        return str(json.loads(response.read(MAX_ERROR))["message"])
+    except (ValueError, LookupError, TypeError, DpipError):
+        return f"{response.url} responded with status {response.status}"
+
+
+def in_one_line(error: DpipError) -> str:
+    """Return an error in one line."""
+    return " ".join(error.message.split())

@@ -1,0 +1,110 @@
+"""The real indexes as the planner sees them: through the node, which stores what passes."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dpip.features.prefetch.planning.view import IndexView
+from dpip.resolver.search.facts import DirectReference, ProjectPage
+from dpip.resolver.stored import has_match
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from dpip.features.prefetch.fetching.node_client import PrefetchClient
+    from dpip.features.prefetch.planning.view import OnReading
+    from dpip.features.prefetch.stored.offered import IndexOrder
+    from dpip.features.prefetch.stored.packages import StoredPackages
+    from dpip.resolver import Impossible, Resolver, ResolveRequest, Solution
+    from dpip.resolver.search.facts import CandidateFile, UnavailableFact
+
+
+class NodeView(IndexView):
+    """The indexes as a connected node shows them, after its rules."""
+
+    is_offline = False
+
+    def __init__(self, stored: StoredPackages, node: PrefetchClient) -> None:
+        super().__init__(stored)
+        self._node = node
+        self._asked_for_links: set[str] = set()
+
+    def page(self, name: str, order: IndexOrder) -> ProjectPage | UnavailableFact:
+        """Return the current page of a project."""
+        return self._node.page(name, order.urls, order.rule)
+
+    def solve(
+        self, request: ResolveRequest, order: IndexOrder, on_reading: OnReading
+    ) -> Solution | Impossible:
+        """Resolve a request with the pages that the node sends. Raises DpipError."""
+        node = self._node
+        named = tuple(self.stored.index_at(source.index) for source in request.sources)
+        sources = list(request.sources)
+        for number, source in enumerate(sources):
+            if source.index:
+                sources[number] = replace(source, index=node.url_of(named[number]))
+        request = replace(request, sources=tuple(sources))
+        given = (*request.requirements, *request.constraints, *request.overrides)
+        for url in (*(each.requirement.url for each in given), *(each.url for each in sources)):
+            node.proxy.named_files.add_direct(url)
+        if order.has_only_links:
+            order = order._replace(urls=())
+        while True:
+            resolver = node.resolver(order.urls, named, order.link_pages, order.rule)
+            try:
+                result = resolver.solve(request, with_hints=False)
+            finally:
+                archives = (resolver.facts.direct(each.requirement.url) for each in given)
+                on_reading(x.dependencies for x in archives if isinstance(x, DirectReference))
+                on_reading(resolver.facts.records())
+            if not order.rule.supplemental:
+                return result
+            # A supplemental index is often PyPI. Like the tool, dpip tells it only those names for
+            # which the other indexes cannot meet a requirement.
+            unmet = set(_unmet_names(request, resolver))
+            if unmet <= order.rule.search_all:
+                return result
+            order = order.searching_all(unmet)
+
+    def archive_at(self, url: str, hashes: Sequence[str] = ()) -> CandidateFile:
+        """Return the file at a URL, and tell the node that it is a requirement."""
+        file = super().archive_at(url, hashes)
+        self._node.proxy.named_files.add_direct(file.url, file.sha256 or "")
+        return file
+
+    def why_withheld(self, text: str, /) -> str:
+        """Return why the node withholds files of a project that a text names; may be empty."""
+        return self._node.why_withheld(text)
+
+    def expect(self, name: str, order: IndexOrder) -> None:
+        """Send the request for a page, without waiting for the answer."""
+        self._node.resolver(order.urls, rule=order.rule).facts.prefetch([name])
+
+    def store_link_page(self, url: str) -> None:
+        """Request a page of --find-links, once."""
+        if url not in self._asked_for_links:
+            self._asked_for_links.add(url)
+            self._node.store_link_page(url)
+
+    def store_answers(self, index: str, names: Sequence[str]) -> None:
+        """Request pages only so that the node stores them."""
+        self._node.resolver((index,)).facts.prefetch(names)
+        for name in names:
+            self._node.page(name, (index,))
+        self.wait_for_pages()
+
+    def wait_for_pages(self) -> None:
+        """Wait for the node, which sends a page before it has stored it."""
+        self._node.proxy.wait_for_pages()
+
+
+def _unmet_names(request: ResolveRequest, resolver: Resolver) -> Iterator[str]:
+    """Yield the projects on which a resolver has seen a requirement that their page cannot meet."""
+    wanted = [each.requirement for each in (*request.requirements, *request.constraints)]
+    wanted += [each for record in resolver.facts.records() for each in record.requires]
+    for each in wanted:
+        page = resolver.facts.project(each.name)
+        if isinstance(page, ProjectPage) and not has_match(each, page, request.target):
+            yield each.name

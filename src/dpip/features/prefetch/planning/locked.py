@@ -1,0 +1,192 @@
+"""Plans the packages of a lock file.
+
+A locked package needs only its URL, or its page. From that, one file is chosen for each version of
+the system (`platforms.py`). The page is the node's, so it lacks what rules withhold.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from dpip.base.http.urls import index_root
+from dpip.features.prefetch import platforms
+from dpip.features.prefetch.concerns import missing, uncertain
+from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage, by_filename
+from dpip.features.prefetch.planning.view import order_for_locked
+from dpip.features.prefetch.reading.pythons import without_stand_ins
+from dpip.features.prefetch.stored.index import project_for_hash
+from dpip.resolver.inputs import fragment
+from dpip.resolver.search.facts import ProjectPage, UnavailableFact
+from dpip.resolver.stored import linked_project, locked_files
+from dpip.resolver.without_builds import not_fetched
+from dpip.simple.model import File
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from dpip.features.prefetch.planning.repositories import GitDependencies
+    from dpip.features.prefetch.planning.view import IndexView
+    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.features.prefetch.stored.offered import IndexOrder
+    from dpip.resolver.search.facts import CandidateFile
+    from dpip.resolver.without_builds import LockedPackage
+
+
+def plan_lock(view: IndexView, git: GitDependencies, task: InstallTask) -> Plan:
+    """Return the plan for the lock file of a task, without the builds."""
+    lock = task.needs.lock
+    wanted = [package for package in lock.packages if package.name not in task.excluded]
+    pages = _pages(view, wanted, task)
+    plans: dict[LockedPackage, Plan] = {}
+    for package in wanted:
+        if package.repository:
+            plans[package] = git.plan_locked(package, package.repository)
+        elif package.is_archive:
+            plans[package] = _plan_archive(view, package)
+        elif package.url:
+            plans[package] = _lacking(package, not_fetched(package.url))
+        else:
+            plans[package] = _plan_listed(view, package, pages[package], task)
+
+    def planned(packages: Iterable[LockedPackage]) -> tuple[PlannedPackage, ...]:
+        return Plan.sum(plans[each] for each in packages if each in plans).packages
+
+    sets = [PackageSet(planned(packages), name) for name, packages in lock.alternatives.items()]
+    if not sets:
+        sets.append(PackageSet(planned(wanted)))
+    if lock.production is not None:
+        sets.append(PackageSet(planned(lock.production), is_production=True))
+    return replace(Plan.sum(plans.values()), sets=tuple(sets))
+
+
+def other_wheels(view: IndexView, task: InstallTask) -> Iterator[CandidateFile]:
+    """Yield a wheel of each release that is locked for other environments only.
+
+    It is the first upload, whose metadata poetry gets (`simple/server/legacy_json.py`).
+    """
+    for package, page in _pages(view, task.needs.lock.others, task).items():
+        if isinstance(page, ProjectPage) and package.version in page.versions:
+            files = page.files[page.versions.index(package.version)]
+            if wheels := [file for file in files if file.kind == "wheel"]:
+                yield min(wheels, key=lambda file: file.upload_time or 0)
+
+
+def chosen_files(
+    package: LockedPackage, page: ProjectPage, task: InstallTask
+) -> set[CandidateFile]:
+    """Return the files of a release that the machines of a task choose on a page."""
+    machines, formats = task.machines, task.needs.limits.formats
+    chosen = set(locked_files(package, page, task.target, formats)[:1])
+    if machines.all_versions and (chosen or not machines.names_version):
+        newest = platforms.with_version(task.target)
+        files = locked_files(package, page, newest, formats)
+        chosen |= platforms.wheels_for_all_versions(files, newest)
+    return chosen
+
+
+def _lacking(package: LockedPackage, why: str) -> Plan:
+    release = f"{package.name} {package.version}".strip()
+    return Plan(concerns=(missing(f"{release}: {why}"),))
+
+
+def _plan_archive(view: IndexView, package: LockedPackage) -> Plan:
+    file = view.archive_at(package.url, package.hashes)
+    inside = package.subdirectory or fragment(package.url).get("subdirectory", "")
+    return Plan((PlannedPackage(package.name, package.version, frozenset([file]), inside),))
+
+
+def _plan_listed(
+    view: IndexView, package: LockedPackage, page: ProjectPage | UnavailableFact, task: InstallTask
+) -> Plan:
+    """Plan the files that the tool may ask for, as far as the node offers them."""
+    choices = _page_of_lock(package) or page
+    if isinstance(choices, UnavailableFact):
+        return _lacking(package, choices.detail)
+    formats = task.needs.limits.formats
+    listed: dict[str, CandidateFile] = {}
+    if isinstance(page, ProjectPage):
+        for file in locked_files(package, page, platforms.with_version(task.target), formats):
+            listed.setdefault(file.filename, file)
+    offered, lacking = [], []
+    for file in by_filename(chosen_files(package, choices, task)):
+        if file.filename in listed:
+            offered.append(listed[file.filename])
+        elif view.stored.own.in_snapshots(project_for_hash(file.sha256 or "")):
+            offered.append(file)
+        else:
+            lacking.append(file)
+
+    plan = Plan((PlannedPackage(package.name, package.version, frozenset(offered)),))
+    if offered and not lacking:
+        return plan
+    if isinstance(page, UnavailableFact):
+        return plan + _lacking(package, page.detail)
+    if lacking and view.is_offline:
+        return plan + _lacking(package, f"{lacking[0].filename} is not stored")
+    why = _why_no_file(view, package, task)
+    own = locked_files(package, choices, task.target, formats)
+    if not own or own[0] in lacking:
+        return plan + _lacking(package, why)
+    # Those machines could not install it with a network either.
+    return plan.with_concerns(
+        uncertain(f"other machines ask for {file.filename}: {why}") for file in lacking
+    )
+
+
+def _why_no_file(view: IndexView, package: LockedPackage, task: InstallTask) -> str:
+    """Return why the page of a locked package has no file that an installer would choose."""
+    python = without_stand_ins(task.target.python, task.target)
+    if why := view.why_withheld(package.name):
+        return f"no such file is offered for Python {python}; {why}"
+    reason = f"the index has no such file for Python {python}"
+    if index := index_root(package.index):
+        reason += f"; the lock file names {index}"
+    return reason
+
+
+def _page_of_lock(package: LockedPackage) -> ProjectPage | None:
+    """Return the files of a lock that has their URLs. Its tool then reads no page."""
+    if not all(file.url for file in package.files):
+        return None
+    files = (File(each.filename, each.url, {"sha256": each.sha256}) for each in package.files)
+    return linked_project(package.name, files)
+
+
+def _pages(
+    view: IndexView, packages: Sequence[LockedPackage], task: InstallTask
+) -> dict[LockedPackage, ProjectPage | UnavailableFact]:
+    """Return the pages of those packages that are from an index or from --find-links."""
+    pages: dict[LockedPackage, ProjectPage | UnavailableFact] = {}
+    orders = {}
+    for package in packages:
+        if package.url:
+            continue
+        if linked := _linked_page(view, package, task):
+            pages[package] = linked
+        else:
+            orders[package] = order_for_locked(view.stored, task.needs.indexes, package.index)
+            view.expect(package.name, orders[package])
+    for package, order in orders.items():
+        pages[package] = _page(view, package, order, task)
+    return pages
+
+
+def _page(
+    view: IndexView, package: LockedPackage, order: IndexOrder, task: InstallTask
+) -> ProjectPage | UnavailableFact:
+    """Return the page of a package. Supplemental indexes are asked only if the others lack it."""
+    page = view.page(package.name, order)
+    if not order.rule.supplemental:
+        return page
+    if isinstance(page, ProjectPage) and chosen_files(package, page, task):
+        return page
+    return view.page(package.name, order.searching_all([package.name]))
+
+
+def _linked_page(view: IndexView, package: LockedPackage, task: InstallTask) -> ProjectPage | None:
+    """Return the files of a package, if its lock file has it from a page of --find-links."""
+    for url in task.needs.indexes.link_pages:
+        if index_root(url) == index_root(package.index):
+            return linked_project(package.name, view.stored.urls.links_on(url) or ())
+    return None

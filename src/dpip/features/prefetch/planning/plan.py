@@ -1,0 +1,105 @@
+"""The files that an install needs. Values only."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from itertools import chain
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from dpip.base.git_sources import GitSource
+    from dpip.features.prefetch.concerns import Concern
+    from dpip.features.prefetch.reading.build_needs import BuildNeeds
+    from dpip.resolver.search.facts import CandidateFile
+
+_Item = TypeVar("_Item")
+
+
+class PlannedPackage(NamedTuple):
+    """A release, and the files of it that the machines of a task choose."""
+
+    name: str
+    version: str
+    """Empty if a lock file has only the URL of an archive, or if only a build can tell it."""
+    files: frozenset[CandidateFile]
+    """Empty for one from git."""
+    subdirectory: str = ""
+    """The folder of the project in an archive by URL; empty for the root."""
+
+
+class PackageSet(NamedTuple):
+    """The packages that are installed together. By default, those of all extras and groups."""
+
+    packages: tuple[PlannedPackage, ...]
+    alternative: str = ""
+    """If extras or groups exclude each other: the one that is chosen."""
+    is_production: bool = False
+    """Whether it is without any extra or group."""
+
+
+class RecordedCommit(NamedTuple):
+    """The commit of a branch or a tag. `is_earlier`: it is from a record, and not from the host."""
+
+    source: GitSource
+    commit: str
+    is_earlier: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """What an install needs, or a part of it."""
+
+    packages: tuple[PlannedPackage, ...] = ()
+    """All releases, also those for builds and for newer systems."""
+    other_files: tuple[CandidateFile, ...] = ()
+    """Those of git repositories and of Python itself."""
+    sets: tuple[PackageSet, ...] = ()
+    """What ends up in an environment."""
+    local_packages: tuple[str, ...] = ()
+    """The names of what ends up there too, but comes from this machine."""
+    concerns: tuple[Concern, ...] = ()
+    commits: tuple[RecordedCommit, ...] = ()
+    builds: tuple[BuildNeeds, ...] = ()
+    looked_up: tuple[str, ...] = ()
+    """The names for which the tool will ask its indexes."""
+    proved_by: str = ""
+    """The command of a trial install that has succeeded without the network."""
+
+    @classmethod
+    def sum(cls, plans: Iterable[Plan]) -> Plan:
+        """Return the plan that has everything of some parts."""
+        parts = list(plans)
+        return cls(
+            packages=_united(each.packages for each in parts),
+            other_files=_united(each.other_files for each in parts),
+            sets=_united(each.sets for each in parts),
+            local_packages=_united(each.local_packages for each in parts),
+            concerns=_united(each.concerns for each in parts),
+            commits=_united(each.commits for each in parts),
+            builds=_united(each.builds for each in parts),
+            looked_up=_united(each.looked_up for each in parts),
+            proved_by=max((each.proved_by for each in parts), default=""),
+        )
+
+    def __add__(self, other: Plan) -> Plan:
+        return Plan.sum([self, other])
+
+    def with_concerns(self, concerns: Iterable[Concern]) -> Plan:
+        """Return the same plan with more concerns."""
+        return replace(self, concerns=_united([self.concerns, concerns]))
+
+    @property
+    def files(self) -> list[CandidateFile]:
+        """All files, in the order of their names."""
+        return by_filename(set(self.other_files).union(*(each.files for each in self.packages)))
+
+
+def _united(groups: Iterable[Iterable[_Item]]) -> tuple[_Item, ...]:
+    return tuple(dict.fromkeys(chain.from_iterable(groups)))
+
+
+def by_filename(files: Iterable[CandidateFile]) -> list[CandidateFile]:
+    """Return files in the order of their names."""
+    return sorted(files, key=lambda file: file.filename)

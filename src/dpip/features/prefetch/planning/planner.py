@@ -1,0 +1,151 @@
+"""Puts the plan of a task together.
+
+If a chosen file is a source archive, the install will build it, and the requirements of that build
+are resolved in turn. They are written inside the archive, so a plan is complete only once its
+source archives are stored. `fetching/fetch.py` therefore plans again after each download.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.base.http.urls import without_credentials
+from dpip.features.prefetch.concerns import unbuilt, uncertain, unsolved
+from dpip.features.prefetch.planning.locked import plan_lock
+from dpip.features.prefetch.planning.plan import Plan, by_filename
+from dpip.features.prefetch.planning.recorded import with_recordings
+from dpip.features.prefetch.planning.repositories import GitDependencies
+from dpip.features.prefetch.planning.solver import ToolSolver
+from dpip.features.prefetch.planning.solving import RequirementsPlanner
+from dpip.features.prefetch.planning.view import order_for_solving
+from dpip.features.prefetch.reading.build_needs import build_files_in_archive, build_needs
+from dpip.features.prefetch.stored.index import OWN
+from dpip.features.prefetch.stored.offered import OfferedPackages
+from dpip.resolver.stored import static_metadata
+from dpip.simple.routing import DEFAULT_SOURCE
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from dpip.features.prefetch.concerns import Concern
+    from dpip.features.prefetch.planning.plan import PlannedPackage
+    from dpip.features.prefetch.planning.view import IndexView
+    from dpip.features.prefetch.reading.build_needs import BuildNeeds
+    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.features.prefetch.stored.offered import IndexOrder
+    from dpip.features.prefetch.stored.repositories import StoredRepositories
+    from dpip.resolver.search.facts import CandidateFile
+
+
+class Planner:
+    """Chooses the files for tasks. What it has solved once, it does not solve again."""
+
+    def __init__(self, view: IndexView, repositories: StoredRepositories) -> None:
+        self._view = view
+        self._stored = view.stored
+        self._repositories = repositories
+        self._solver = ToolSolver(view)
+
+    def plan(self, task: InstallTask) -> Plan:
+        """Return the files for a task, with those of builds as far as their sources are stored."""
+        if task.downloads:
+            return Plan(other_files=tuple(map(self._view.archive_at, task.downloads)))
+        needs = task.needs
+        order = order_for_solving(self._stored, needs.indexes)
+        git = GitDependencies(self._repositories, task)
+        requirements = RequirementsPlanner(self._solver, git, task, order)
+
+        local_projects = [build.folder.resolve().name for build in needs.builds]
+        plan = Plan(
+            local_packages=(*needs.local_archives, *local_projects),
+            builds=tuple(build.needs for build in needs.builds),
+            concerns=(*needs.concerns, *self._read_link_pages(order)),
+        )
+        if needs.requirements:
+            plan += requirements.plan_project(needs.requirements)
+        elif needs.has_packages:
+            plan += plan_lock(self._view, git, task)
+        plan = self._with_builds(plan, requirements)
+        plan = plan.with_concerns(self._unanswered(plan.looked_up, order))
+        return with_recordings(plan, self._view, task)
+
+    def _read_link_pages(self, order: IndexOrder) -> Iterator[Concern]:
+        for url in order.link_pages:
+            self._view.store_link_page(url)
+            if self._stored.urls.links_on(url) is None:
+                yield uncertain(f"--find-links {without_credentials(url)} is not stored")
+
+    def _with_builds(self, plan: Plan, requirements: RequirementsPlanner) -> Plan:
+        """Add what the builds of a plan require. That may have to be built as well."""
+        order = requirements.order
+        if not order.link_pages:
+            # dpip does not look for these in a folder of --find-links, so an index stands in.
+            requirements = replace(requirements, order=order._replace(has_only_links=False))
+        locked: set[PlannedPackage] = set()
+        if requirements.task.needs.lock.packages:
+            locked.update(plan.packages)
+        opened: set[PlannedPackage] = set()
+        planned: set[BuildNeeds] = set()
+        while True:
+            for package in plan.packages:
+                if package not in opened:
+                    opened.add(package)
+                    for file in self._stored_sources(package):
+                        plan += self._build_of(package, file, is_locked=package in locked)
+            waiting = [build for build in plan.builds if build not in planned]
+            if not waiting:
+                return plan
+            planned.update(waiting)
+            plan += Plan.sum(map(requirements.plan_build, waiting))
+
+    def _stored_sources(self, package: PlannedPackage) -> list[CandidateFile]:
+        sources = {file for file in package.files if file.kind == "sdist"}
+        return by_filename(sources.difference(self._stored.missing(sources)))
+
+    def _build_of(self, package: PlannedPackage, file: CandidateFile, *, is_locked: bool) -> Plan:
+        """Return a plan with the build of a stored source archive, as far as its files tell."""
+        place, name = self._stored.for_file(file), file.filename
+        try:
+            with place.opened(file) as path:
+                build = build_needs(build_files_in_archive(path, name), name)
+                doubt = build.doubt
+                if not (doubt or is_locked) and static_metadata(path, name) is None:
+                    doubt = f"the dependencies of {name} are known only after a build"
+        except DpipError as error:
+            return Plan(concerns=(unsolved(error.message),))
+        if package.subdirectory:
+            doubt = (
+                f"{package.name} is in a subdirectory of its archive, whose build requirements dpip"
+                " does not read"
+            )
+        if not doubt:
+            return Plan(builds=(build,))
+        concern = unbuilt(doubt, package.name, place.sha256_of(file))
+        return Plan(builds=(build,), concerns=(concern,))
+
+    def _unanswered(self, looked_up: Iterable[str], order: IndexOrder) -> Iterator[Concern]:
+        """Yield a concern for each index of which an answer that a tool may ask for is not stored.
+
+        uv fails if an index does not answer, even if that could only have said "not found".
+        """
+        if order.has_only_links:
+            return
+        stored = self._stored
+        self._view.wait_for_pages()
+        # For a routed name, the node answers without asking the tool's indexes.
+        names = sorted(x for x in looked_up if stored.routes.source_of(x) == DEFAULT_SOURCE)
+        if order.has_other_sources:
+            names = [name for name in names if not stored.own.has_other_source(name)]
+        offered = OfferedPackages(stored, order)
+        for index in order.urls:
+            # Under this strategy, any extra index may be the first: `uv pip` has an order of its
+            # own. The last one is often public, and need not learn the names that another has.
+            may_be_first = order.rule.strategy == "first-index" and index != order.urls[-1]
+            asked = [name for name in names if may_be_first or index in offered.asked_for(name)]
+            if lacking := stored.unanswered(index, asked):
+                self._view.store_answers(index, lacking)
+            if lacking := stored.unanswered(index, lacking):
+                shown = index.replace(OWN, "the index")
+                yield uncertain(f"the answer of {shown} about {', '.join(lacking)} is not stored")

@@ -1,0 +1,251 @@
+"""Adds to a plan what real runs have fetched, and drops the concerns that they have settled.
+
+A recorded file is treated like a locked one: it counts only if the node still has it on the page
+of its project. So a later block, route or quarantine applies to it.
+
+A recording does not freeze a project. Its requirements are resolved anew each time, so a newer
+release is taken, and a newer source archive is unbuilt again. Only where dpip cannot work out the
+install by itself does the environment of a trial take the place of its own solution.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from dpip.features.prefetch.concerns import Concern, ConcernKind, missing, uncertain
+from dpip.features.prefetch.planning.locked import chosen_files
+from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage
+from dpip.features.prefetch.planning.solver import applying
+from dpip.features.prefetch.stored.index import OWN
+from dpip.features.prefetch.stored.offered import IndexOrder
+from dpip.resolver.inputs import parse_dependency
+from dpip.resolver.search.facts import ProjectPage, Requirement, UnavailableFact
+from dpip.resolver.without_builds import LockedPackage
+from dpip.simple.filenames import parse_version
+from dpip.simple.routing import DEFAULT_SOURCE
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from dpip.features.prefetch.planning.view import IndexView
+    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.features.prefetch.records import RecordedFile, Trial, TriedPackage
+    from dpip.resolver.search.facts import CandidateFile
+
+_LEFT_TO_THE_TOOL = frozenset({ConcernKind.UNSOLVED, ConcernKind.UNREAD, ConcernKind.UNCERTAIN})
+"""With these concerns, dpip does not know what gets installed, and a trial does."""
+
+
+def with_recordings(plan: Plan, view: IndexView, task: InstallTask) -> Plan:
+    """Return a plan together with the recordings of its task."""
+    recorded = _plan_files(view, task, plan)
+    built = set[str]()
+    for recording in filter(task.is_like, (*task.recordings, *task.other_recordings)):
+        built.update(x.sha256 for x in recording.files if x.built_requires is not None)
+        if recording.trial:
+            plan = _after_trial(plan, recording.trial, recorded, task)
+    return _without_builds(plan, built) + recorded
+
+
+def _without_builds(plan: Plan, sources: Iterable[str]) -> Plan:
+    """Drop the concerns about builds that have run."""
+    known = set(sources)
+    return replace(plan, concerns=tuple(x for x in plan.concerns if x.source not in known))
+
+
+# The files
+
+
+def _plan_files(view: IndexView, task: InstallTask, own: Plan) -> Plan:
+    files = task.recorded_files()
+    for file in files:
+        if file.index:
+            view.expect(file.name, _order_for(view, file))
+    # The project may pin a release although it is yanked.
+    chosen_anyway = {file.filename for file in own.files}
+    plans = []
+    for file in files:
+        if file.index:
+            plans.append(_plan_listed(view, file, task, is_chosen=file.filename in chosen_anyway))
+        else:
+            plans.append(_plan_unlisted(view, file, task))
+    return Plan.sum(plans)
+
+
+def _plan_unlisted(view: IndexView, file: RecordedFile, task: InstallTask) -> Plan:
+    """Plan an archive by URL, or a file of a repository. No index can send these again."""
+    stored = file.by_hash()
+    if view.stored.missing([stored]):
+        return Plan(concerns=(missing(f"{file.filename} is no longer stored", _remedy(task)),))
+    if file.repository:
+        return Plan((PlannedPackage(file.name, file.version, frozenset()),), (stored,))
+    return Plan((PlannedPackage(file.name, file.version, frozenset([stored])),))
+
+
+def _plan_listed(
+    view: IndexView, file: RecordedFile, task: InstallTask, *, is_chosen: bool
+) -> Plan:
+    page = _page_for(view, file)
+    listed = _entry_of(file, page)
+    if listed is None or isinstance(page, UnavailableFact):
+        reason = f"{file.filename} was recorded, but {_why_gone(view, file, page)}"
+        return Plan(concerns=(missing(reason, _remedy(task)),))
+
+    files = {listed}
+    if file.kind == "wheel" and not file.filename.endswith("-any.whl"):
+        # A command may install for any Python, but a trial was for one.
+        if not task.project.is_additions and task.target.rank(file.filename) is None:
+            files.clear()
+        in_its_place = chosen_files(LockedPackage(file.name, file.version), page, task)
+        files.update(each for each in in_its_place if each.kind == "wheel")
+    plan = Plan((PlannedPackage(file.name, file.version, frozenset(files)),))
+    if listed.yanked is None or file.was_yanked or is_chosen:
+        return plan
+    reason = (
+        f"{file.filename} was yanked or deleted after it was recorded, but the closed machine would"
+        " take it like any other file"
+    )
+    return plan.with_concerns([Concern(ConcernKind.WITHDRAWN, reason, _remedy(task))])
+
+
+def _order_for(view: IndexView, file: RecordedFile) -> IndexOrder:
+    if view.stored.routes.source_of(file.name) != DEFAULT_SOURCE:
+        return IndexOrder((OWN,))  # The name has one source, wherever it once came from.
+    return IndexOrder((view.stored.index_at(file.index),))
+
+
+def _page_for(view: IndexView, file: RecordedFile) -> ProjectPage | UnavailableFact:
+    order = _order_for(view, file)
+    page = view.page(file.name, order)
+    if isinstance(page, UnavailableFact) and page.cause != "not-found" and order.urls != (OWN,):
+        # The password for an extra index may have been in the command, which is not kept.
+        return view.stored_page(file.name, order)
+    return page
+
+
+def _entry_of(file: RecordedFile, page: ProjectPage | UnavailableFact) -> CandidateFile | None:
+    if isinstance(page, UnavailableFact):
+        return None
+    for number, version in enumerate(page.versions):
+        if parse_version(version) != parse_version(file.version):
+            continue
+        for each in page.files[number]:
+            if each.filename == file.filename and each.sha256 in {None, file.sha256}:
+                return each
+    return None
+
+
+def _why_gone(view: IndexView, file: RecordedFile, page: ProjectPage | UnavailableFact) -> str:
+    if why := view.why_withheld(file.name):
+        return f"is no longer offered: {why}"
+    if view.stored.routes.source_of(file.name) != DEFAULT_SOURCE:
+        return f"{file.name} is private or routed now, and its source does not have this file"
+    if isinstance(page, UnavailableFact) and page.detail:
+        return f"is no longer offered: {page.detail}"
+    return "its index no longer has it"
+
+
+def _remedy(task: InstallTask) -> str:
+    if task.project.is_additions:
+        return (
+            "run `dpip prefetch -- COMMAND` again in a new environment, or drop all recordings with"
+            " `dpip prefetch --forget`"
+        )
+    pythons = [python for recording in task.recordings for python in recording.pythons]
+    return f"run `{task.project.build_command(pythons)}` again"
+
+
+# What a trial proves
+
+
+def _after_trial(plan: Plan, trial: Trial, recorded: Plan, task: InstallTask) -> Plan:
+    if trial.failure:
+        return plan.with_concerns([uncertain(f"at the last --build, {trial.failure}")])
+    if not trial.has_everything:
+        return _after_partial_trial(plan, trial, task)
+    plan = replace(plan, proved_by=trial.command)
+    if not _knows_better(trial, plan):
+        return _without_builds(plan, trial.sources)
+    tried = _as_installed(trial, plan, recorded, task)
+    settled = {*_LEFT_TO_THE_TOOL, ConcernKind.UNBUILT}
+    concerns = [each for each in plan.concerns if each.kind not in settled]
+    return replace(
+        plan,
+        # Of its own choices, only the repositories remain. The recording has the rest.
+        packages=tuple(package for package in plan.packages if not package.files),
+        sets=tried.sets,
+        local_packages=tried.local_packages,
+        concerns=(*concerns, *tried.concerns),
+    )
+
+
+def _after_partial_trial(plan: Plan, trial: Trial, task: InstallTask) -> Plan:
+    """Drop the concerns about those builds that an install without the extras has run."""
+    names = {each.name for each in trial.installed}
+    names.update(build.folder.resolve().name for build in task.needs.builds)
+    sources = {each.source for each in plan.concerns if each.package in names}
+    return _without_builds(plan, sources.intersection(trial.sources))
+
+
+def _knows_better(trial: Trial, plan: Plan) -> bool:
+    """Return whether dpip's own solution cannot be relied on."""
+    kinds = {each.kind for each in plan.concerns}
+    if kinds & _LEFT_TO_THE_TOOL or ConcernKind.OUTDATED_LOCK in kinds:
+        return True
+    # The tool may have rejected a source archive for what it has found out about it.
+    in_question = {each.package for each in plan.concerns if each.source in trial.sources}
+    installed = set(map(_release, trial.installed))
+    for each in plan.sets[:1]:
+        for package in each.packages:
+            if package.files and package.name in in_question and _release(package) not in installed:
+                return True
+    return False
+
+
+def _release(package: PlannedPackage | TriedPackage) -> tuple[str, object]:
+    return package.name, parse_version(package.version)
+
+
+def _as_installed(trial: Trial, plan: Plan, recorded: Plan, task: InstallTask) -> Plan:
+    """Return the environment of a trial, made of the `recorded` files."""
+    fetched = {file.name for each in task.recordings for file in each.files}
+    subdirectories = {package.name: package.subdirectory for package in plan.packages}
+    packages, local, concerns = [], [], []
+    for each in trial.installed:
+        if each.name in task.excluded or each.is_from_git:
+            continue
+        same = [x for x in recorded.packages if x.files and _release(x) == _release(each)]
+        if same:
+            packages += [x._replace(subdirectory=subdirectories.get(x.name, "")) for x in same]
+        elif each.is_local or each.name not in fetched:
+            local.append(each.name)
+        elif not recorded.concerns:
+            concerns.append(missing(f"{each.name} {each.version} has no wheel for this platform"))
+
+    sets = [PackageSet(tuple(packages))]
+    if (names := _production_names(trial, task)) is not None:
+        sets.append(PackageSet(tuple(x for x in packages if x.name in names), is_production=True))
+    return Plan(sets=tuple(sets), local_packages=tuple(local), concerns=tuple(concerns))
+
+
+def _production_names(trial: Trial, task: InstallTask) -> set[str] | None:
+    """Return the installed packages that no extra or group has brought; None if that is unknown."""
+    requirements, lock = task.needs.requirements, task.needs.lock
+    if requirements and requirements.production:
+        given = (each.requirement for each in requirements.production.requirements)
+        waiting = list(applying(given, (), task.target))
+    elif lock.production is not None:
+        waiting = [Requirement(package.name) for package in lock.production]
+    else:
+        return None
+    waiting += [Requirement(each.name) for each in trial.installed if each.is_local]
+    requires = {each.name: each.requires for each in trial.installed}
+    seen = set()
+    while waiting:
+        wanted = waiting.pop()
+        if wanted not in seen:
+            seen.add(wanted)
+            more = map(parse_dependency, requires.get(wanted.name, ()))
+            waiting += applying(more, wanted.extras, task.target)
+    return {each.name for each in seen}

@@ -1,0 +1,201 @@
+"""Plans git dependencies, so that the solver sees only indexes and archives (decision 57).
+
+`stored/repositories.py` gets the commit of each one. Its project is then read like a local one,
+without running its code. Its build is added to the plan, and its dependencies take its place in a
+request, unless a lock file lists them already.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec import structs
+
+from dpip.base.errors import DpipError
+from dpip.base.git import RepositoryUnusable
+from dpip.base.git_sources import GitSource, sources_in
+from dpip.base.http.urls import index_root
+from dpip.client.command.command_files import read_text
+from dpip.features.prefetch.concerns import missing, unbuilt, unsolved
+from dpip.features.prefetch.planning.plan import Plan, PlannedPackage, RecordedCommit
+from dpip.features.prefetch.planning.solver import lists_everything, request_without
+from dpip.features.prefetch.reading.build_needs import build_files, build_needs
+from dpip.resolver import UserRequirement
+from dpip.resolver.inputs import (
+    PROJECT_FILE,
+    DynamicProject,
+    ProjectFolder,
+    dependencies_of,
+    fragment,
+    sources_of_project,
+)
+from dpip.resolver.project_files import ProjectFiles
+from dpip.resolver.without_builds import not_fetched
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from pathlib import Path
+
+    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.features.prefetch.stored.repositories import StoredRepositories
+    from dpip.resolver import ResolveRequest
+    from dpip.resolver.search.facts import Requirement
+    from dpip.resolver.without_builds import LockedPackage, LockedRepository
+
+MAX_REQUIRED = 200
+"""Git requirements of one project, with those that its repositories have in turn."""
+_TOO_MANY = Plan(concerns=(missing(f"it has more than {MAX_REQUIRED} git dependencies"),))
+
+
+class _Checkout(NamedTuple):
+    """A project in a repository. After an error, there is only a plan with that concern."""
+
+    plan: Plan
+    project: ProjectFolder | None = None
+    commit: str = ""
+
+
+class _Followed(NamedTuple):
+    """A requirement on a repository, with the name of its package if that is known."""
+
+    plan: Plan
+    name: str
+    dependencies: tuple[Requirement, ...] = ()
+
+
+class GitDependencies:
+    """The git dependencies of one task. Each is read once."""
+
+    def __init__(self, repositories: StoredRepositories, task: InstallTask) -> None:
+        self._repositories = repositories
+        self._task = task
+        self._checkouts: dict[tuple[GitSource, str], _Checkout] = {}
+        self._shown = {source.project for source in task.needs.shown_repositories}
+        """The dependencies that a command finds by itself (`client/git/named.py`)."""
+
+    def plan_locked(self, package: LockedPackage, locked: LockedRepository) -> Plan:
+        """Return the plan for a package of a lock file."""
+        source = self._with_credentials(GitSource(locked.url, locked.commit))
+        self._shown.add(source.project)
+        plan, project, _ = self._checkout(package.name, source, locked.subdirectory)
+        version = package.version
+        if project and not version:
+            version = project.version
+        return replace(plan, packages=(PlannedPackage(package.name, version, frozenset()),))
+
+    def follow(
+        self, requirements: Iterable[Requirement], request: ResolveRequest
+    ) -> tuple[Plan, ResolveRequest]:
+        """Return the plan for git requirements, and a request that has their dependencies too."""
+        waiting = list(dict.fromkeys(requirements))
+        plan, names, added = Plan(), set(), []
+        for count, wanted in enumerate(waiting):  # grows meanwhile
+            if count == MAX_REQUIRED:
+                plan += _TOO_MANY
+                break
+            followed = self._follow(wanted)
+            plan += followed.plan
+            names.add(followed.name)
+            for each in followed.dependencies:
+                if each.url.startswith("git+"):
+                    if each not in waiting:
+                        waiting.append(each)
+                elif each.url and not index_root(each.url):
+                    reason = f"{followed.name}: {not_fetched(each.url)}"
+                    plan = plan.with_concerns([unsolved(reason)])
+                else:
+                    added.append(UserRequirement(each, f"the repository of {followed.name}"))
+        if not lists_everything(request):
+            request = structs.replace(request, requirements=(*request.requirements, *added))
+        return plan, request_without(request, names - {""})
+
+    def _follow(self, wanted: Requirement) -> _Followed:
+        source = GitSource.of_requirement(wanted.url)
+        label = wanted.name or source.name
+        if label in self._task.excluded:
+            return _Followed(Plan(), wanted.name)
+        subdirectory = fragment(wanted.url).get("subdirectory", "")
+        plan, project, commit = self._checkout(label, source, subdirectory)
+        if project is None:
+            return _Followed(plan, wanted.name)
+        package = PlannedPackage(wanted.name or project.name or label, project.version, frozenset())
+        plan = replace(plan, packages=(package,))
+        try:
+            return _Followed(plan, *self._dependencies(project, wanted))
+        except DynamicProject:
+            reason = f"the dependencies of {label} are known only after a build"
+            concern = unbuilt(reason, label, commit)
+        except DpipError as error:
+            concern = unsolved(f"{label}: {error.message}")
+        return _Followed(plan.with_concerns([concern]), wanted.name)
+
+    def _dependencies(
+        self, project: ProjectFolder, wanted: Requirement
+    ) -> tuple[str, tuple[Requirement, ...]]:
+        """Return the name of a project, and what it requires. Raises DpipError."""
+        target = self._task.target
+        name, by_extra = dependencies_of(project)
+        name = wanted.name or name
+        urls = {}
+        if not self._task.needs.indexes.is_for_pip:
+            sources = sources_of_project(project, {})
+            urls = {each.name: each.url for each in sources if target.matches(each.marker)}
+        # As in `all = ["lamp[led]"]` among the extras of lamp.
+        urls[name] = wanted.url
+        found = []
+        for extra in ("", *wanted.extras):
+            for given in by_extra.get(extra, ()):
+                each = given.requirement
+                if target.matches(each.marker):
+                    found.append(structs.replace(each, url=each.url or urls.get(each.name, "")))
+        return name, tuple(found)
+
+    def _with_credentials(self, source: GitSource) -> GitSource:
+        """Return a locked source with the credentials that uv leaves in pyproject.toml."""
+        for named in sources_in(read_text(self._task.project.folder / PROJECT_FILE)):
+            if named.plain_url == source.url:
+                return source._replace(url=named.url)
+        return source
+
+    def _checkout(self, name: str, source: GitSource, subdirectory: str) -> _Checkout:
+        key = source, subdirectory
+        if key in self._checkouts:
+            return self._checkouts[key]
+        # Each build has a request of its own, and may require a further repository.
+        if len(self._checkouts) >= MAX_REQUIRED + len(self._task.needs.lock.packages):
+            return _Checkout(_TOO_MANY)
+        try:
+            self._checkouts[key] = self._read(name, source, subdirectory)
+        except (DpipError, OSError) as error:
+            concern = missing(f"{name}: the git repository {source.plain_url}: {error}")
+            self._checkouts[key] = _Checkout(Plan(concerns=(concern,)))
+        return self._checkouts[key]
+
+    def _read(self, name: str, source: GitSource, subdirectory: str) -> _Checkout:
+        """Plan the files of a repository, and the build of its project."""
+        revision = self._repositories.revision(source)
+        project = project_in(self._repositories.tree(revision), subdirectory)
+        texts = build_files(project.folder, project.files)
+        build = build_needs(texts, name)
+        plan = Plan(other_files=revision.files, builds=(build,))
+        if source.project not in self._shown:
+            plan += Plan(other_files=(self._repositories.indirect_record(source),))
+        if not source.commit:
+            plan += Plan(commits=(RecordedCommit(source, revision.commit, revision.is_earlier),))
+        if build.doubt:
+            plan = plan.with_concerns([unbuilt(build.doubt, name, revision.commit)])
+        # A command searches these files of each repository that it gets.
+        self._shown.update(each.project for each in sources_in(texts.get(PROJECT_FILE, "")))
+        return _Checkout(plan, project, revision.commit)
+
+
+def project_in(tree: Path, subdirectory: str = "") -> ProjectFolder:
+    """Return a project that can read no file outside of its checkout. Raises DpipError."""
+    # A path may have a null byte, or be a loop of links.
+    with suppress(ValueError, RuntimeError):
+        folder = (tree / subdirectory).resolve()
+        if folder.is_relative_to(tree) and folder.is_dir():
+            return ProjectFolder(folder, ProjectFiles(inside=tree), top=tree)
+    raise RepositoryUnusable(f"it has no folder {subdirectory!r}")

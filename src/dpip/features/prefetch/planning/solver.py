@@ -1,0 +1,201 @@
+"""Solves one request as the project's tool would, without running any code.
+
+The resolver alone does not give the tool's answer, for three reasons that show only in a solution:
+
+- A package may require another one from git, which the resolver would reject or clone.
+- A source archive may have dependencies that only a recorded build has shown.
+- pip takes the pre-releases of a package if any specifier for it names one.
+
+So the request is amended and solved again, until its solution calls for no further change.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from msgspec.structs import astuple, replace
+from packaging.specifiers import InvalidSpecifier, SpecifierSet
+
+from dpip.base.errors import DpipError
+from dpip.base.http.urls import index_root
+from dpip.features.prefetch.reading.index_rules import PIP_RULE
+from dpip.features.prefetch.reading.pythons import without_stand_ins
+from dpip.resolver import Solution, UserRequirement
+from dpip.resolver.inputs import parse_dependency
+from dpip.resolver.markers.environment import Target, admits_exactly
+from dpip.resolver.search.facts import Requirement
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Iterator, Sequence
+
+    from dpip.features.prefetch.planning.view import IndexView
+    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.features.prefetch.records import RecordedFile
+    from dpip.features.prefetch.stored.offered import IndexOrder
+    from dpip.resolver import Impossible, Pin, ResolveRequest
+    from dpip.resolver.search.facts import Dependencies
+
+MAX_AMENDMENTS = 50
+
+
+class _TargetOfPip(Target, frozen=True):
+    """Unlike uv and the resolver, pip obeys the upper bounds in Requires-Python."""
+
+    def admits_python(self, requires_python: str) -> bool:
+        return admits_exactly(self.python, requires_python)
+
+
+class ToolSolver:
+    """Solves the requests of all tasks, and remembers the results."""
+
+    def __init__(self, view: IndexView) -> None:
+        self._view = view
+        self._solved: dict[tuple[str, IndexOrder], Solution | str] = {}
+        self._required_from_git: set[str] = set()
+        """The names that any metadata which was read requires from a git repository."""
+
+    def solve(
+        self, request: ResolveRequest, order: IndexOrder, task: InstallTask
+    ) -> Solution | str:
+        """Return the solution without what is required from git, or why there is none."""
+        if order.rule == PIP_RULE:
+            request = replace(request, target=_TargetOfPip(*astuple(request.target)))
+        amended = request
+        for _ in range(MAX_AMENDMENTS):
+            solution = self._without_git(request_without(amended, task.excluded), order)
+            if isinstance(solution, str):
+                return solution
+            tried = amended
+            shown = _shown_by_builds(tried, solution.pins, task)
+            amended = replace(tried, requirements=(*request.requirements, *shown))
+            if order.rule == PIP_RULE:
+                amended = _with_named_prereleases(amended, solution.pins)
+            if amended == tried:
+                return solution
+        return f"dpip has found no solution in {MAX_AMENDMENTS} attempts"
+
+    def _without_git(self, request: ResolveRequest, order: IndexOrder) -> Solution | str:
+        # Each solution may reach metadata that requires more from git.
+        left_out: set[str] = set()
+        solved = self._as_given(request, order)
+        while self._required_from_git - left_out:
+            left_out = set(self._required_from_git)
+            solved = self._as_given(request_without(request, left_out), order)
+        if isinstance(solved, str):
+            return self._as_given(request, order)
+        # A name may have been from a release that was not chosen, or from another project.
+        needed = {each.name for each in git_requirements(solved.pins, request.target)}
+        return self._as_given(request_without(request, needed), order)
+
+    def _as_given(self, request: ResolveRequest, order: IndexOrder) -> Solution | str:
+        key = repr(request), order
+        if key not in self._solved:
+            self._solved[key] = self._search(request, order)
+        return self._solved[key]
+
+    def _search(self, request: ResolveRequest, order: IndexOrder) -> Solution | str:
+        try:
+            result = self._view.solve(request, order, self._note_git_requirements)
+            if isinstance(result, Solution):
+                return result
+            reason = _conclusion(result)
+        except DpipError as error:
+            reason = " ".join(error.message.split())
+        if why := self._view.why_withheld(reason):
+            reason = f"{reason.removesuffix('.')}; {why}"
+        return without_stand_ins(reason, request.target)
+
+    def _note_git_requirements(self, records: Iterable[Dependencies]) -> None:
+        for record in records:
+            from_git = [each for each in record.requires if each.url.startswith("git+")]
+            self._required_from_git.update(each.name for each in from_git)
+
+
+def _conclusion(result: Impossible) -> str:
+    """Return the conclusion of an explanation, and the index that has hidden versions, if any."""
+    # The option is not one of this command, which obeys uv's setting.
+    hints = (x.replace("--index-strategy ", "UV_INDEX_STRATEGY=") for x in result.explanation.hints)
+    return " ".join([result.explanation.lines[-1], *hints])
+
+
+def applying(
+    requirements: Iterable[Requirement], extras: Sequence[str], target: Target
+) -> Iterator[Requirement]:
+    """Yield the requirements of a package that hold with some of its extras, without markers."""
+    for each in requirements:
+        if any(target.matches(each.marker, extra) for extra in ("", *extras)):
+            yield replace(each, marker="")
+
+
+def git_requirements(pins: Iterable[Pin], target: Target) -> Iterator[Requirement]:
+    """Yield what pins require from git repositories in an environment."""
+    for pin in pins:
+        from_git = [each for each in pin.record.requires if each.url.startswith("git+")]
+        yield from applying(from_git, pin.extras, target)
+
+
+def request_without(request: ResolveRequest, names: Collection[str]) -> ResolveRequest:
+    """Return a request whose solution lacks some packages, whoever requires them."""
+
+    def kept(given: Iterable[UserRequirement]) -> tuple[UserRequirement, ...]:
+        return tuple(each for each in given if each.requirement.name not in names)
+
+    # An override replaces all requirements on its project, and this marker is never true.
+    never = (Requirement(name, marker="python_version < '0'") for name in sorted(names))
+    return replace(
+        request,
+        requirements=kept(request.requirements),
+        constraints=kept(request.constraints),
+        overrides=(*kept(request.overrides), *(UserRequirement(x, "--exclude") for x in never)),
+    )
+
+
+def lists_everything(request: ResolveRequest) -> bool:
+    """Return whether a request has hashes. It then has to name all dependencies itself."""
+    return any(each.hashes for each in request.requirements)
+
+
+def _shown_by_builds(
+    request: ResolveRequest, pins: Sequence[Pin], task: InstallTask
+) -> Iterator[UserRequirement]:
+    """Yield the dependencies of the source archives among pins that a recorded run has built."""
+    if lists_everything(request):
+        return
+    built: dict[str, RecordedFile] = {}
+    # The last one counts, so those on the same platform come last.
+    for recording in sorted((*task.other_recordings, *task.recordings), key=task.is_like):
+        built |= {x.filename: x for x in recording.files if x.built_requires is not None}
+    for pin in pins:
+        file = built.get(pin.file.filename)
+        if file is None or pin.file.sha256 not in {None, file.sha256}:
+            continue
+        requires = map(parse_dependency, file.built_requires or ())
+        for each in applying(requires, _wanted_extras(pin, request, pins), request.target):
+            # The recording has what came from git.
+            if not each.url or index_root(each.url):
+                yield UserRequirement(each, f"the build of {file.filename}")
+
+
+def _wanted_extras(pin: Pin, request: ResolveRequest, pins: Sequence[Pin]) -> list[str]:
+    """Return the extras that are asked of a pin. Before its build, it seems not to have them."""
+    wanted = _all_requirements(request, pins)
+    return [extra for each in wanted if each.name == pin.name for extra in each.extras]
+
+
+def _with_named_prereleases(request: ResolveRequest, pins: Sequence[Pin]) -> ResolveRequest:
+    """Allow the pre-releases of each package that has a specifier such as `>=2.0rc1`."""
+    releases, names = request.releases, set()
+    for each in _all_requirements(request, pins):
+        with suppress(InvalidSpecifier):
+            is_undecided = releases.allows_prereleases(each.name) is None
+            if is_undecided and SpecifierSet(each.specifier).prereleases:
+                names.add(each.name)
+    return replace(request, releases=replace(releases, every=releases.every | names))
+
+
+def _all_requirements(request: ResolveRequest, pins: Sequence[Pin]) -> Iterator[Requirement]:
+    given = (each.requirement for each in (*request.requirements, *request.constraints))
+    yield from applying(given, (), request.target)
+    for pin in pins:
+        yield from applying(pin.record.requires, pin.extras, request.target)

@@ -1,0 +1,205 @@
+"""Plans requirements that no lock file has resolved: those of a project, or of a build."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+from msgspec import structs
+from packaging.specifiers import InvalidSpecifier, SpecifierSet
+
+from dpip.features.prefetch import platforms
+from dpip.features.prefetch.concerns import Concern, ConcernKind, unsolved
+from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage
+from dpip.features.prefetch.planning.solver import git_requirements
+from dpip.features.prefetch.reading.pythons import whole_version
+from dpip.features.prefetch.reading.tools import advice_to_lock
+from dpip.resolver import Solution
+from dpip.resolver.inputs import fragment
+from dpip.resolver.markers.environment import matches_anywhere
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from dpip.features.prefetch.planning.repositories import GitDependencies
+    from dpip.features.prefetch.planning.solver import ToolSolver
+    from dpip.features.prefetch.reading.build_needs import BuildNeeds
+    from dpip.features.prefetch.reading.needs import InstallTask, Requirements
+    from dpip.features.prefetch.stored.offered import IndexOrder
+    from dpip.resolver import Pin, ResolveRequest
+    from dpip.resolver.markers.environment import Target
+    from dpip.resolver.search.facts import Requirement
+
+MAX_LINES = 1000
+"""Number of requirements that are solved one by one if they have no solution together."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Resolved:
+    """The plan for one request on all machines of a task."""
+
+    plan: Plan
+    pins: Sequence[Pin]
+    """Those for the oldest system, which install on all of them."""
+    is_solved: bool
+
+
+@dataclass(frozen=True, slots=True)
+class RequirementsPlanner:
+    """Plans the requirements of one task, on the indexes in `order`."""
+
+    solver: ToolSolver
+    git: GitDependencies
+    task: InstallTask
+    order: IndexOrder
+
+    def plan_project(self, wanted: Requirements) -> Plan:
+        """Plan all extras and groups together, or else each by itself; and the project without."""
+        whole = self._resolve(wanted.everything, wanted.repositories)
+        parts = [("", whole)]
+        if wanted.parts and not whole.is_solved:
+            # Extras such as `cpu` and `gpu` may exclude each other, but each can be installed.
+            parts = [(name, self._resolve(x, wanted.repositories)) for name, x in wanted.parts]
+        plan = Plan.sum(self._as_set(part, name) for name, part in parts)
+
+        if request := wanted.production:
+            if wanted.universal is not None:
+                # The tool locks all groups together, whichever it installs.
+                versions = {pin.name: (pin.version,) for pin in whole.pins}
+                request = structs.replace(request, preferences=versions)
+            plan += self._as_set(self._resolve(request, wanted.repositories), is_production=True)
+
+        pins = [pin for _, part in parts for pin in part.pins]
+        if example := next(_needed_elsewhere(wanted, pins), ""):
+            reason = (
+                "there is no lock file. pip needs none, but uv, poetry or pdm would first make one"
+                f" for all platforms and Pythons, and lack what only those need, such as {example}"
+            )
+            remedy = advice_to_lock(self.task.project.path)
+            plan = plan.with_concerns([Concern(ConcernKind.NO_LOCK, reason, remedy)])
+        return plan
+
+    def plan_build(self, build: BuildNeeds) -> Plan:
+        """Plan the environment of a build."""
+        limits, target = self.task.needs.limits, self.task.target
+        request = limits.build_request(build, target)
+        from_git = [each for each in build.repositories if target.matches(each.marker)]
+        plan = self._resolve(request, from_git).plan
+        if limits.inherited_constraints:
+            # The version of pip that will install is not known, so both kinds get their files.
+            constraints = (*request.constraints, *limits.inherited_constraints)
+            of_older = self._resolve(structs.replace(request, constraints=constraints), from_git)
+            if of_older.is_solved:
+                plan += of_older.plan
+        return plan
+
+    def _as_set(self, resolved: _Resolved, name: str = "", *, is_production: bool = False) -> Plan:
+        packages = tuple(map(self._package_of, resolved.pins))
+        return replace(resolved.plan, sets=(PackageSet(packages, name, is_production),))
+
+    def _resolve(self, request: ResolveRequest, repositories: Sequence[Requirement]) -> _Resolved:
+        """Resolve a request with git dependencies. A solution may reveal more of those."""
+        from_git = list(repositories)
+        while True:
+            of_git, for_indexes = self.git.follow(from_git, request)
+            results = self._on_all_systems(for_indexes)
+            solutions = [each for each in results if isinstance(each, Solution)]
+            pins = [pin for solution in solutions for pin in solution.pins]
+            more = [x for x in git_requirements(pins, request.target) if x not in from_git]
+            if not more:
+                break
+            from_git += more
+        plan = Plan(
+            packages=tuple(map(self._package_of, pins)),
+            concerns=tuple(unsolved(each) for each in results if isinstance(each, str)),
+            # A package with a source is looked for there alone.
+            looked_up=tuple(pin.name for pin in pins if not (pin.written or pin.url)),
+        )
+        if plan.concerns:
+            return _Resolved(of_git + plan, (), is_solved=False)
+        return _Resolved(of_git + plan, solutions[-1].pins, is_solved=True)
+
+    def _on_all_systems(self, request: ResolveRequest) -> list[Solution | str]:
+        """Return the results for each version of the system, the oldest last."""
+        results: list[Solution | str] = []
+        if self.task.machines.all_versions:
+            results += self._on_newer_systems(request)
+        own = self._solve(request)
+        if isinstance(own, Solution):
+            return [*results, own]
+        if results and not self.task.machines.names_version:
+            # "linux" does not promise a certain glibc. The coverage says which one is needed.
+            return results
+        return [*results, *self._line_by_line(request, own)]
+
+    def _on_newer_systems(self, request: ResolveRequest) -> Iterator[Solution]:
+        """Yield the solutions on newer versions of the system, which may have newer releases."""
+        own_version = platforms.system_of(request.target).version
+        target: Target | None = platforms.with_version(request.target)
+        while target is not None and platforms.system_of(target).version > own_version:
+            solution = self._solve(structs.replace(request, target=target))
+            if isinstance(solution, str):
+                return
+            yield solution
+            target = platforms.just_too_old((pin.file for pin in solution.pins), target)
+
+    def _line_by_line(self, request: ResolveRequest, why_not: str) -> list[Solution | str]:
+        """Return why some lines of a request have no solution, and the solutions of the others."""
+        if not 1 < len(request.requirements) <= MAX_LINES:
+            return [why_not]
+        good, solutions, reasons = [], [], []
+        for line in request.requirements:
+            # One line does not have the hashes of its dependencies, which are on other lines.
+            alone = structs.replace(request, requirements=(line,), require_hashes=False)
+            result = self._solve(alone)
+            if isinstance(result, str):
+                reasons.append(result)
+            else:
+                good.append(line)
+                solutions.append(result)
+        if not reasons:
+            # The lines contradict each other, and only the reason of the whole says so.
+            return [*solutions, why_not]
+        # Together, the good lines may need other versions than each does alone, and those are the
+        # ones that the install takes once the bad lines are corrected.
+        together = self._solve(structs.replace(request, requirements=tuple(good)))
+        if isinstance(together, Solution):
+            return [*reasons, together]
+        return [*reasons, *solutions]
+
+    def _solve(self, request: ResolveRequest) -> Solution | str:
+        return self.solver.solve(request, self.order, self.task)
+
+    def _package_of(self, pin: Pin) -> PlannedPackage:
+        files = {pin.file}
+        if self.task.machines.all_versions:
+            newest = platforms.with_version(self.task.target)
+            files |= platforms.wheels_for_all_versions(pin.files, newest)
+        inside = fragment(pin.url).get("subdirectory", "")
+        return PlannedPackage(pin.name, pin.version, frozenset(files), inside)
+
+
+def _needed_elsewhere(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[str]:
+    """Yield what a tool that locks for all environments needs besides the pins for this one."""
+    if wanted.universal is None:
+        return
+    target = wanted.everything.target
+    requirements = [(each.requirement, "") for each in wanted.everything.requirements]
+    for pin in pins:
+        for extra in ("", *pin.extras):
+            requirements += [(each, extra) for each in pin.record.requires]
+    for each, extra in requirements:
+        # Such as `colorama; os_name == "nt"` on Linux: `uv sync` makes a lock file first, and needs
+        # the metadata of colorama for that.
+        if matches_anywhere(each.marker, extra) and not target.matches(each.marker, extra):
+            yield each.name
+    with suppress(InvalidSpecifier):
+        allowed = SpecifierSet(wanted.universal or f">={target.python}")
+        # The lock file must also hold for the oldest Python of the project, which a pin for this
+        # one may not support.
+        versions = (x for n in range(30) for x in (f"3.{n}.0", whole_version(f"3.{n}")))
+        oldest = next(iter(allowed.filter(versions)), None)
+        for pin in pins:
+            if oldest and oldest not in SpecifierSet(pin.record.requires_python):
+                yield f"an older {pin.name}"

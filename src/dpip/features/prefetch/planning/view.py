@@ -1,0 +1,108 @@
+"""How the planner sees indexes, and which of them a tool asks."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dpip.base.http.urls import index_root
+from dpip.features.prefetch.stored.index import OWN
+from dpip.features.prefetch.stored.offered import IndexOrder, OfferedPackages
+from dpip.resolver.stored import archive_at, solve_stored
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from dpip.features.prefetch.reading.needs import IndexSettings
+    from dpip.features.prefetch.stored.packages import StoredPackages
+    from dpip.resolver import Impossible, ResolveRequest, Solution
+    from dpip.resolver.search.facts import CandidateFile, Dependencies, ProjectPage, UnavailableFact
+
+    OnReading = Callable[[Iterable[Dependencies]], None]
+
+
+class IndexView:
+    """The indexes as an offline node shows them. `NodeView` overrides this to ask the real ones."""
+
+    is_offline = True
+
+    def __init__(self, stored: StoredPackages) -> None:
+        self.stored = stored
+
+    def page(self, name: str, order: IndexOrder) -> ProjectPage | UnavailableFact:
+        """Return a project with all its files, whether they are stored or not."""
+        return self.stored_page(name, order)
+
+    def stored_page(self, name: str, order: IndexOrder) -> ProjectPage | UnavailableFact:
+        """Return the same as it was last seen."""
+        return OfferedPackages(self.stored, order).on_indexes(name, only_stored=False)
+
+    def solve(
+        self, request: ResolveRequest, order: IndexOrder, on_reading: OnReading
+    ) -> Solution | Impossible:
+        """Resolve a request. `on_reading` gets the metadata that is read. Raises DpipError."""
+        return solve_stored(request, OfferedPackages(self.stored, order, on_reading))
+
+    def archive_at(self, url: str, hashes: Sequence[str] = ()) -> CandidateFile:
+        """Return the file at a URL, for which a lock file may allow some `hashes`."""
+        file = archive_at(url)
+        if len(hashes) == 1 and not file.sha256:
+            return replace(file, sha256=hashes[0].removeprefix("sha256:"))
+        return file
+
+    def why_withheld(self, _text: str, /) -> str:
+        """Return why pages lack files of a project that a text names. Stored pages lack none."""
+        return ""
+
+    def expect(self, name: str, order: IndexOrder) -> None:
+        """Begin to get a page that is needed soon."""
+
+    def store_link_page(self, url: str) -> None:
+        """Store a page of --find-links, if that is possible."""
+
+    def store_answers(self, index: str, names: Sequence[str]) -> None:
+        """Store what an index says about some projects, if that is possible."""
+
+    def wait_for_pages(self) -> None:
+        """Wait until the pages that were read are stored."""
+
+
+def order_for_locked(stored: StoredPackages, indexes: IndexSettings, locked_to: str) -> IndexOrder:
+    """Return where a tool looks for a locked package. `locked_to` is the index in the lock file."""
+    if indexes.of_tool.urls and indexes.of_tool.is_for_locked:
+        return order_for_solving(stored, indexes)
+    if index_root(locked_to):
+        return IndexOrder((stored.index_at(locked_to),))
+    return _default_last(stored, indexes, indexes.extra)
+
+
+def order_for_solving(stored: StoredPackages, indexes: IndexSettings) -> IndexOrder:
+    """Return where a tool looks for requirements, which include those of builds."""
+    of_tool = indexes.of_tool
+    if not of_tool.urls:
+        return _default_last(stored, indexes, (*indexes.extra, *indexes.for_builds))
+    answering = {url: stored.index_at(url) for url in of_tool.urls}
+    urls = tuple(dict.fromkeys(answering.values()))
+    return IndexOrder(urls, link_pages=indexes.link_pages, rule=of_tool.rule.with_urls(answering))
+
+
+def _default_last(
+    stored: StoredPackages, indexes: IndexSettings, extra: Sequence[str]
+) -> IndexOrder:
+    last = stored.index_at(indexes.default)
+    # The others have no pages of their own in the store, as without `cache_extra_indexes`.
+    relayed = [url for url in extra if url in stored.relayed]
+    if last == OWN:
+        # It stands for upstream, which must not be asked before the other indexes as well.
+        last = next((url for url in relayed if url in stored.upstream), OWN)
+    first = dict.fromkeys(url for url in relayed if url != last)
+    order = IndexOrder(
+        urls=(*first, last),
+        has_other_sources=indexes.is_for_pip and last != OWN,
+        link_pages=indexes.link_pages,
+        has_only_links=indexes.no_index,
+    )
+    if indexes.of_tool.urls:
+        return order  # The rule of the tool is about its own list.
+    return order._replace(rule=indexes.of_tool.rule)

@@ -1,0 +1,136 @@
+"""What the build of a project fetches, as far as its files tell without running its code.
+
+A backend may ask for more packages than `[build-system]` lists, and a plugin may download anything,
+as those for Rust and JavaScript do. So only the backends and plugins named here count as known.
+"""
+
+from __future__ import annotations
+
+import ast
+import configparser
+import re
+import warnings
+from typing import TYPE_CHECKING, NamedTuple
+
+from dpip.base import toml
+from dpip.ipfs.errors import InvalidArchive
+from dpip.resolver.errors import BadMetadata
+from dpip.resolver.formats import requirements_txt
+from dpip.resolver.inputs import PROJECT_FILE
+from dpip.resolver.without_builds import BuildSystem, build_requires
+from dpip.simple.archive_metadata import read_source
+from dpip.tools.files import table
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+    from pathlib import Path
+
+    from dpip.resolver import UserRequirement
+    from dpip.resolver.project_files import ProjectFiles
+    from dpip.resolver.search.facts import Requirement
+
+BUILD_FILES = (PROJECT_FILE, "setup.py", "setup.cfg", "hatch.toml", "pdm_build.py")
+KNOWN_BACKENDS = frozenset({"flit_core", "hatchling", "pdm", "poetry", "setuptools", "uv_build"})
+KNOWN_REQUIREMENTS = frozenset(
+    {"flit-core", "hatchling", "pdm-backend", "poetry-core", "setuptools", "uv-build"}
+    | {"cffi", "cython", "editables", "packaging", "pbr", "tomli", "wheel"}
+    | {"hatch-fancy-pypi-readme", "hatch-vcs", "setuptools-scm"}
+)
+"""Packages that download nothing in a build, and ask for no others."""
+_DOWNLOADS = re.compile(r"fetch_build_egg|urlopen|urlretrieve|\bpip\b.{0,4}install['\"]")
+
+
+class BuildNeeds(NamedTuple):
+    """The requirements of a build. `doubt` says why there may be more; empty if there are not."""
+
+    requires: tuple[UserRequirement, ...]
+    doubt: str = ""
+    repositories: tuple[Requirement, ...] = ()
+    """The requirements on git repositories, which are not among the others."""
+
+
+def build_files(folder: Path, files: ProjectFiles) -> dict[str, str]:
+    """Return the texts of the `BUILD_FILES` in a folder, by name. Raises UsageError."""
+    return {name: files.text(folder / name) for name in BUILD_FILES if (folder / name).exists()}
+
+
+def build_files_in_archive(path: Path, filename: str) -> dict[str, str]:
+    """Return the same for a source archive. Raises BadMetadata."""
+    try:
+        found = read_source(path, BUILD_FILES)
+    except InvalidArchive as error:
+        raise BadMetadata(f"{filename}: not a source distribution: {error}") from None
+    return {name: data.decode("utf-8", "replace") for name, data in found.items()}
+
+
+def build_needs(texts: Mapping[str, str], where: str) -> BuildNeeds:
+    """Read those of the `BUILD_FILES` that a project has. Raises DpipError for invalid ones."""
+    text = texts.get(PROJECT_FILE, "")
+    requires = build_requires(text, where)
+    document = toml.parse(text)
+    system = BuildSystem.of(document, where)
+    backend = re.split(r"[.:]", system.backend)[0]
+    reasons = []
+    more = _setup_requires(texts) if backend == "setuptools" else []
+    if more is None:
+        reasons.append("the code in setup.py")
+    pdm = table(document, "tool", "pdm", "build")
+    if backend == "pdm" and pdm.get("editable-backend") == "editables":
+        more = ["editables"]
+    listed = [
+        requirements_txt.parse_requirement(line, working_directory=".", origin=where)
+        for line in (*system.requires, *(more or ()))
+    ]
+    requires += tuple(each for each in listed[len(system.requires) :] if not each.requirement.url)
+    if backend not in KNOWN_BACKENDS or system.backend_path:
+        reasons.append(f"the backend {system.backend}")
+    wanted = (each.requirement for each in listed)
+    reasons += (x.name or "a URL" for x in wanted if x.url or x.name not in KNOWN_REQUIREMENTS)
+    if backend == "hatchling":
+        reasons += _hatch_hooks(table(document, "tool", "hatch"))
+        reasons += {"hatch.toml"} & texts.keys()
+    if backend == "pdm" and ("pdm_build.py" in texts or {"custom-hook", "run-setuptools"} & {*pdm}):
+        reasons.append("a hook of pdm")
+    if backend == "poetry" and table(document, "tool", "poetry").get("build"):
+        reasons.append("the build script")
+    if any(each.requirement.name in table(document, "tool", "uv", "sources") for each in listed):
+        reasons.append("a requirement in tool.uv.sources")
+    doubt = f"the build of {where} may fetch more, through {reasons[0]}" if reasons else ""
+    from_git = (each.requirement for each in listed if each.requirement.url.startswith("git+"))
+    return BuildNeeds(requires, doubt, tuple(from_git))
+
+
+def _hatch_hooks(hatch: Mapping[str, object]) -> Iterator[str]:
+    for place in (("build",), ("build", "targets", "wheel"), ("metadata",)):
+        if {"dependencies", "require-runtime-dependencies"} & table(hatch, *place).keys():
+            yield f"tool.hatch.{'.'.join(place)}"
+        for name, hook in table(hatch, *place, "hooks").items():
+            if name not in {"vcs", "version", "fancy-pypi-readme"} or "dependencies" in table(hook):
+                yield f"the hook {name}"
+
+
+def _setup_requires(texts: Mapping[str, str]) -> list[str] | None:
+    """Return the `setup_requires` of setup.cfg and setup.py; None if only a run can tell."""
+    parser = configparser.ConfigParser(interpolation=None, strict=False)
+    code = texts.get("setup.py", "")
+    try:
+        parser.read_string(texts.get("setup.cfg", ""))
+        value = parser.get("options", "setup_requires", fallback="")
+        requirements = [value] if "\n" in value else value.split(";")
+        with warnings.catch_warnings(action="ignore"):
+            tree = ast.parse(code)
+        calls = [
+            node
+            for node in ast.walk(tree)
+            if isinstance(node, ast.Call) and ast.unparse(node.func).split(".")[-1] == "setup"
+        ]
+        given = [each for call in calls for each in call.keywords]
+        if (code and not calls) or _DOWNLOADS.search(code) or not all(each.arg for each in given):
+            return None
+        for keyword in (each for each in given if each.arg == "setup_requires"):
+            literal = ast.literal_eval(keyword.value) or []
+            requirements += [literal] if isinstance(literal, str) else map(str, literal)
+    except (configparser.Error, SyntaxError, ValueError, TypeError, MemoryError, RecursionError):
+        return None
+    lines = (line.partition("#")[0].strip() for each in requirements for line in each.splitlines())
+    return [line for line in lines if line]

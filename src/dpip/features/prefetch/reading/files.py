@@ -1,0 +1,85 @@
+"""Opens the files of a project, and those that they include by URL.
+
+A search of a folder also finds the files of strangers, such as examples and vendored code. Those
+must not make dpip send requests, so only a file that the user has named may include a URL.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError, UsageError
+from dpip.base.http.pip_config import connection_settings
+from dpip.base.http.transport import Transport, get
+from dpip.base.http.urls import without_credentials
+from dpip.features.prefetch.reading import conda
+from dpip.resolver.project_files import MAX_SIZE, ProjectFiles, repository_of
+
+if TYPE_CHECKING:
+    from dpip.features.prefetch.reading.needs import LocalProject
+
+MAX_REMOTE_FILES = 50
+
+
+class RemoteIncludes:
+    """The requirements files on the web. Each is requested once, for all Pythons and platforms."""
+
+    def __init__(self, *, offline: bool = False) -> None:
+        self._offline = offline
+        self._answers: dict[str, bytes | str] = {}
+
+    def read(self, url: str) -> bytes:
+        """Return the contents of a file. Raises UsageError."""
+        if url not in self._answers:
+            self._answers[url] = self._download(url)
+        answer = self._answers[url]
+        if isinstance(answer, str):
+            raise UsageError(f"cannot read {shown_url(url)}: {answer}")
+        return answer
+
+    def _download(self, url: str) -> bytes | str:
+        """Return the contents of a file, or why it cannot be had."""
+        if self._offline:
+            return "dpip is set to work offline"
+        if len(self._answers) >= MAX_REMOTE_FILES:
+            return f"more than {MAX_REMOTE_FILES} files are included by URL"
+        try:
+            with closing(Transport(settings=connection_settings())) as transport:
+                return get(transport, url, {"Accept-Encoding": "gzip"}, MAX_SIZE)
+        except DpipError as error:
+            return error.message
+
+
+def shown_url(url: str) -> str:
+    """Return a URL without the parts that may be secret."""
+    return without_credentials(url).partition("?")[0]
+
+
+def files_of(project: LocalProject, remote: RemoteIncludes) -> ProjectFiles:
+    """Return the reader for the files of a project."""
+    if project.requirement:
+        return ProjectFiles(read_other=partial(_only_line, project))
+    inside = repository_of(project.folder, project.place or project.folder)
+    read_url = partial(_read_if_named, project, remote)
+    if conda.is_environment_file(project.path):
+        return conda.EnvironmentFiles(project.path, inside=inside, read_url=read_url)
+    return ProjectFiles(inside=inside, read_url=read_url)
+
+
+def _read_if_named(project: LocalProject, remote: RemoteIncludes, url: str) -> bytes:
+    if not project.is_named:
+        raise UsageError(
+            f"{shown_url(url)} is read only for a file that you name; give {project.path} as an"
+            " argument"
+        )
+    return remote.read(url)
+
+
+def _only_line(project: LocalProject, location: str) -> bytes:
+    """Return the value of `--with` as a file. A local project may name other, missing files."""
+    if Path(location).name != project.path.name:
+        raise UsageError(f"cannot read {without_credentials(location)}")
+    return project.requirement.encode()

@@ -1,0 +1,137 @@
+"""Reads a lock file, and finds out whether its tool would have to update it first."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from packaging.specifiers import SpecifierSet
+
+from dpip.base.errors import UsageError
+from dpip.base.http.urls import index_root
+from dpip.client.command.project_indexes import project_indexes
+from dpip.features.prefetch.concerns import Concern, ConcernKind, unbuilt
+from dpip.features.prefetch.reading.indexes import with_extra_indexes
+from dpip.features.prefetch.reading.needs import IndexSettings, Needs
+from dpip.features.prefetch.reading.settings import (
+    is_package,
+    settings_for,
+    with_builds,
+    with_settings,
+)
+from dpip.features.prefetch.reading.tools import advice_to_lock, tool_of
+from dpip.resolver.inputs import (
+    PROJECT_FILE,
+    ProjectFolder,
+    dependencies_of,
+    dependency_group,
+    group_names,
+    sources_of_project,
+)
+from dpip.resolver.project_files import declared_indexes
+from dpip.resolver.without_builds import read_lock
+from dpip.tools.files import read_toml
+from dpip.tools.uv import UV
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from pathlib import Path
+
+    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.resolver.markers.environment import Target
+    from dpip.resolver.project_files import ProjectFiles
+    from dpip.resolver.search.facts import Requirement
+    from dpip.resolver.without_builds import Lock
+
+
+def needs_of_lock(path: Path, files: ProjectFiles, target: Target, pip: Inputs) -> Needs:
+    """Return what a lock file needs. `pip` has the settings of pip that count. Raises DpipError."""
+    tool, settings = tool_of(path), settings_for(path, files, pip)
+    lock = read_lock(path.name, files.text(path), target, read_toml(path.with_name(PROJECT_FILE)))
+    indexes = IndexSettings()
+    if not tool.lock_names_indexes:
+        indexes = with_extra_indexes(indexes, [each.url for each in project_indexes(path.parent)])
+
+    concerns = [
+        unbuilt(f"the build of {name} may fetch more", name, name) for name in lock.source_archives
+    ]
+    if tool.locks_again and path.name == tool.lock_name:
+        reasons = _why_outdated(path, files, lock, settings, target)
+        concerns += (Concern(ConcernKind.OUTDATED_LOCK, x, advice_to_lock(path)) for x in reasons)
+
+    built = [path.parent / name for name in lock.folders if name not in lock.virtual]
+    if tool.lock_omits_project and is_package(path, files):
+        built.append(path.parent)
+    needs = Needs(
+        lock, local_archives=lock.local_archives, indexes=indexes, concerns=tuple(concerns)
+    )
+    return with_builds(with_settings(needs, tool, settings, pip), built, files)
+
+
+def _why_outdated(
+    path: Path, files: ProjectFiles, lock: Lock, settings: Inputs, target: Target
+) -> Iterator[str]:
+    """Yield each way in which a lock file differs from what its projects say now."""
+    tool = tool_of(path)
+    folders = [path.parent / name for name in lock.folders]
+    if tool.lock_omits_project:
+        folders.append(path.parent)
+    yield from _limits_not_met(lock, settings, target)
+    for folder in folders:
+        # The dependencies of a dynamic project were known when it was locked.
+        with suppress(UsageError):
+            project = ProjectFolder(folder, files)
+            yield from _not_locked(project, folders, lock, settings, target)
+            if tool.reads_uv_settings:
+                yield from _from_other_sources(project, lock, settings)
+
+
+def _limits_not_met(lock: Lock, settings: Inputs, target: Target) -> Iterator[str]:
+    """Name each constraint or override of uv that a locked package does not meet."""
+    names = {each.name for each in lock.packages}
+    for given in (*settings.constraints, *settings.overrides):
+        limit = given.requirement
+        if limit.name in names and target.matches(limit.marker) and not _is_locked(limit, lock):
+            yield f"the lock file lacks {limit.name}{limit.specifier}"
+
+
+def _not_locked(
+    project: ProjectFolder, local: Iterable[Path], lock: Lock, settings: Inputs, target: Target
+) -> Iterator[str]:
+    """Name each requirement of a project that its lock file does not meet."""
+    parts = list(dependencies_of(project)[1].values())
+    parts += [dependency_group(project.document, name)[0] for name in group_names(project.document)]
+    skipped = {ProjectFolder(folder, project.files).name for folder in local}
+    skipped.update(each.requirement.name for each in settings.overrides)
+    skipped.update(settings.excluded, lock.local_archives)
+    for wanted in (each.requirement for part in parts for each in part):
+        if wanted.url or wanted.name in skipped or not target.matches(wanted.marker):
+            continue
+        if not _is_locked(wanted, lock):
+            yield f"the lock file lacks {wanted.name}{wanted.specifier}"
+        elif lacking := [x for x in wanted.extras if (wanted.name, x) not in lock.extras]:
+            yield f"the lock file lacks {wanted.name}[{','.join(lacking)}]"
+
+
+def _is_locked(wanted: Requirement, lock: Lock) -> bool:
+    versions = (each.version for each in lock.packages if each.name == wanted.name)
+    return any(SpecifierSet(wanted.specifier).contains(v, prereleases=True) for v in versions)
+
+
+def _from_other_sources(project: ProjectFolder, lock: Lock, settings: Inputs) -> Iterator[str]:
+    """Name each package that uv.lock has from elsewhere than the project now says."""
+    sources = sources_of_project(project, os.environ, group_names(project.document))
+    declared = [*declared_indexes(project.root.document, tools=[UV])]
+    has_own_default = any(each.is_default for each in declared)
+    for package in lock.packages:
+        own = [each for each in sources if each.name == package.name]
+        # With a marker, a source holds for some environments only.
+        if any(not each.marker for each in own):
+            urls = [each.index for each in own]
+        elif has_own_default:
+            urls = [*(each.url for each in declared), *settings.find_links]
+        else:
+            continue
+        if package.index and index_root(package.index) not in map(index_root, urls):
+            yield f"the lock file has {package.name} from another source than the project names"

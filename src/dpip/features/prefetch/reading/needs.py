@@ -1,0 +1,237 @@
+"""What a project needs, as its files and the settings of its tool say. Values only."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from dpip.features.prefetch.platforms import platform_of
+from dpip.features.prefetch.reading.index_rules import ToolIndexes
+from dpip.features.prefetch.reading.pythons import minor
+from dpip.features.prefetch.reading.tools import build_command
+from dpip.features.prefetch.records import digest_of
+from dpip.resolver import ResolveRequest
+from dpip.resolver.inputs import NEVER, FormatControl, ReleaseControl
+from dpip.resolver.without_builds import Lock
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from dpip.base.git_sources import GitSource
+    from dpip.features.prefetch.concerns import Concern
+    from dpip.features.prefetch.reading.build_needs import BuildNeeds
+    from dpip.features.prefetch.records import RecordedFile, Recording
+    from dpip.resolver import UserRequirement
+    from dpip.resolver.markers.environment import Target
+    from dpip.resolver.search.facts import Requirement
+
+_NO_LOCK = Lock(())
+
+
+@dataclass(frozen=True, slots=True)
+class LocalProject:
+    """A file that names packages."""
+
+    path: Path
+    place: Path | None = None
+    """The folder in which it was looked for. Outside a repository, includes must stay in there."""
+    is_named: bool = False
+    """Whether the user has named this very file, rather than a folder above it."""
+    requirement: str = ""
+    """The value of `--with`. It is read like a requirements file with this one line."""
+    is_additions: bool = False
+    """Whether `path` is a folder, which stands for the commands that were recorded in it."""
+
+    @property
+    def folder(self) -> Path:
+        """The folder of the file."""
+        if self.is_additions:
+            return self.path
+        return self.path.parent
+
+    @property
+    def identity(self) -> str:
+        """A hash that is the same however the file was found."""
+        return digest_of([str(self.folder.resolve()), self.path.name, self.requirement])
+
+    def build_command(self, pythons: Iterable[str]) -> str:
+        """Return the command line that tries to install it."""
+        if self.requirement:
+            return build_command((), pythons, [self.requirement])
+        return build_command([self.path], pythons)
+
+    def __str__(self) -> str:
+        if self.requirement:
+            return f"{self.path} {self.requirement}"
+        if not self.is_additions:
+            return str(self.path)
+        if self.path == Path():
+            return "additions"
+        return f"additions in {self.path}"
+
+
+@dataclass(frozen=True, slots=True)
+class Requirements:
+    """What has to be resolved, because no lock file has done that."""
+
+    everything: ResolveRequest
+    """With all extras and groups."""
+    repositories: tuple[Requirement, ...] = ()
+    """Those on git repositories, which are in none of the requests."""
+    parts: tuple[tuple[str, ResolveRequest], ...] = ()
+    """Each extra or group by its name, without the others: they may exclude each other."""
+    production: ResolveRequest | None = None
+    """Without any extra or group; None if the project has none."""
+    extras: tuple[str, ...] = ()
+    universal: str | None = None
+    """The `requires-python` of a project whose tool resolves for all platforms and versions."""
+
+
+class LocalBuild(NamedTuple):
+    """A project on this machine that the install builds."""
+
+    folder: Path
+    needs: BuildNeeds
+
+
+@dataclass(frozen=True, slots=True)
+class IndexSettings:
+    """Where a tool looks for packages. No URL of an index has credentials."""
+
+    default: str = ""
+    """The index that the tool asks last; empty for upstream."""
+    extra: tuple[str, ...] = ()
+    """Those that it asks before, unless the files say which one has a package."""
+    for_builds: tuple[str, ...] = ()
+    """More of those, which it asks only for the requirements of builds."""
+    of_tool: ToolIndexes = field(default_factory=ToolIndexes)
+    """How it chooses among them."""
+    strategy: str | None = None
+    """The `index-strategy` in the file itself, which a script can have."""
+    is_for_pip: bool = False
+    """Whichever index pip asks, the node answers for the names that have another source."""
+    sources: frozenset[str] = frozenset()
+    """Those that are only for the packages that have them as their source."""
+    named_as_extra: frozenset[str] = frozenset()
+    """The values of --extra-index-url."""
+    link_pages: tuple[str, ...] = ()
+    """The URLs in --find-links."""
+    no_index: bool = False
+    credentials: Mapping[str, tuple[str, str]] = field(default_factory=dict, repr=False)
+    """User names and passwords by index."""
+
+
+@dataclass(frozen=True, slots=True)
+class ToolLimits:
+    """The settings of a tool that also hold for locked packages, or for builds."""
+
+    formats: FormatControl = field(default_factory=FormatControl)
+    exclude_newer: float | None = None
+    exclude_newer_packages: Mapping[str, float] = field(default_factory=dict)
+    build_constraints: tuple[UserRequirement, ...] = ()
+    build_formats: FormatControl = field(default_factory=FormatControl)
+    build_releases: ReleaseControl = field(default_factory=ReleaseControl)
+    build_prefers_binary: bool = False
+    inherited_constraints: tuple[UserRequirement, ...] = ()
+    """Those in pip's settings. Older versions of pip apply them to builds too."""
+
+    @property
+    def has_cutoff(self) -> bool:
+        """Whether the tool accepts only files that were uploaded before some time."""
+        return self.exclude_newer not in {None, NEVER} or bool(self.exclude_newer_packages)
+
+    def build_request(self, build: BuildNeeds, target: Target) -> ResolveRequest:
+        """Return the request for the environment of a build."""
+        return ResolveRequest(
+            build.requires,
+            target,
+            constraints=self.build_constraints,
+            exclude_newer=self.exclude_newer,
+            exclude_newer_packages=self.exclude_newer_packages,
+            formats=self.build_formats,
+            releases=self.build_releases,
+            prefer_binary=self.build_prefers_binary,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Needs:
+    """What one file of a project requires, where that comes from, and what is in doubt."""
+
+    lock: Lock = _NO_LOCK
+    requirements: Requirements | None = None
+    builds: tuple[LocalBuild, ...] = ()
+    local_archives: tuple[str, ...] = ()
+    """The names of the packages that come from a file on this machine, and are not fetched."""
+    indexes: IndexSettings = field(default_factory=IndexSettings)
+    limits: ToolLimits = field(default_factory=ToolLimits)
+    concerns: tuple[Concern, ...] = ()
+    shown_repositories: tuple[GitSource, ...] = field(default=(), repr=False)
+    """The git dependencies that a command finds in the files that it names."""
+    remote_hosts: frozenset[str] = frozenset()
+    """The hosts of the requirements files that are included by URL."""
+    digest: str = ""
+    """Changes with the files and the settings that decide the install."""
+
+    @property
+    def has_packages(self) -> bool:
+        """Whether anything is known to get installed."""
+        return bool(self.lock.packages or self.requirements or self.builds or self.local_archives)
+
+
+@dataclass(frozen=True, slots=True)
+class Machines:
+    """The machines for which files are chosen: one Python on one platform."""
+
+    target: Target
+    is_this_platform: bool = True
+    all_versions: bool = False
+    """Whether they have every version of the target's system; see `platforms.py`."""
+    names_version: bool = True
+    """Whether the user has chosen the target's version of its system, which then has to work."""
+
+
+@dataclass(frozen=True, slots=True)
+class InstallTask:
+    """A project, and the machines to install it on."""
+
+    project: LocalProject
+    machines: Machines
+    needs: Needs = field(default_factory=Needs)
+    recordings: tuple[Recording, ...] = ()
+    """The runs whose files belong to it: its trial installs, or the commands of additions."""
+    other_recordings: tuple[Recording, ...] = ()
+    """The commands that were recorded nearby. They may have built the same source archives."""
+    excluded: frozenset[str] = frozenset()
+    """The normalized names of the packages that the user has left out."""
+    downloads: tuple[str, ...] = ()
+    """The URLs of files that are no packages, such as the archive of a Python."""
+
+    @property
+    def target(self) -> Target:
+        """The marker variables and the wheel tags of its machines."""
+        return self.machines.target
+
+    @property
+    def python(self) -> str:
+        """The version of Python, such as "3.12"."""
+        return minor(self.target.python)
+
+    def is_like(self, recording: Recording) -> bool:
+        """Return whether a run was on the same platform, and with the same Python."""
+        return recording.platform == platform_of(self.target) and self.python in recording.pythons
+
+    def recorded_files(self) -> list[RecordedFile]:
+        """Return the files of its recordings, without the excluded ones."""
+        files = (file for recording in self.recordings for file in recording.files)
+        return [file for file in files if self.excluded.isdisjoint({file.name, file.repository})]
+
+    def index_urls(self) -> set[str]:
+        """Return all indexes that it names. Those of a lock file are as they are written."""
+        indexes, lock = self.needs.indexes, self.needs.lock
+        urls = {indexes.default, *indexes.extra, *indexes.for_builds, *indexes.sources}
+        urls.update(indexes.of_tool.urls)
+        urls.update(package.index for package in (*lock.packages, *lock.others))
+        urls.update(file.index for file in self.recorded_files())
+        return urls

@@ -1,0 +1,119 @@
+"""Reads what one file of a project needs in one environment."""
+
+from __future__ import annotations
+
+import glob
+import os
+from contextlib import suppress
+from dataclasses import replace
+from itertools import islice
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from dpip.base.errors import DpipError, UsageError
+from dpip.base.git_sources import sources_in
+from dpip.base.http.pip_config import install_settings
+from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
+from dpip.features.prefetch.reading.files import files_of, shown_url
+from dpip.features.prefetch.reading.indexes import with_indexes_of_tool
+from dpip.features.prefetch.reading.locks import needs_of_lock
+from dpip.features.prefetch.reading.needs import Needs
+from dpip.features.prefetch.reading.requirements import needs_of_requirements
+from dpip.features.prefetch.reading.tools import tool_of, unread_settings
+from dpip.features.prefetch.records import digest_of
+from dpip.resolver.inputs import read_pip_settings
+from dpip.resolver.project_files import ProjectFiles
+from dpip.tools import is_lock
+from dpip.tools.pipenv import PIPENV
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from pathlib import Path
+
+    from dpip.base.git_sources import GitSource
+    from dpip.base.pip_options import PipSetting
+    from dpip.features.prefetch.reading.files import RemoteIncludes
+    from dpip.features.prefetch.reading.needs import LocalProject
+    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.resolver.markers.environment import Target
+
+MAX_DIGESTED = 50
+"""Number of files of one kind that count for `Needs.digest` without being named anywhere."""
+
+
+def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> Needs | None:
+    """Return what a file needs; None if it asks for nothing.
+
+    Errors in the project become concerns. Raises UsageError for invalid settings of pip.
+    """
+    path = project.path
+    of_pip: tuple[PipSetting, ...] = ()
+    if tool_of(path).reads_pip_settings:
+        of_pip = install_settings("", os.environ)
+    # The files in pip's settings are the user's own, so they may be anywhere.
+    files, pip_files = files_of(project, remote), ProjectFiles(read_url=remote.read)
+    pip = read_pip_settings(of_pip, pip_files, os.environ)
+    needs = _read(project, files, target, pip)
+    if not (needs.has_packages or needs.concerns):
+        return None
+
+    indexes = with_indexes_of_tool(project, needs.indexes, pip.extra_index_urls)
+    ignored = dict(unread_settings(path, os.environ))
+    remote_texts = files.remote_texts | pip_files.remote_texts
+    concerns = [*needs.concerns, *map(_about_remote_file, remote_texts)]
+    concerns += (uncertain(f"{name} is not taken into account") for name in ignored)
+
+    texts = {*files.texts.values(), *pip_files.texts.values(), *remote_texts.values()}
+    texts.update(_texts_beside([project.folder, *(build.folder for build in needs.builds)]))
+    settings = [indexes.default, *indexes.extra, indexes.of_tool.rule.strategy, str(ignored)]
+    settings += sorted(str(each) for each in of_pip if each.effect != "no effect")
+    return replace(
+        needs,
+        indexes=indexes,
+        concerns=tuple(dict.fromkeys(concerns)),
+        shown_repositories=tuple(_shown_repositories(path, files)),
+        remote_hosts=frozenset(urlsplit(url).hostname or "" for url in remote_texts),
+        digest=digest_of([*sorted(texts), *settings]),
+    )
+
+
+def _read(project: LocalProject, files: ProjectFiles, target: Target, pip: Inputs) -> Needs:
+    path = project.path
+    try:
+        if is_lock(path.name):
+            return needs_of_lock(path, files, target, pip)
+        return needs_of_requirements(project, files, target, pip)
+    except DpipError as error:
+        reason = error.message
+    except RecursionError:
+        reason = f"{path} is nested too deeply"
+    except (OSError, ValueError, RuntimeError) as error:
+        # Such as a path that is too long, has a null byte, or is a loop of links.
+        reason = f"{path} is invalid: {error}"
+    return Needs(concerns=(unsolved(reason),))
+
+
+def _about_remote_file(url: str) -> Concern:
+    return Concern(
+        ConcernKind.REMOTE_FILE,
+        f"each install reads {shown_url(url)}, which dpip does not keep",
+        "save that file in the project and include it by its path, or make a wheelhouse",
+    )
+
+
+def _shown_repositories(path: Path, files: ProjectFiles) -> Iterator[GitSource]:
+    # A command reads the files that a requirements file includes, but not the projects in it.
+    for each, text in files.texts.items():
+        is_own_project = each.suffix == ".toml" and each.resolve() == path.resolve()
+        if is_own_project or each.suffix in {".txt", ".in"}:
+            yield from sources_in(text)
+
+
+def _texts_beside(folders: Iterable[Path]) -> Iterator[str]:
+    """Yield the files from which a setup.py may read its requirements."""
+    for folder in folders:
+        for pattern in ("*.toml", PIPENV.project_file, "*requirements*.*", "requirements/*.*"):
+            # Unlike `Path.glob`, this raises no error for a folder that cannot be read.
+            for name in islice(glob.iglob(pattern, root_dir=folder), MAX_DIGESTED):  # noqa: PTH207
+                with suppress(UsageError):
+                    yield ProjectFiles().text(folder / name)

@@ -1,0 +1,251 @@
+"""The versions of Python that a project may be installed with.
+
+dpip's own Python says nothing about that: pipx or uv may have installed dpip with any. Where the
+tool's choice is in doubt, all candidates count. No program in the project runs to find them.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from packaging.specifiers import InvalidSpecifier, SpecifierSet
+from packaging.version import Version
+
+from dpip.base.errors import UsageError
+from dpip.base.system.places import PYTHON, uv_data
+from dpip.base.system.programs import find_program
+from dpip.client.environments.target_environment import users_path
+from dpip.resolver.inputs import PROJECT_FILE
+from dpip.resolver.markers.environment import current_target
+from dpip.resolver.project_files import ProjectFiles, repository_of
+from dpip.tools.files import read_toml, table
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from dpip.resolver.markers.environment import Target
+    from dpip.tools import Tool
+
+ENVIRONMENT = "pyvenv.cfg"
+"""The file that marks a virtual environment."""
+_VERSION = r"(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
+_IN_ENVIRONMENT = rf"(?m)^version(?:_info)?\s*=\s*{_VERSION}"
+_IN_VERSION_FILE = rf"(?m)^(?:cpython[-@])?{_VERSION}"
+_IN_PIPFILE = rf"(?m)^python(?:_full)?_version\s*=\s*[\"']{_VERSION}"
+_LOWER_BOUND = rf"[>=~]=\s*{_VERSION}"
+_CURRENT = ".99"
+"""Stands in for the third number of a current release, which dpip cannot know."""
+_NAMES_WITH_VERSION = tuple(f"python3.{number}" for number in range(6, 30))
+_PRINT_VERSION = "import sys; print('%d.%d.%d' % sys.version_info[:3])"
+
+
+def minor(python: str) -> str:
+    """Return "3.12" for "3.12.4"."""
+    return ".".join(python.split(".")[:2])
+
+
+def whole_version(python: str) -> str:
+    """Return the version to resolve for: "3.9" means a current 3.9, and "3.9.1" exactly that.
+
+    Hardly any machine has 3.9.0, and packages such as cryptography exclude it.
+    """
+    if re.fullmatch(r"\d+\.\d+", python):
+        return python + _CURRENT
+    return python
+
+
+def without_stand_ins(message: str, target: Target) -> str:
+    """Return a message about a target with its Python as the user knows it."""
+    return message.replace(target.python, target.python.removesuffix(_CURRENT))
+
+
+class Pythons:
+    """The Pythons of this machine. Each is asked for its version at most once."""
+
+    def __init__(self, environ: Mapping[str, str]) -> None:
+        self._environ = environ
+        folders = users_path(environ.get("PATH", os.defpath)).split(os.pathsep)
+        self._path = os.pathsep.join(filter(os.path.isabs, folders))
+        self._programs = {current_target().python: Path(sys.executable)}
+        self._versions: dict[Path, str] = {}
+
+    def candidates(self, path: Path, tool: Tool) -> list[str]:
+        """Return the versions with which a tool may install a file, one for each minor version."""
+        folder = path.parent
+        if chosen := self.chosen(tool):
+            return [chosen]
+        named = (
+            _search(folder / tool.project_file, _IN_PIPFILE) if tool.names_python_in_project else ""
+        )
+        named = named or in_version_file(folder)
+        existing = _search(folder / ".venv" / ENVIRONMENT, _IN_ENVIRONMENT)
+        # `uv sync` ignores an active environment, and replaces one that has another version.
+        if tool.manages_pythons and (named or existing):
+            if named in {"", minor(existing)}:
+                return [existing]
+            return [named]
+        active = "" if tool.manages_pythons else self._active
+        if existing or active:
+            return _one_for_each_minor([existing, active])
+        if tool.names_python_in_project and named:
+            return [named]
+        allowed = _requires_python(folder)
+        if tool.manages_pythons:
+            managed = [each for each in self._managed if each in allowed]
+            usual = [*self._first_on_path_for_uv(allowed), *managed[:1]]
+        else:
+            usual = [self._first_on_path]
+        # For the other tools, .python-version counts only through pyenv, which then has it.
+        usual += [named] if named and self.program(named) else []
+        fitting = [each for each in usual if each and whole_version(each) in allowed]
+        fitting = fitting or [each for each in self._installed if each in allowed]
+        return _one_for_each_minor(fitting or [_oldest_of(allowed)])
+
+    def chosen(self, tool: Tool) -> str | None:
+        """Return the version that a variable such as UV_PYTHON names; "" if it is not set.
+
+        Returns None if its value is neither a version nor a Python that runs.
+        """
+        value = self._environ.get(f"{tool.name.upper()}_PYTHON", "")
+        if not value or re.fullmatch(_VERSION, value):
+            return value
+        program = Path(value if os.sep in value else self._which(value) or "")
+        # A relative path may lead into a project.
+        if not program.is_absolute():
+            return None
+        return self._version_of(program.joinpath(*PYTHON) if program.is_dir() else program) or None
+
+    def program(self, python: str) -> Path | None:
+        """Return a Python of this minor version, if the machine has one."""
+        usual = [self._active, self._first_on_path, *self._programs]
+        versions = usual if minor(python) in map(minor, usual) else self._installed
+        return next((self._programs[x] for x in versions if minor(x) == minor(python)), None)
+
+    @cached_property
+    def _active(self) -> str:
+        folder = self._environ.get("VIRTUAL_ENV") or self._environ.get("CONDA_PREFIX")
+        return self._version_of(Path(folder, *PYTHON)) if folder else ""
+
+    @cached_property
+    def _first_on_path(self) -> str:
+        program = self._which("python3") or self._which("python")
+        return self._version_of(Path(program)) if program else ""
+
+    def _first_on_path_for_uv(self, allowed: SpecifierSet) -> list[str]:
+        """Return the allowed versions in the first folder of PATH that has any.
+
+        uv tries all names in a folder before the next one, so ~/.local/bin/python3.13 wins over
+        /usr/bin/python3. Among names with a version, its order is that of the file system.
+        """
+        for folder in self._path.split(os.pathsep):
+            for names in (("python3", "python"), _NAMES_WITH_VERSION):
+                if versions := [
+                    each for each in self._versions_of(names, folder) if each in allowed
+                ]:
+                    return versions
+        return []
+
+    @cached_property
+    def _managed(self) -> list[str]:
+        """The versions that uv has installed, the newest first."""
+        default = uv_data(self._environ) / "python"
+        return self._in_folder(Path(self._environ.get("UV_PYTHON_INSTALL_DIR") or default))
+
+    @cached_property
+    def _installed(self) -> list[str]:
+        pyenv = self._in_folder(Path(self._environ.get("PYENV_ROOT") or "~/.pyenv", "versions"))
+        on_path = self._versions_of(_NAMES_WITH_VERSION, self._path)
+        return [each for each in (self._active, *self._managed, *on_path, *pyenv) if each]
+
+    def _versions_of(self, names: Iterable[str], path: str) -> list[str]:
+        """Return the versions of the programs with these names on a search path, if they run."""
+        programs = filter(None, (find_program(name, path=path) for name in names))
+        return [version for each in programs if (version := self._version_of(Path(each)))]
+
+    def _in_folder(self, parent: Path) -> list[str]:
+        """Return the versions in a folder of uv or pyenv, which has them in its names."""
+        versions, folders = [], []
+        with suppress(OSError):  # after `su`, a variable may name another user's folder
+            folders = list(parent.expanduser().glob("*3.*"))
+        for folder in folders:
+            match = re.match(_IN_VERSION_FILE, folder.name)
+            programs = filter(os.path.isfile, (folder / "bin" / "python3", folder / "python.exe"))
+            if match and (program := next(programs, None)):
+                self._programs.setdefault(match[1], program)
+                versions.append(match[1])
+        return sorted(versions, key=Version, reverse=True)
+
+    def _which(self, name: str) -> str | None:
+        return find_program(name, path=self._path)
+
+    def _version_of(self, program: Path) -> str:
+        """Return the version of a Python; "" if it does not run."""
+        if program not in self._versions:
+            self._versions[program] = ""
+            with suppress(OSError, subprocess.SubprocessError):
+                if program.samefile(sys.executable):
+                    self._versions[program] = current_target().python
+                    return self._versions[program]
+                # What a shim of pyenv starts depends on the folder.
+                printed = subprocess.run(
+                    [program.absolute(), "-ISc", _PRINT_VERSION],
+                    cwd=Path.cwd().anchor,
+                    capture_output=True,
+                    text=True,
+                    check=True,
+                    timeout=60,
+                ).stdout.strip()
+                if re.fullmatch(_VERSION, printed):
+                    self._versions[program] = printed
+                    self._programs.setdefault(printed, program.absolute())
+        return self._versions[program]
+
+
+def _oldest_of(allowed: SpecifierSet) -> str:
+    """Return the Python for a `requires-python` that no installed one meets."""
+    bound = re.search(_LOWER_BOUND, str(allowed))
+    if bound is None:
+        return current_target().python
+    if whole_version(minor(bound[1])) in allowed:
+        return minor(bound[1])
+    return bound[1]
+
+
+def _one_for_each_minor(versions: Iterable[str]) -> list[str]:
+    by_minor: dict[str, str] = {}
+    for each in filter(None, versions):
+        by_minor.setdefault(minor(each), each)
+    return sorted(by_minor.values(), key=Version)
+
+
+def _search(path: Path, pattern: str) -> str:
+    with suppress(UsageError):
+        if match := re.search(pattern, ProjectFiles().text(path)):
+            return match[1]
+    return ""
+
+
+def in_version_file(folder: Path) -> str:
+    """Return the version in the nearest .python-version of a repository."""
+    folder = folder.resolve()
+    top = repository_of(folder, folder)
+    places = (each for each in (folder, *folder.parents) if each.is_relative_to(top))
+    versions = (_search(each / ".python-version", _IN_VERSION_FILE) for each in places)
+    return next(filter(None, versions), "")
+
+
+def _requires_python(folder: Path) -> SpecifierSet:
+    document = read_toml(folder / PROJECT_FILE)
+    of_poetry = str(table(document, "tool", "poetry", "dependencies").get("python", ""))
+    text = table(document, "project").get("requires-python") or of_poetry.replace("^", ">=")
+    try:
+        return SpecifierSet(str(text))
+    except InvalidSpecifier:
+        return SpecifierSet()

@@ -1,0 +1,149 @@
+"""Reads a requirements file, a script, or a project without a lock file."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from msgspec import structs
+
+from dpip.base.http.urls import index_root
+from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
+from dpip.features.prefetch.reading.index_rules import index_roots
+from dpip.features.prefetch.reading.indexes import credentials_in, with_extra_indexes
+from dpip.features.prefetch.reading.needs import IndexSettings, Needs, Requirements
+from dpip.features.prefetch.reading.pdm_cutoff import apply_pdm_cutoff
+from dpip.features.prefetch.reading.pythons import minor
+from dpip.features.prefetch.reading.settings import (
+    is_package,
+    settings_for,
+    with_builds,
+    with_settings,
+)
+from dpip.features.prefetch.reading.tools import advice_to_lock, tool_of
+from dpip.resolver.inputs import (
+    PROJECT_FILE,
+    DynamicProject,
+    ProjectFolder,
+    dependencies_of,
+    group_names,
+    is_project,
+    to_request,
+)
+from dpip.resolver.without_builds import read_everything
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+    from pathlib import Path
+
+    from dpip.features.prefetch.reading.needs import LocalProject
+    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.resolver.markers.environment import Target
+    from dpip.resolver.project_files import ProjectFiles
+
+
+def needs_of_requirements(
+    project: LocalProject, files: ProjectFiles, target: Target, pip: Inputs
+) -> Needs:
+    """Return what a file needs. `pip` has the settings of pip that count. Raises DpipError."""
+    path, tool = project.path, tool_of(project.path)
+    if path.name == tool.project_file != PROJECT_FILE:
+        # dpip reads the requirements of no other project file.
+        return Needs(concerns=tuple(_unread(project, target, f"it has no {tool.lock_name}")))
+    built = []
+    if is_project(path) and is_package(path, files):
+        built.append(path.parent.absolute())
+    # `indexes.py` adds the extra indexes of pip, in their order.
+    pip = structs.replace(pip, extra_index_urls=[])
+    try:
+        read = read_everything(path, files, target, with_archives=True, pip=pip)
+    except DynamicProject as error:
+        needs = Needs(concerns=tuple(_unread(project, target, error.message)))
+        needs = with_settings(needs, tool, settings_for(path, files, pip), pip)
+        return with_builds(needs, built, files)
+
+    everything, local_projects = read[0]
+    parts = [inputs for inputs, _ in read]
+    if tool.reads_pdm_settings:
+        for inputs in parts:
+            apply_pdm_cutoff(path.parent, os.environ, inputs)
+    needs = Needs(
+        requirements=_requirements(path, files, parts, target),
+        local_archives=tuple(everything.local_wheels),
+        indexes=_indexes(parts),
+        concerns=tuple(_concerns(project, files, target, everything)),
+    )
+    needs = with_builds(needs, [*built, *local_projects], files)
+    if not (needs.has_packages or needs.concerns):
+        return needs  # Such as a pyproject.toml that only configures a linter.
+    return with_settings(needs, tool, everything, pip)
+
+
+def _requirements(
+    path: Path, files: ProjectFiles, parts: Sequence[Inputs], target: Target
+) -> Requirements | None:
+    """Return the requests for the results of `read_everything`."""
+    everything, *others = parts
+    if not (everything.requirements or everything.repositories):
+        return None
+    found = Requirements(to_request(everything, target), tuple(everything.repositories))
+    if tool_of(path).project_file:
+        found = replace(found, universal=",".join(everything.requires_python.values()))
+    if not others:
+        return found
+    project = ProjectFolder(path.parent, files)
+    extras = tuple(filter(None, dependencies_of(project)[1]))
+    production, *requests = (to_request(inputs, target) for inputs in others)
+    named = zip([*extras, *group_names(project.document)], requests, strict=False)
+    return replace(found, parts=tuple(named), production=production, extras=extras)
+
+
+def _indexes(parts: Sequence[Inputs]) -> IndexSettings:
+    everything = parts[0]
+    sources = [source.index for inputs in parts for source in inputs.sources]
+    indexes = IndexSettings(
+        default=index_root(everything.index_url or "") or "",
+        sources=frozenset(index_roots(sources)),
+        named_as_extra=frozenset(index_roots(everything.extra_index_urls)),
+        strategy=everything.index_strategy,
+        credentials=credentials_in(sources),
+    )
+    return with_extra_indexes(indexes, [*everything.extra_index_urls, everything.index_url or ""])
+
+
+def _concerns(
+    project: LocalProject, files: ProjectFiles, target: Target, inputs: Inputs
+) -> Iterator[Concern]:
+    for reason in (*inputs.problems, *inputs.not_on_index):
+        if reason in inputs.dynamic:
+            yield from _unread(project, target, reason)
+        else:
+            yield unsolved(reason)
+    tool = tool_of(project.path)
+    for key in tool.keys_with_groups:
+        if files.document(project.path).find("tool", tool.name, key):
+            yield from _unread(
+                project, target, f"dpip does not read the groups in tool.{tool.name}.{key}"
+            )
+    if not inputs.no_index:
+        # The tool may prefer a release on an index, and uv fails if one of them does not answer.
+        for name in inputs.linked:
+            yield uncertain(
+                f"{name} is in a folder of --find-links, but the tool asks the indexes for it too"
+            )
+
+
+def _unread(project: LocalProject, target: Target, reason: str) -> Iterator[Concern]:
+    """Yield the concerns for a file whose dependencies only its own tool can find."""
+    path = project.path
+    if path.name == tool_of(path).project_file:
+        remedy = advice_to_lock(path)
+        if project.is_named:
+            remedy += f", and name {tool_of(path).lock_name} instead"
+        yield Concern(ConcernKind.UNREAD, reason, remedy)
+        # This remains after a trial install has found the dependencies.
+        yield Concern(ConcernKind.NO_LOCK, "there is no lock file", remedy)
+    else:
+        command = project.build_command([minor(target.python)])
+        yield Concern(ConcernKind.UNREAD, reason, f"run `{command}`, which runs its code")

@@ -1,0 +1,162 @@
+"""Finds the files below a folder that name packages."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from dpip.base.errors import UsageError
+from dpip.cli.text import printable
+from dpip.features.prefetch.reading import conda
+from dpip.features.prefetch.reading.needs import LocalProject
+from dpip.features.prefetch.reading.pythons import ENVIRONMENT
+from dpip.features.prefetch.reading.unread import is_never_read
+from dpip.resolver.inputs import (
+    PROJECT_FILES,
+    is_script,
+)
+from dpip.simple.model import is_valid_name
+from dpip.tools import is_lock
+from dpip.tools.files import text_of
+from dpip.tools.pipenv import PIPENV
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+
+MAX_FOLDERS = 200_000
+MAX_LISTED = 5
+"""Number of unreadable paths that the warning names."""
+MAX_SCRIPTS = 20_000
+"""Number of Python files that are searched for inline metadata."""
+IGNORED = frozenset({"node_modules", "site-packages", "__pycache__"})
+WHEELHOUSE_LIST = "dpip-wheelhouse.sha256"
+"""The file that marks a wheelhouse, whose requirements files are not those of a project."""
+
+
+class FoundFiles(NamedTuple):
+    """The files to read, and the other Python files, which may have inline metadata (PEP 723)."""
+
+    projects: tuple[LocalProject, ...]
+    scripts: tuple[Path, ...]
+
+
+def find(places: Iterable[Path]) -> FoundFiles:
+    """Return the projects below folders, and files that are given by name.
+
+    Hidden folders, virtual environments and wheelhouses are skipped. So is what the user may not
+    read, such as the volume of a database, with one warning. Raises UsageError for a place that
+    does not exist, cannot be read or has too many folders.
+    """
+    projects: dict[Path, LocalProject] = {}
+    scripts: list[Path] = []
+    unreadable: list[Path] = []
+    for place in places:
+        _require_readable(place)
+        if not place.is_dir():
+            if not is_never_read(place):
+                projects[_key(place)] = _given_by_name(place)
+            continue
+        for folder, files in _walk(place, unreadable):
+            for path in map(folder.joinpath, _named(folder, files)):
+                if is_readable(path):
+                    projects.setdefault(_key(path), LocalProject(path, place))
+                else:
+                    unreadable.append(path)
+            if len(scripts) < MAX_SCRIPTS:
+                scripts += map(folder.joinpath, _unlocked_scripts(files))
+    if unreadable:
+        _warn_of_unreadable(unreadable)
+    others = [path for path in scripts[:MAX_SCRIPTS] if _key(path) not in projects]
+    return FoundFiles(tuple(projects.values()), tuple(others))
+
+
+def _key(path: Path) -> Path:
+    return path.parent.resolve() / path.name
+
+
+def _given_by_name(path: Path) -> LocalProject:
+    if path.resolve().is_relative_to(Path.cwd()):
+        return LocalProject(path, Path(), is_named=True)
+    return LocalProject(path, is_named=True)
+
+
+def _unlocked_scripts(files: Sequence[str]) -> list[str]:
+    names = set(files)
+    return [name for name in files if is_script(name) and f"{name}.lock" not in names]
+
+
+def _require_readable(place: Path) -> None:
+    """Raise UsageError unless a path that the user has named is a readable file or folder."""
+    try:
+        place.stat()
+    except FileNotFoundError:
+        hint = f"to add a package, write --with {place}" if is_valid_name(str(place)) else ""
+        raise UsageError(f"{place}: no such file or directory", hint=hint) from None
+    except OSError as error:
+        raise UsageError(f"cannot read {place}: {error.strerror}") from None
+    if not (place.is_file() or place.is_dir()):
+        raise UsageError(f"{place} is neither a regular file nor a folder")
+    if not is_readable(place):
+        raise UsageError(f"cannot read {place}: Permission denied")
+
+
+def is_readable(path: Path) -> bool:
+    """Return whether the user may read a file, or the files of a folder."""
+    if not os.access(path, os.R_OK):
+        return False
+    # A folder may allow listing its files, but not opening them.
+    return os.access(path, os.X_OK) or not path.is_dir()
+
+
+def _walk(place: Path, unreadable: list[Path]) -> Iterator[tuple[Path, list[str]]]:
+    """Yield each folder with the names of its files, and add those that are `unreadable`."""
+    walk = os.walk(place, onerror=lambda error: unreadable.append(Path(error.filename)))
+    for count, (name, folders, files) in enumerate(walk):
+        if count == MAX_FOLDERS:
+            raise UsageError(
+                f"{place} has more than {MAX_FOLDERS:,} folders",
+                hint="name the folders with your projects",
+            )
+        folder = Path(name)
+        if not is_readable(folder):
+            unreadable.append(folder)
+            folders.clear()
+            continue
+        folders[:] = sorted(each for each in folders if not _is_skipped(folder / each))
+        yield folder, sorted(files)
+
+
+def _is_skipped(folder: Path) -> bool:
+    if folder.name in IGNORED or folder.name.startswith("."):
+        return True
+    # Unlike `Path.is_file`, this raises no error in a folder that cannot be read.
+    return any(map(os.path.isfile, (folder / ENVIRONMENT, folder / WHEELHOUSE_LIST)))
+
+
+def _warn_of_unreadable(paths: Iterable[Path]) -> None:
+    names = sorted({str(path) for path in paths})
+    listed = ", ".join(names[:MAX_LISTED])
+    if len(names) > MAX_LISTED:
+        listed += f" and {len(names) - MAX_LISTED} more"
+    sys.stderr.write(f"warning: skipped what cannot be read: {printable(listed)}\n")
+
+
+def _named(folder: Path, files: Sequence[str]) -> list[str]:
+    """Return the files that name packages: locks or the project's, and requirements files."""
+    locks = [name for name in files if is_lock(name)]
+    texts = [name for name in files if name.endswith(".txt")]
+    # Once such a file is compiled, the result is what gets installed.
+    texts += [name for name in files if name.endswith(".in") and f"{name[:-3]}.txt" not in texts]
+    if folder.name != "requirements":
+        texts = [name for name in texts if "requirements" in name]
+    unlocked = [name for name in (PIPENV.project_file, *PROJECT_FILES[:2]) if name in files][:1]
+    # Inside a package, setup.py is usually an ordinary module.
+    is_in_package = unlocked == ["setup.py"] and "__init__.py" in files
+    if is_in_package and not re.search("setuptools|distutils", text_of(folder / "setup.py")):
+        unlocked = []
+    of_conda = [name for name in files if conda.has_pip_section(folder / name)]
+    return [*(locks or unlocked), *texts, *of_conda]

@@ -1,0 +1,268 @@
+"""Turns the arguments of a command into tasks: one for each project, Python and platform."""
+
+from __future__ import annotations
+
+import os
+import re
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from msgspec import structs
+
+from dpip.base.errors import UsageError
+from dpip.client.command.project_indexes import credentials_in_variables, user_indexes
+from dpip.features.prefetch import platforms
+from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain
+from dpip.features.prefetch.reading import conda
+from dpip.features.prefetch.reading.files import RemoteIncludes
+from dpip.features.prefetch.reading.indexes import credentials_in
+from dpip.features.prefetch.reading.needs import (
+    IndexSettings,
+    InstallTask,
+    LocalProject,
+    Machines,
+    Needs,
+)
+from dpip.features.prefetch.reading.project import needs_of
+from dpip.features.prefetch.reading.pythons import ENVIRONMENT, Pythons, minor, whole_version
+from dpip.features.prefetch.reading.search import find
+from dpip.features.prefetch.reading.tools import tool_of, working_directory
+from dpip.features.prefetch.reading.unread import unread_files, unread_script
+from dpip.resolver.inputs import is_project
+from dpip.resolver.markers import environment
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
+    from dpip.features.prefetch.reading.unread import UnreadFile
+    from dpip.features.prefetch.records import Recording
+    from dpip.resolver.markers.environment import Target
+
+    Recordings = Mapping[Path, Sequence[Recording]]
+
+_WITH_VERSION = re.compile("manylinux|musllinux|macosx")
+
+
+@dataclass(frozen=True, slots=True)
+class PrefetchRequest:
+    """What the user has asked for."""
+
+    places: Sequence[Path]
+    pythons: Sequence[str] = ()
+    """The default is each Python that a project may use on this machine."""
+    platforms: Sequence[str] = ()
+    """The default is this machine. A name such as "linux" stands for every version of a system."""
+    all_versions: bool = False
+    """Whether this machine and a tag such as "manylinux_2_28_x86_64" stand for those too."""
+    requirements: Sequence[str] = ()
+    """The values of `--with`. Each is resolved by itself, for the Pythons of the projects."""
+    excluded: frozenset[str] = frozenset()
+
+    def machines(self, usual_pythons: Sequence[str]) -> Iterator[Machines]:
+        """Yield each Python on each platform. Raises UsageError."""
+        for python in self.pythons or usual_pythons:
+            if not self.platforms:
+                yield Machines(self._target(python, None), all_versions=self.all_versions)
+            for platform in self.platforms:
+                names_version = bool(_WITH_VERSION.search(platform))
+                yield Machines(
+                    self._target(python, platform),
+                    is_this_platform=False,
+                    all_versions=self.all_versions or not names_version,
+                    names_version=names_version,
+                )
+
+    def _target(self, python: str, platform: str | None) -> Target:
+        target, own = _target(whole_version(python), platform), _target(None, platform)
+        if not self.pythons and minor(python) == minor(own.python):
+            # This interpreter knows its tags best.
+            return structs.replace(target, tags=own.tags)
+        return target
+
+
+@lru_cache(maxsize=64)
+def _target(python: str | None, platform: str | None) -> Target:
+    if platform is None or platform in environment.ALIASES or "-" in platform:
+        return environment.target(python, platform)
+    return environment.target(python, None, [platform])
+
+
+@dataclass(frozen=True, slots=True)
+class ReadProjects:
+    """The tasks for a request, and the files that ask for packages but are left to a program."""
+
+    tasks: tuple[InstallTask, ...]
+    unread: tuple[UnreadFile, ...]
+
+
+def read_projects(
+    request: PrefetchRequest, recordings: Recordings, *, offline: bool = False
+) -> ReadProjects:
+    """Read all projects of a request. `recordings` are all that the home has. Raises UsageError."""
+    found = find(request.places)
+    remote, pythons = RemoteIncludes(offline=offline), Pythons(os.environ)
+    tasks: list[InstallTask] = []
+    for project in found.projects:
+        tasks += _tasks_of(project, request, (), pythons, remote)
+    usual = list({task.python: task.target.python for task in tasks}.values())
+    for requirement in dict.fromkeys(request.requirements):
+        tasks += _tasks_of(_project_of_argument(requirement), request, usual, pythons, remote)
+    tasks = _without_workspace_members(tasks)
+
+    commands: list[Recording] = []
+    for folder in folders_in(request.places, recordings):
+        of_folder = [each for each in recordings[folder] if each.trial is None]
+        commands += of_folder
+        tasks += _tasks_of_additions(folder, of_folder, request, usual)
+
+    credentials = _credentials_in_variables(request.places)
+    for number, task in enumerate(tasks):
+        indexes = task.needs.indexes
+        indexes = replace(indexes, credentials={**indexes.credentials, **credentials})
+        tasks[number] = replace(
+            with_trials(task, recordings),
+            needs=replace(task.needs, indexes=indexes),
+            other_recordings=tuple(commands),
+            excluded=request.excluded,
+        )
+    return ReadProjects(tuple(tasks), _unread(request.places, tasks, found.scripts, recordings))
+
+
+def project_of_requirement(requirement: str) -> LocalProject:
+    """Return what stands in the place of a file for a single requirement."""
+    return LocalProject(Path("--with"), is_named=True, requirement=requirement)
+
+
+def _project_of_argument(requirement: str) -> LocalProject:
+    if not re.fullmatch(r"[^-#\s][^\r\n]*", requirement):
+        raise UsageError(
+            f"--with {requirement!r} is not a requirement",
+            hint="give a package, such as --with 'tox>=4'; name a requirements file without --with",
+        )
+    return project_of_requirement(requirement)
+
+
+def _tasks_of(
+    project: LocalProject,
+    request: PrefetchRequest,
+    usual_pythons: Sequence[str],
+    pythons: Pythons,
+    remote: RemoteIncludes,
+) -> Iterator[InstallTask]:
+    # conda brings the Python that its file names.
+    given = request.pythons or conda.pythons_of(project.path)
+    versions = given or usual_pythons or pythons.candidates(project.path, tool_of(project.path))
+    for machines in request.machines(versions):
+        needs = needs_of(project, machines.target, remote)
+        if needs is None:
+            continue
+        if not given and (concern := _about_python(project, machines.target.python, pythons)):
+            needs = replace(needs, concerns=(*needs.concerns, concern))
+        yield InstallTask(project, machines, needs)
+
+
+def _about_python(project: LocalProject, python: str, pythons: Pythons) -> Concern | None:
+    tool = tool_of(project.path)
+    if pythons.chosen(tool) is None:
+        return uncertain(f"the variable {tool.name.upper()}_PYTHON is not taken into account")
+    if os.access(project.folder / ".venv" / ENVIRONMENT, os.F_OK) or pythons.program(python):
+        return None
+    return Concern(ConcernKind.NO_PYTHON, f"Python {minor(python)} is not installed")
+
+
+def _without_workspace_members(tasks: Sequence[InstallTask]) -> list[InstallTask]:
+    """Leave out the projects whose packages are in the lock file of another task."""
+    locked = set[Path]()
+    for task in tasks:
+        folder, lock = task.project.folder, task.needs.lock
+        locked.update((folder / name).resolve() for name in lock.folders)
+        if lock.packages and tool_of(task.project.path).lock_omits_project:
+            locked.add(folder.resolve())
+    return [
+        task
+        for task in tasks
+        if not (is_project(task.project.path) and task.project.folder.resolve() in locked)
+    ]
+
+
+def _credentials_in_variables(places: Sequence[Path]) -> Mapping[str, tuple[str, str]]:
+    # Variables know an index by its name only. Any project below could claim it for its own host.
+    if len(places) == 1:
+        return credentials_in_variables(places[0].resolve(), os.environ)
+    return credentials_in_variables(Path.cwd(), os.environ)
+
+
+# Recordings
+
+
+def folders_in(places: Sequence[Path], recordings: Recordings) -> Iterator[Path]:
+    """Yield the folders with recordings in and below some `places`, and beside those of files."""
+    tops = [each.resolve() for each in filter(os.path.isdir, places)]
+    beside = {working_directory(each).resolve() for each in filter(os.path.isfile, places)}
+    for folder in filter(os.path.isdir, recordings):
+        if folder in beside or any(map(folder.is_relative_to, tops)):
+            yield folder
+
+
+def with_trials(task: InstallTask, recordings: Recordings) -> InstallTask:
+    """Return a task with the trial installs of its project, unless that has changed since."""
+    if task.project.is_additions:
+        return task
+    wanted = task.project.identity, task.needs.digest
+    of_folder = recordings.get(working_directory(task.project.path).resolve(), ())
+    trials = [x for x in of_folder if x.trial and (x.trial.project, x.trial.digest) == wanted]
+    # A trial with another Python or platform proves nothing, but is the best guess there is.
+    return replace(task, recordings=tuple(filter(task.is_like, trials)) or tuple(trials))
+
+
+def _tasks_of_additions(
+    folder: Path, commands: Sequence[Recording], request: PrefetchRequest, usual: Sequence[str]
+) -> Iterator[InstallTask]:
+    """Yield the tasks for what the commands in a folder have fetched."""
+    filenames = [file.filename for each in commands for file in each.files]
+    if not filenames:
+        return
+    project, here = LocalProject(shown_path(folder), is_additions=True), _target(None, None)
+    credentials = credentials_in(index.url for index in user_indexes(folder, os.environ))
+    # One command may install for several Pythons, and its wheels show which.
+    used = platforms.pythons_of(filenames)
+    for machines in request.machines(used or usual or [here.python]):
+        needs = Needs(indexes=IndexSettings(credentials=credentials))
+        is_elsewhere = platforms.platform_of(machines.target) != platforms.platform_of(here)
+        if is_elsewhere or (used and minor(machines.target.python) not in used):
+            concern = uncertain(
+                "they were fetched on another platform or for another Python, so the command may"
+                " need more"
+            )
+            needs = replace(needs, concerns=(concern,))
+        yield InstallTask(project, machines, needs, tuple(commands))
+
+
+def shown_path(folder: Path) -> Path:
+    """Return an absolute path from the current folder, if it is below that."""
+    if folder.is_relative_to(Path.cwd()):
+        return folder.relative_to(Path.cwd())
+    return folder
+
+
+def _unread(
+    places: Sequence[Path],
+    tasks: Sequence[InstallTask],
+    scripts: Sequence[Path],
+    recordings: Recordings,
+) -> tuple[UnreadFile, ...]:
+    """Return the unread files whose program has not run since they last changed."""
+    folders = [each for each in places if each.is_dir()]
+    folders += [shown_path(working_directory(each)) for each in places if not each.is_dir()]
+    folders += [task.project.folder for task in tasks]
+    files = [*unread_files(folders), *filter(None, map(unread_script, scripts))]
+    covered = {
+        (folder, version)
+        for folder, of_folder in recordings.items()
+        for recording in of_folder
+        for version in recording.covered
+    }
+    left = [file for file in files if not file.is_among(covered)]
+    return tuple(sorted(left, key=lambda file: file.path))

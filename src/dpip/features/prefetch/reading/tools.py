@@ -1,0 +1,142 @@
+"""The tool that installs a file of a project: its commands, its index, its unread settings."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.http.pip_config import PipMissing, pip_index, public_index_url
+from dpip.base.http.urls import index_root
+from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
+from dpip.tools import Tool, is_lock, tool_of_file
+from dpip.tools.files import read_toml, table
+from dpip.tools.uv_settings import settings_of_uv
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+_DECIDING = (
+    *("binary", "constraint", "override", "exclude", "find-links", "no-index", "requirement"),
+    *("prerelease", "all-releases", "only-final", "resolution", "strategy", "uploaded-prior-to"),
+    *("no-build", "extra-build", "config-setting", "no-sources", "torch-backend", "use-uv"),
+)
+"""Parts of the names of settings that change which files a tool asks for."""
+_DECIDING_NAMES = frozenset({"pre", "python", "upgrade", "platform", "python-version"})
+
+
+def tool_of(path: Path) -> Tool:
+    """Return the tool that installs a file."""
+    return tool_of_file(path, is_script=is_script(path))
+
+
+def install_commands(path: Path, extras: Sequence[str]) -> list[tuple[str, ...]]:
+    """Return the command that installs all that a file names, then the tool's plain command.
+
+    There are two because extras may exclude each other. They run in `working_directory(path)`.
+    """
+    tool = tool_of(path)
+    if is_script(path):
+        return [("uv", "sync", f"--script={path.name}", "--active")]
+    if tool.install_command:
+        command = (is_lock(path.name) and tool.install_command_for_lock) or tool.install_command
+        return [(tool.name, command, *tool.options_for_everything), (tool.name, command)]
+    if not is_project(path):
+        folder = working_directory(path)
+        # For a name that has a source of uv, pip would install a stranger's package.
+        sources = table(read_toml(folder / PROJECT_FILE), "tool", "uv", "sources")
+        pip = ("uv", "pip") if sources else ("pip",)
+        return [(*pip, "install", "-r", str(path.absolute().relative_to(folder)))]
+    groups = [f"--group={name}" for name in table(read_toml(path), "dependency-groups")]
+    plain = ("pip", "install", "-e", ".")
+    wide = (*plain[:-1], f".[{','.join(extras)}]" if extras else ".", *groups)
+    return list(dict.fromkeys([wide, plain]))
+
+
+def advice_to_lock(path: Path) -> str:
+    """Return how to make or update the lock file for a file of a project."""
+    name = tool_of(path).name
+    if is_script(path):
+        return f"run `{name} lock --script {shlex.quote(str(path))}`, and name that lock file"
+    if path.parent.resolve() == Path.cwd():
+        return f"run `{name} lock`"
+    return f"run `{name} lock` in {path.parent}"
+
+
+def build_command(
+    places: Sequence[Path], pythons: Iterable[str] = (), requirements: Iterable[str] = ()
+) -> str:
+    """Return the command line that tries to install some projects, and values of `--with`."""
+    words = ["dpip", "prefetch", "--build"]
+    if list(places) != [Path()]:
+        words += map(str, places)
+    for option, values in (("--python", pythons), ("--with", requirements)):
+        for value in dict.fromkeys(values):
+            words += [option, value]
+    return shlex.join(words)
+
+
+def working_directory(path: Path) -> Path:
+    """Return the folder from which a file is installed."""
+    folder = path.absolute().parent
+    return folder.parent if folder.name == "requirements" else folder
+
+
+def default_index(tool: Tool, folder: Path, environ: Mapping[str, str]) -> str:
+    """Return the index that a tool asks last."""
+    named = tool.default_indexes(folder.absolute(), environ)
+    if tool.takes_pip_options:
+        named.append(pip_index("", environ))
+    with suppress(PipMissing):
+        named.append(public_index_url())
+    return next(filter(None, (index_root(str(url)) for url in named if url)), "")
+
+
+def unread_settings(path: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
+    """Yield name and value of settings that change the install of a file, and are not obeyed.
+
+    Those of pip are not among them: `read_pip_settings` names the ones that it ignores.
+    """
+    tool, folder = tool_of(path), path.absolute().parent
+    for name, value in sorted(environ.items()):
+        prefix, _, key = name.lower().partition("_")
+        # `pythons.py` reads the variables that name a Python.
+        if (
+            prefix == tool.name
+            and tool.project_file
+            and value
+            and key != "python"
+            and _is_deciding(key)
+        ):
+            yield f"the variable {name}", value
+    if not tool.project_file:
+        yield from _of_uv_pip(folder, environ)
+    # A lock file is read with the project beside it.
+    read = folder / (PROJECT_FILE if path.name == tool.lock_name else path.name)
+    for place, document in tool.settings_beside(read, environ).items():
+        for key, value in {**document, **table(document, "installer")}.items():
+            if key != "python" and _is_deciding(key):
+                yield f"{key} in {place}", value
+    project = table(read_toml(folder / PROJECT_FILE), "tool", tool.name)
+    for keys in tool.keys_that_fetch_more:
+        if setting := table(project, *keys[:-1]).get(keys[-1]):
+            yield f"tool.{tool.name}.{'.'.join(keys)}", setting
+
+
+def _of_uv_pip(folder: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
+    """Yield the settings with which `uv pip`, installing pip's files, asks more places."""
+    documents = settings_of_uv((), folder, environ).files
+    if value := environ.get("UV_FIND_LINKS"):
+        yield "the variable UV_FIND_LINKS", value
+    for path, document in documents.items():
+        if value := table(document, "pip").get("find-links", document.get("find-links")):
+            yield f"find-links in {path}", value
+
+
+def _is_deciding(key: str) -> bool:
+    key = key.replace("_", "-")
+    if key == "index-strategy":
+        return False  # `index_rules.py` reads it.
+    return key in _DECIDING_NAMES or re.search("|".join(_DECIDING), key) is not None

@@ -1,0 +1,143 @@
+"""The files of a project that ask for packages, and that dpip does not read.
+
+Their tools have languages of their own, with conditions, plugins or code, so only the tool can say
+what it needs: `dpip prefetch -- COMMAND` (decision 68). This module just recognizes the common
+ones, so that "ready" does not seem to include them.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from dpip.cli.text import printable
+from dpip.tools.files import text_of
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Iterator, Sequence
+
+
+class FileKind(NamedTuple):
+    """The `files` of a program, each with a pattern that shows that it asks for packages."""
+
+    program: str
+    advice: str
+    files: dict[str, str]
+
+
+_TOX_SECTION = r"(?m)^\[(tox|tox:tox|testenv.*)\]"
+_CONDA = "dpip does not carry the packages of conda, so bring them with"
+KINDS = (
+    FileKind(
+        "tox",
+        "run `dpip prefetch -- tox --recreate`",
+        {"tox.ini": _TOX_SECTION, "setup.cfg": _TOX_SECTION, "tox.toml": ""}
+        | {"pyproject.toml": r"(?m)^\[tool\.tox\b"},
+    ),
+    FileKind("nox", "run `dpip prefetch -- nox`", {"noxfile.py": ""}),
+    FileKind(
+        "hatch",
+        "run `hatch env prune`, then `dpip prefetch -- hatch env create NAME` for each environment",
+        {"hatch.toml": r"(?m)^\[envs\b", "pyproject.toml": r"(?m)^\[tool\.hatch\.envs\b"},
+    ),
+    FileKind(
+        "pre-commit",
+        "run `dpip prefetch -- pre-commit install-hooks`",
+        {".pre-commit-config.yaml": r"://|git@|additional_dependencies"},
+    ),
+    FileKind("pixi", f"{_CONDA} pixi-pack", {"pixi.lock": "", "pixi.toml": ""}),
+    FileKind("conda-lock", f"{_CONDA} conda-pack", {"conda-lock.yml": ""}),
+    # Its `pip:` section is read (`conda.py`).
+    FileKind(
+        "",
+        f"{_CONDA} conda-pack or from a mirror; it reads only the `pip:` section",
+        dict.fromkeys(("environment.yml", "environment.yaml"), r"(?m)^dependencies *:"),
+    ),
+)
+SCRIPT = FileKind("uv", "name each one that you need as an argument", {})
+"""dpip can read the inline metadata of a script (PEP 723), but does so only if it is named."""
+MAX_SCRIPT_START = 2**16
+"""Bytes of a Python file that are searched for it."""
+MAX_NAMED_SCRIPTS = 5
+_READ_TOO = frozenset({"pyproject.toml", "setup.cfg", "environment.yml", "environment.yaml"})
+"""The files of which dpip reads another part."""
+
+
+class UnreadFile(NamedTuple):
+    """A file of some kind. `version` changes with its name, its kind and its text."""
+
+    path: Path
+    kind: FileKind
+    version: str
+
+    def is_among(self, covered: Collection[tuple[Path, str]]) -> bool:
+        """Return whether it has run. `covered` has versions, with the folders of commands."""
+        folder = self.path.parent.resolve()
+        if self.kind is SCRIPT:
+            return any((each, self.version) in covered for each in (folder, *folder.parents))
+        return (folder, self.version) in covered
+
+    def as_json(self) -> dict[str, str]:
+        """Return it for `--json`."""
+        return {
+            "file": str(self.path),
+            "tool": self.kind.program or "conda",
+            "advice": self.kind.advice,
+        }
+
+
+def is_never_read(path: Path) -> bool:
+    """Return whether dpip reads nothing in a file, even if the user names it."""
+    is_known = path.name not in _READ_TOO and any(path.name in kind.files for kind in KINDS)
+    # A noxfile.py may say, as any script can, what it needs in order to start.
+    return is_known and "# /// script" not in text_of(path)
+
+
+def unread_files(folders: Iterable[Path]) -> Iterator[UnreadFile]:
+    """Yield those that are directly in some folders."""
+    for folder in {each.resolve(): each for each in reversed([*folders])}.values():
+        for kind in KINDS:
+            for name, pattern in kind.files.items():
+                if (text := text_of(folder / name)) and re.search(pattern, text):
+                    digest = hashlib.sha256(ascii((name, kind.program, text)).encode())
+                    yield UnreadFile(folder / name, kind, digest.hexdigest())
+
+
+def unread_script(path: Path) -> UnreadFile | None:
+    """Return a Python file if its inline metadata has dependencies."""
+    try:
+        if not path.is_file():
+            return None
+        with path.open("rb") as file:
+            start = file.read(MAX_SCRIPT_START)
+    except OSError:
+        return None
+    block = re.search(rb"(?m)^# /// script\r?\n(#.*\n?)*", start)
+    if block is None or not re.search(rb"dependencies *= *\[(?! *\])", block[0]):
+        return None
+    return UnreadFile(path, SCRIPT, hashlib.sha256(block[0]).hexdigest())
+
+
+def warn_of(files: Sequence[UnreadFile]) -> None:
+    """Name files on standard error, and say what to do about each."""
+    if scripts := [str(file.path) for file in files if file.kind is SCRIPT]:
+        names = ", ".join(scripts[:MAX_NAMED_SCRIPTS])
+        if len(scripts) > MAX_NAMED_SCRIPTS:
+            names += f" and {len(scripts) - MAX_NAMED_SCRIPTS} more"
+        sys.stderr.write(
+            "warning: scripts with inline metadata ask for packages that are not included:"
+            f" {printable(names)}; {SCRIPT.advice}\n"
+        )
+    for path, kind, _ in files:
+        if kind is SCRIPT:
+            continue
+        is_elsewhere = kind.advice.startswith("run ") and path.parent.resolve() != Path.cwd()
+        where = f"in {path.parent}, " if is_elsewhere else ""
+        line = (
+            f"warning: {path} asks for packages that are not included, because dpip does not read"
+            f" {kind.program or 'conda'}'s settings: {where}{kind.advice}"
+        )
+        sys.stderr.write(f"{printable(line)}\n")

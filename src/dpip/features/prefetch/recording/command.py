@@ -1,0 +1,162 @@
+"""`dpip prefetch -- COMMAND`: run a command, and add what it fetches to the project in this folder.
+
+The command runs as under `dpip run`, but with empty caches, so that each file passes the proxy. The
+proxy notes their URLs, and a wrapper around git notes the repositories (`client/git/wrapper.py`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+import tempfile
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.units import counted
+from dpip.cli.output import print_result
+from dpip.cli.text import printable
+from dpip.client.proxy.own_proxy import HomeNode
+from dpip.client.proxy.report import ProxyReport
+from dpip.client.run.tool_run import run_through_node
+from dpip.features.prefetch import platforms
+from dpip.features.prefetch.reading import unread
+from dpip.features.prefetch.reading.pythons import Pythons, minor
+from dpip.features.prefetch.recording.observed import observed_files, wheels_in
+from dpip.features.prefetch.records import Recording, digest_of, save_recording
+from dpip.features.team.status import ensure_current
+from dpip.home import Home, disk_errors
+from dpip.resolver.inputs import PROJECT_FILE, is_script
+from dpip.resolver.markers.environment import current_target
+from dpip.tools import (
+    environment_managers_in,
+    may_reuse_tox_environments,
+    only_prints,
+    package_tool,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from dpip.client.run.tool_additions import ToolAdditions
+    from dpip.features.prefetch.records import RecordedFile
+    from dpip.settings import Settings
+
+_CACHES = ("PIP_CACHE_DIR", "UV_CACHE_DIR", "PRE_COMMIT_HOME")
+"""Not poetry's: it also has the virtual environments, which the user wants to keep."""
+_FOR_UV = {
+    # The environments outlive the cache, so they must not have symbolic links into it.
+    "UV_LINK_MODE": "copy",
+    # uv would ask GitHub's API for the commit of a branch, and git would never see that name.
+    "UV_NO_GITHUB_FAST_PATH": "1",
+}
+
+
+def record(
+    command: Sequence[str],
+    settings: Settings,
+    features: ToolAdditions,
+    *,
+    quiet: bool,
+    as_json: bool,
+) -> int:
+    """Run a command and keep what it fetches; return its exit code, or 1 if something is not kept.
+
+    Raises DpipError.
+    """
+    # Before the command: without a node, it would run for nothing.
+    node = HomeNode(settings, ensure_current(settings))
+    folder, report = Path.cwd(), ProxyReport(is_recording=True)
+    # `uvx tox` fetches tox itself, and so seems to have fetched something, even if tox does not.
+    reuses = (folder / ".tox").exists() and may_reuse_tox_environments(command)
+    with _empty_caches(settings.home) as caches, _output_to_stderr(as_json):
+        variables = {name: str(caches / name.lower()) for name in _CACHES} | _FOR_UV
+        fallback = "nothing is kept"
+        code = run_through_node(command, fallback, features, variables=variables, report=report)
+        built = []
+        # Without isolation, a build fetches nothing, and so does not show what it needs.
+        if "--no-build-isolation" not in " ".join(command):
+            built = list(wheels_in(caches))
+    files, problems = observed_files(
+        node, report.archive_urls, report.fetched_repositories, built, quiet=quiet
+    )
+
+    warnings = [f"not kept: {problem}" for problem in problems]
+    if not files:
+        warnings.append(_why_nothing(command))
+    elif reuses:
+        warnings.append("tox may have reused environments in .tox; run this again with --recreate")
+    elif code:
+        warnings.append(f"the command has failed with exit code {code}, so it may need more")
+    sys.stderr.writelines(f"warning: {printable(line)}\n" for line in warnings)
+
+    lines = []
+    if files:
+        save_recording(settings.home, folder, _recording(command, files, is_whole=not warnings))
+        packages = counted(len({file.name for file in files}), "package")
+        lines.append(f"Added {packages} to this project; `dpip snapshot create` includes them")
+    names = sorted({file.filename for file in files})
+    result = {"files": names, "not_kept": problems, "exit_code": code}
+    print_result(result, *lines, as_json=as_json, is_prose=True)
+    return code or int(bool(problems))
+
+
+def _recording(
+    command: Sequence[str], files: tuple[RecordedFile, ...], *, is_whole: bool
+) -> Recording:
+    """Return the recording of a command. `is_whole`: it has fetched all that it needs."""
+    pythons = platforms.pythons_of(file.filename for file in files)
+    if not pythons:
+        pythons = Pythons(os.environ).candidates(Path(PROJECT_FILE), package_tool(command))
+    covered: tuple[str, ...] = ()
+    if is_whole:
+        covered = tuple(file.version for file in _files_run_by(command))
+    platform = platforms.platform_of(current_target())
+    return Recording(digest_of(command), files, platform, tuple(map(minor, pythons)), covered)
+
+
+def _files_run_by(command: Sequence[str]) -> Iterator[unread.UnreadFile]:
+    programs = {x for x in environment_managers_in(command) if not only_prints(x, command)}
+    for file in unread.unread_files([Path.cwd()]):
+        if file.kind.program in programs:
+            yield file
+    for argument in filter(is_script, command):
+        if script := unread.unread_script(Path(argument)):
+            yield script
+
+
+def _why_nothing(command: Sequence[str]) -> str:
+    tool = package_tool(command)
+    if tool.clear_cache_command:
+        return (
+            f"the command has fetched no package. {tool.name} has a cache of its own: run"
+            f" `{tool.clear_cache_command}`, and then this again with a new environment"
+        )
+    return (
+        "the command has fetched no package. If its environments exist already, remove them and run"
+        " this again; tox has --recreate for that"
+    )
+
+
+@contextlib.contextmanager
+def _empty_caches(home: Path) -> Iterator[Path]:
+    """Yield a new folder for the caches of tools, which is removed after the block."""
+    # In the home, because /tmp may be too small. A later command removes what a killed one leaves.
+    with disk_errors(parent := Home(home.absolute()).tools):
+        parent.mkdir(0o700, parents=True, exist_ok=True)
+        caches = tempfile.TemporaryDirectory(prefix="dpip-", dir=parent, ignore_cleanup_errors=True)
+    with caches as name:
+        yield Path(name)
+
+
+@contextlib.contextmanager
+def _output_to_stderr(is_wanted: bool) -> Iterator[None]:
+    """Keep standard output free for the JSON."""
+    saved = os.dup(1)
+    try:
+        if is_wanted:
+            os.dup2(2, 1)
+        yield
+    finally:
+        os.dup2(saved, 1)
+        os.close(saved)

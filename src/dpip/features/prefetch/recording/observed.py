@@ -1,0 +1,194 @@
+"""Finds out what a run has fetched and built: from the proxy's report, and the tools' caches."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from importlib.metadata import PathDistribution
+from itertools import islice
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
+
+from dpip.base.errors import DpipError
+from dpip.base.http.urls import location_of
+from dpip.cli.output import Progress
+from dpip.client import control
+from dpip.features.prefetch.fetching.fetch import print_commits
+from dpip.features.prefetch.planning.plan import RecordedCommit
+from dpip.features.prefetch.planning.repositories import project_in
+from dpip.features.prefetch.records import RecordedFile, TriedPackage
+from dpip.features.prefetch.stored.index import OWN, StoredUrls
+from dpip.features.prefetch.stored.repositories import StoredRepositories
+from dpip.ipc.relay_protocol import plan_headers
+from dpip.resolver.inputs import dependencies_of
+from dpip.resolver.search.facts import DirectReference
+from dpip.resolver.stored import archive_at, dependencies_in
+from dpip.simple.archive_metadata import read_metadata
+from dpip.simple.names import project_from_filename
+from dpip.store.archives.content_store import opened
+from dpip.store.catalog.file_records import BY_URL, UNVERIFIED
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Iterator, Sequence
+    from pathlib import Path
+
+    from dpip.base.git_sources import GitSource
+    from dpip.client.proxy.own_proxy import HomeNode
+    from dpip.resolver.search.facts import Dependencies
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
+
+MAX_REPOSITORIES = 200
+MAX_PACKAGES = 10_000
+
+
+class SeenPackage(NamedTuple):
+    """The metadata of a wheel that a run has left behind, and its direct URL if it has one."""
+
+    metadata: Dependencies
+    url: str = ""
+    is_from_git: bool = False
+
+    def as_tried(self) -> TriedPackage:
+        """Return what is kept of it. The URL is not: it may have a secret."""
+        return TriedPackage(
+            self.metadata.name,
+            self.metadata.version,
+            tuple(map(str, self.metadata.requires)),
+            is_local=self.url.startswith("file:"),
+            is_from_git=self.is_from_git,
+        )
+
+
+class ObservedFiles(NamedTuple):
+    """The stored files of a run, and why others are not stored."""
+
+    files: tuple[RecordedFile, ...]
+    problems: tuple[str, ...]
+
+
+def wheels_in(caches: Path) -> Iterator[SeenPackage]:
+    """Yield the wheels below a folder. pip, uv and poetry cache those that they have built."""
+    for path in islice(caches.rglob("*.whl"), MAX_PACKAGES):
+        with suppress(DpipError, OSError):
+            if path.is_file():
+                yield SeenPackage(dependencies_in(read_metadata(path, path.name), path.name))
+
+
+def installed_in(environment: Path) -> Iterator[SeenPackage]:
+    """Yield the packages in a virtual environment. Raises DpipError and ValueError."""
+    patterns = ("lib/*/site-packages/*.dist-info", "Lib/site-packages/*.dist-info")
+    for folder in sorted(each for pattern in patterns for each in environment.glob(pattern)):
+        metadata = dependencies_in((folder / "METADATA").read_bytes(), folder.name)
+        # PEP 610
+        match json.loads(PathDistribution(folder).read_text("direct_url.json") or "{}"):
+            case {"url": str(url), "vcs_info": {"vcs": "git"}}:
+                yield SeenPackage(metadata, url, is_from_git=True)
+            case {"url": str(url)}:
+                yield SeenPackage(metadata, url)
+            case _:
+                yield SeenPackage(metadata)
+
+
+def observed_files(
+    node: HomeNode,
+    urls: Collection[str],
+    repositories: Sequence[GitSource],
+    built: Sequence[SeenPackage],
+    *,
+    quiet: bool,
+) -> ObservedFiles:
+    """Return the archives that the node has sent for `urls`, and store the `repositories`."""
+    home = node.settings.home
+    # The node answers this when the pages that it has relayed are in the catalog.
+    control.indexes(home, control.ensure_running(node.settings).url, plan_headers(()))
+    files, problems = [], []
+    with Databases(home) as databases, opened(home) as archives:
+        by_url = StoredUrls(databases.catalog, archives, None, None)
+        for url in sorted(urls):
+            found = _stored_for(url, databases.catalog, by_url)
+            files += [_with_build(file, url, built) for file in found]
+            if not found:
+                filename = archive_at(url).filename
+                problems.append(f"{filename}: the node has not stored it; see `dpip doctor`")
+    of_git = _store_repositories(node, repositories, quiet=quiet)
+    unique = dict.fromkeys([*files, *of_git.files])
+    return ObservedFiles(tuple(unique), (*problems, *of_git.problems))
+
+
+def _stored_for(url: str, catalog: Catalog, by_url: StoredUrls) -> list[RecordedFile]:
+    """Return the file at a URL. Two indexes may have different files of one name."""
+    filename = archive_at(url).filename
+    known = catalog.files_of_all_indexes(project_from_filename(filename) or "")
+    stored = [x for x in known if x.filename == filename and catalog.is_stored(x.sha256 or "")]
+    listed = [x for x in stored if x.index_url not in BY_URL]
+    for each in listed:
+        # The link is that of the index, or one that the node has made.
+        if location_of(each.url) == location_of(url) or f"/{each.key}/" in url:
+            return [_listed_file(each, catalog)]
+    if direct := by_url.record(archive_at(url)):
+        read = by_url.direct(url)
+        if isinstance(read, DirectReference):
+            return [RecordedFile(direct.filename, direct.key, read.name, read.dependencies.version)]
+        return [RecordedFile.named(direct.filename, direct.key)]
+    if listed:
+        # No page has this URL, so the node has answered from a mirror in the place of the host.
+        return [_listed_file(each, catalog) for each in listed]
+    return [RecordedFile.named(filename, each.sha256 or "") for each in stored]
+
+
+def _listed_file(record: FileRecord, catalog: Catalog) -> RecordedFile:
+    index = record.index_url.removesuffix(UNVERIFIED) or OWN
+    file = RecordedFile.named(record.filename, record.sha256 or "", index)
+    page = catalog.for_index(record.index_url).project(record.project)
+    if page and any(x.filename == file.filename and x.yanked is None for x in page.files):
+        return file
+    return replace(file, was_yanked=True)
+
+
+def _with_build(file: RecordedFile, url: str, built: Iterable[SeenPackage]) -> RecordedFile:
+    """Add to a source archive what its wheel requires, if the run has built one."""
+    if file.kind == "wheel":
+        return file
+    for each in built:
+        name, version = each.metadata.name, each.metadata.version
+        is_from_there = bool(each.url) and location_of(each.url) == location_of(url)
+        if is_from_there or (name, version) == (file.name, file.version):
+            requires = each.as_tried().requires
+            return replace(file, name=name, version=version, built_requires=requires)
+    return file
+
+
+def _store_repositories(
+    node: HomeNode, sources: Sequence[GitSource], *, quiet: bool
+) -> ObservedFiles:
+    """Store the revisions that git has fetched."""
+    files, commits, problems = [], [], []
+    if len(sources) > MAX_REPOSITORIES:
+        problems.append(f"more than {MAX_REPOSITORIES} repositories")
+    with (
+        StoredRepositories(node.settings, node.link) as repositories,
+        Progress("storing repositories", quiet=quiet) as progress,
+    ):
+        for done, source in enumerate(sources[:MAX_REPOSITORIES]):
+            progress.show(len(sources), done, source.name)
+            try:
+                revision = repositories.revision(source)
+                stored = (*revision.files, repositories.indirect_record(source))
+            except DpipError as error:
+                problems.append(f"the git repository {source.plain_url}: {error.message}")
+                continue
+            # A block names the package, and its repository may have another name.
+            name, version = "", ""
+            with suppress(DpipError, OSError):
+                project = project_in(repositories.tree(revision))
+                name, version = project.name or dependencies_of(project)[0], project.version
+            for each in stored:
+                file = RecordedFile.named(each.filename, each.sha256 or "")
+                files.append(replace(file, name=name or file.name, version=version))
+            if not source.commit:
+                commits.append(RecordedCommit(source, revision.commit, revision.is_earlier))
+    print_commits(commits)
+    return ObservedFiles(tuple(files), tuple(problems))

@@ -1,0 +1,290 @@
+"""Asks a project's own tool what an install needs: `dpip prefetch --build`.
+
+The tool installs a copy of the project twice, each time into a new environment with an empty cache.
+In the first run the node keeps what the tool fetches. In the second the tool's proxy is a port on
+which nobody listens. The node connects as the tool would, so for this command all other machines
+are down, as on a train, while other commands go on using the same node.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shutil
+import socket
+import subprocess
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
+
+from dpip.base.errors import DpipError, NotRunning, UsageError
+from dpip.base.git_sources import repository_name
+from dpip.base.http.pip_config import environment_python
+from dpip.base.safe_path import with_safe_path
+from dpip.base.system.places import PYTHON
+from dpip.base.system.programs import find_program
+from dpip.client.proxy.report import ProxyReport
+from dpip.client.run.tool_environment import environment_through_node
+from dpip.features.prefetch.platforms import platform_of
+from dpip.features.prefetch.reading.conda import is_environment_file
+from dpip.features.prefetch.reading.pythons import ENVIRONMENT
+from dpip.features.prefetch.reading.search import is_readable
+from dpip.features.prefetch.reading.tools import install_commands, working_directory
+from dpip.features.prefetch.recording.observed import installed_in, observed_files, wheels_in
+from dpip.features.prefetch.records import RecordedFile, Recording, Trial, digest_of
+from dpip.resolver.inputs import ProjectFolder
+from dpip.resolver.project_files import ProjectFiles, repository_of
+from dpip.tools import package_tool
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
+    from dpip.client.proxy.own_proxy import HomeNode
+    from dpip.client.run.tool_additions import ToolAdditions
+    from dpip.features.prefetch.planning.plan import Plan
+    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.features.prefetch.recording.observed import SeenPackage
+
+MAX_COPY = 2 * 2**30
+"""Bytes of a repository that are copied, without the objects of git."""
+MAX_REASON = 300
+_NOT_COPIED = frozenset({"node_modules", "__pycache__", ".tox", ".nox", ".pdm-python"})
+_PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "http_proxy", "https_proxy", "all_proxy")
+_ERROR = re.compile(r"(?i)^\W*(?:\w*error\b|failed\b|unable\b)|\[\w+Error\]")
+
+
+class _Run(NamedTuple):
+    """How one install has ended. `error` is empty if it has succeeded."""
+
+    error: str
+    report: ProxyReport
+    installed: tuple[SeenPackage, ...] = ()
+    cached: tuple[SeenPackage, ...] = ()
+
+    @property
+    def other_hosts(self) -> set[str]:
+        """The hosts that have sent something that the node does not keep."""
+        return self.report.passed_through | self.report.unseen
+
+
+@dataclass(frozen=True, slots=True)
+class TrialInstall:
+    """The trial of one task. `plan` is what dpip has foreseen, and has fetched already."""
+
+    task: InstallTask
+    plan: Plan
+    python: Path | None
+    node: HomeNode
+    additions: ToolAdditions
+
+    def run(self) -> Recording:
+        """Install the project with and without the network. This runs its code, in a copy."""
+        task = self.task
+        trial = Trial(task.project.identity, task.needs.digest)
+        files: tuple[RecordedFile, ...] = ()
+        try:
+            trial, files = self._try(trial)
+        except DpipError as error:
+            trial = replace(trial, failure=error.message)
+        except (OSError, ValueError) as error:
+            trial = replace(trial, failure=f"cannot install a copy: {str(error)[:MAX_REASON]}")
+        platform = platform_of(task.target)
+        identity = digest_of([trial.project, task.python, platform])
+        return Recording(identity, files, platform, (task.python,), trial=trial)
+
+    def _try(self, trial: Trial) -> tuple[Trial, tuple[RecordedFile, ...]]:
+        commands = self._commands()
+        for command in commands:
+            online = self._install(command, {})
+            if not online.error:
+                break
+        # The value of --with may have a password.
+        shown = re.sub(r"://\S+", "://…", " ".join(command))
+        if online.error:
+            raise UsageError(f"`{shown}` fails even with the network: {online.error}")
+
+        # Later plans get the same repositories again, and with the commits that they have then.
+        planned = {RecordedFile.named(x.filename, "").repository for x in self.plan.other_files}
+        fetched = online.report.fetched_repositories
+        repositories = [each for each in fetched if repository_name(each.project) not in planned]
+        built = (*online.installed, *online.cached)
+        files, problems = observed_files(
+            self.node, online.report.archive_urls, repositories, built, quiet=True
+        )
+        trial = replace(
+            trial,
+            command=shown,
+            has_everything=command == commands[0],
+            installed=tuple(each.as_tried() for each in online.installed),
+            sources=tuple(each.source for each in self.plan.concerns if each.source),
+        )
+        if error := self._error_without_network(command, online) or "; ".join(problems):
+            trial = replace(trial, failure=f"`{shown}` fails without the network: {error}")
+        return trial, files
+
+    def _commands(self) -> list[tuple[str, ...]]:
+        project, requirements = self.task.project, self.task.needs.requirements
+        if project.requirement:
+            return [("pip", "install", project.requirement)]
+        if is_environment_file(project.path):
+            raise UsageError("--build does not run conda; use `dpip prefetch -- COMMAND`")
+        if requirements:
+            return install_commands(project.path, requirements.extras)
+        return install_commands(project.path, ())
+
+    def _error_without_network(self, command: Sequence[str], online: _Run) -> str:
+        """Return why a command fails without the network; "" if it succeeds."""
+        error, hosts = "", online.other_hosts - self.task.needs.remote_hosts
+        # With `-c URL` it is sure to fail, and the plan says so. A wheelhouse does not need that
+        # file, but it does need to know about the builds.
+        if not self.task.needs.remote_hosts:
+            with _without_network() as variables:
+                offline = self._install(command, variables)
+            # Hosts on this machine are never reached through a proxy, so they have answered again.
+            if not (offline.error or offline.other_hosts):
+                return ""
+            error, hosts = offline.error, hosts | offline.other_hosts
+        if hosts:
+            return f"the node does not keep what comes from {', '.join(sorted(hosts))}"
+        return error
+
+    def _install(self, command: Sequence[str], variables: Mapping[str, str]) -> _Run:
+        """Run a command in a new copy of the project, with a new environment."""
+        if self.python is None:
+            raise UsageError(f"Python {self.task.python} is not installed")
+        with tempfile.TemporaryDirectory(prefix="dpip-build-", ignore_cleanup_errors=True) as name:
+            work = Path(name).resolve()
+            environment, caches = work / "environment", work / "cache"
+            argv = _command_line(command, environment)
+            folder = _copy(self.task, work / "copy")
+            create = (str(self.python), "-I", "-m", "venv", "--without-pip", str(environment))
+            if error := _run(create, work, os.environ):
+                raise UsageError(f"cannot create an environment with {self.python}: {error}")
+            variables = {**_isolating(environment, caches), **variables}
+            report, fallback = ProxyReport(is_recording=True), "the project is not installed"
+            through_node = environment_through_node(
+                argv, fallback, variables, report, self.additions
+            )
+            with contextlib.chdir(folder), through_node as environ:
+                if environ is None:
+                    raise NotRunning(f"{command[0]} cannot use the node")
+                if package_tool(command).runs_as_module:
+                    argv = with_safe_path(*argv)
+                error = _run(argv, folder, environ)
+            if error:
+                return _Run(error, report)
+            return _Run("", report, tuple(installed_in(environment)), tuple(wheels_in(caches)))
+
+
+@contextlib.contextmanager
+def _without_network() -> Iterator[dict[str, str]]:
+    """Yield the variables with which every connection is refused."""
+    with socket.socket() as closed:
+        # Bound, so that no other program gets the port.
+        closed.bind(("127.0.0.1", 0))
+        url = f"http://127.0.0.1:{closed.getsockname()[1]}"
+        yield {
+            **dict.fromkeys((*_PROXIES, "PIP_PROXY"), url),
+            **dict.fromkeys(("NO_PROXY", "no_proxy"), ""),
+            **dict.fromkeys(("PIP_RETRIES", "UV_HTTP_RETRIES"), "0"),
+            # ssh would ignore the proxy.
+            "GIT_ALLOW_PROTOCOL": "file",
+        }
+
+
+def _command_line(command: Sequence[str], environment: Path) -> Sequence[str]:
+    """Return a command with the path of its program. Raises UsageError."""
+    tool, *arguments = command
+    if package_tool(command).runs_as_module:
+        python = str(environment.joinpath(*PYTHON))
+        return [str(environment_python({})), "-m", tool, "--python", python, *arguments]
+    if program := find_program(tool):
+        return [program, *arguments]
+    raise UsageError(f"{tool} is not on PATH")
+
+
+def _isolating(environment: Path, cache: Path) -> dict[str, str]:
+    """Return the variables with which tools install into an environment, with an empty cache."""
+    tools = ("PIP", "UV", "POETRY", "PDM", "PIPENV")
+    return {
+        **{f"{tool}_CACHE_DIR": str(cache / tool.lower()) for tool in tools},
+        **dict.fromkeys(("VIRTUAL_ENV", "UV_PROJECT_ENVIRONMENT"), str(environment)),
+        **dict.fromkeys(("UV_PYTHON", "PDM_PYTHON"), str(environment.joinpath(*PYTHON))),
+        "CONDA_DEFAULT_ENV": "",
+        "PDM_CHECK_UPDATE": "0",
+        "PDM_LOG_DIR": str(cache),
+        "PIPENV_IGNORE_VIRTUALENVS": "0",
+        "PIP_DISABLE_PIP_VERSION_CHECK": "1",
+        # Nothing is imported from this environment.
+        "PIP_COMPILE": "0",
+        "UV_COMPILE_BYTECODE": "0",
+        # The copy of a worktree still belongs to the user's repository.
+        "GIT_OPTIONAL_LOCKS": "0",
+        "NO_COLOR": "1",
+    }
+
+
+def _run(command: Sequence[str | Path], folder: Path, environ: Mapping[str, str]) -> str:
+    """Run a command; return the line that says why it has failed, or ""."""
+    with tempfile.TemporaryFile() as log:
+        code = subprocess.call(
+            command, cwd=folder, env=environ, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+        )
+        if code == 0:
+            return ""
+        log.seek(max(0, log.tell() - 2**16))
+        lines = [line.strip() for line in log.read().decode("utf-8", "replace").splitlines()]
+    lines = [line for line in lines if line] or [f"exit code {code}"]
+    return next(filter(_ERROR.search, reversed(lines)), lines[-1])[:MAX_REASON]
+
+
+def _copy(task: InstallTask, target: Path) -> Path:
+    """Copy the repository of a project; return the folder in which to install.
+
+    Paths may lead to other folders of the repository, and versions may come from its tags.
+    """
+    folder = working_directory(task.project.path).resolve()
+    built = [build.folder for build in task.needs.builds]
+    if task.project.requirement and not built:
+        return folder  # Nothing there is built, and so nothing is changed.
+    around = [ProjectFolder(folder, ProjectFiles()).root.folder, *built]
+    top = Path(os.path.commonpath([repository_of(folder, folder), *map(Path.resolve, around)]))
+    if Path.home().resolve().is_relative_to(top):
+        raise UsageError(f"the project would have to be copied with all of {top}")
+    size = 0
+
+    def ignored(parent: str, names: list[str]) -> set[str]:
+        paths = (Path(parent, name) for name in names)
+        return {
+            path.name
+            for path in paths
+            if path.name in _NOT_COPIED
+            or path == target.parent
+            or os.path.isfile(path / ENVIRONMENT)  # noqa: PTH113 - this raises nothing
+            or not (path.is_symlink() or _can_be_copied(path))
+        }
+
+    def copy_file(source: str, copy: str) -> None:
+        nonlocal size
+        if Path(source).is_relative_to(top / ".git" / "objects"):
+            # git never changes them.
+            with contextlib.suppress(OSError):
+                os.link(source, copy)
+                return
+        else:
+            size += Path(source).stat().st_size
+        if size > MAX_COPY:
+            raise UsageError(f"{top} is too large to be copied")
+        shutil.copy2(source, copy)
+
+    copied = target / top.name
+    shutil.copytree(top, copied, symlinks=True, ignore=ignored, copy_function=copy_file)
+    return copied / folder.relative_to(top)
+
+
+def _can_be_copied(path: Path) -> bool:
+    return is_readable(path) and (path.is_dir() or path.is_file())

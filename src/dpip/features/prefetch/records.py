@@ -1,0 +1,194 @@
+"""The record of what real runs have fetched: `dpip prefetch --build` and `-- COMMAND`.
+
+A `Recording` belongs to a folder, and is kept in `state.db`. It is a claim about the past, like a
+lock file: `planning/recorded.py` looks its files up again whenever it is used. A command may have
+secrets, so only a hash of it is stored (decision 68).
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec.structs import replace
+
+from dpip.base.git_sources import is_repository_archive, repository_name
+from dpip.home import Home
+from dpip.resolver.inputs import fragment
+from dpip.resolver.search.facts import CandidateFile
+from dpip.simple.filenames import release_of
+from dpip.simple.names import project_from_filename
+from dpip.store.archives.content_store import opened
+from dpip.store.databases import Databases
+from dpip.store.kept_pages import KeptPages
+from dpip.store.state.prefetched import ADDITION, drop_additions, keep_addition, read_additions
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from pathlib import Path
+
+    from dpip.resolver.search.facts import FileKind
+
+
+class RecordedFile(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A file that a run has fetched, and the release that is in it."""
+
+    filename: str
+    sha256: str
+    name: str
+    version: str = ""
+    """Empty if it is not known."""
+    index: str = ""
+    """Empty for an archive by URL, and for a file of a git repository."""
+    was_yanked: bool = False
+    built_requires: tuple[str, ...] | None = None
+    """Of a source archive that the run has built: the Requires-Dist of the resulting wheel."""
+
+    @classmethod
+    def named(cls, filename: str, sha256: str, index: str = "") -> RecordedFile:
+        """Return a file with the release that its name shows."""
+        project = project_from_filename(filename) or filename
+        if is_repository_archive(project, filename):
+            return cls(filename, sha256, repository_name(project))
+        if release := release_of(filename):
+            return cls(filename, sha256, release[0], str(release[1]), index)
+        return cls(filename, sha256, project, index=index)
+
+    @property
+    def kind(self) -> FileKind:
+        """Whether it is a wheel."""
+        return "wheel" if self.filename.endswith(".whl") else "sdist"
+
+    @property
+    def repository(self) -> str:
+        """The name of the git repository that it is a part of; empty for other files."""
+        project = project_from_filename(self.filename) or ""
+        if is_repository_archive(project, self.filename):
+            return repository_name(project)
+        return ""
+
+    def by_hash(self) -> CandidateFile:
+        """Return the stored file. Its real URL may have a secret, and other content by now."""
+        url = f"http://node.invalid/{self.filename}"
+        return CandidateFile(self.filename, url, self.kind, self.sha256)
+
+
+class TriedPackage(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A package in the environment of a trial install, with its Requires-Dist."""
+
+    name: str
+    version: str
+    requires: tuple[str, ...] = ()
+    is_local: bool = False
+    is_from_git: bool = False
+
+
+class Trial(msgspec.Struct, frozen=True):
+    """How `--build` has ended for one file of a project."""
+
+    project: str
+    """The `LocalProject.identity`."""
+    digest: str
+    """The `Needs.digest`. A trial says nothing about other files or settings."""
+    command: str = ""
+    """The command that has succeeded with the network, if any."""
+    failure: str = ""
+    """Empty if it has also succeeded without."""
+    has_everything: bool = False
+    """Whether that command has installed all extras and groups."""
+    installed: tuple[TriedPackage, ...] = ()
+    sources: tuple[str, ...] = ()
+    """The `Concern.source` of each build that was in question when it began."""
+
+
+class Recording(msgspec.Struct, frozen=True):
+    """What one command, or one trial install, has fetched."""
+
+    identity: str
+    """A hash of what was run."""
+    files: tuple[RecordedFile, ...] = ()
+    platform: str = ""
+    pythons: tuple[str, ...] = ()
+    """Such as "3.12". For a command, these are the likely ones."""
+    covered: tuple[str, ...] = ()
+    """The `UnreadFile.version` of each file whose program has run to its end."""
+    trial: Trial | None = None
+
+    def after(self, earlier: Recording) -> Recording:
+        """Return this recording with what still counts of the last one of the same command.
+
+        A run fetches nothing that its environment has already. So it replaces only the releases of
+        those projects that it has fetched again.
+        """
+        if self.trial and not self.trial.failure:
+            return self  # Its environment was empty.
+        names = {file.name for file in self.files}
+        filenames = {file.filename for file in self.files}
+        releases = {(x.name, x.version, x.index) for x in self.files if x.index}
+        kept = []
+        for file in earlier.files:
+            if file.filename in filenames:
+                continue
+            # Another file of the same release may be the wheel for another Python.
+            if file.name not in names or (file.name, file.version, file.index) in releases:
+                kept.append(file)
+        return replace(self, files=(*self.files, *kept), covered=self.covered or earlier.covered)
+
+
+def digest_of(strings: Iterable[str]) -> str:
+    """Return a SHA-256 of some strings, which need not be valid Unicode."""
+    return hashlib.sha256(ascii(list(strings)).encode()).hexdigest()
+
+
+def load_recordings(home: Path) -> dict[Path, list[Recording]]:
+    """Return all recordings by their folders, which have no links in their paths."""
+    if not Home(home).has_state():
+        return {}
+    with Databases(home) as databases:
+        rows = read_additions(databases.state)
+    found: dict[Path, list[Recording]] = {}
+    for key, folder, text in rows:
+        if text is None:
+            recording = _of_earlier_version(key)
+        else:
+            recording = msgspec.convert(json.loads(text), Recording)
+        found.setdefault(folder, []).append(recording)
+    return found
+
+
+def _of_earlier_version(key: str) -> Recording:
+    """Read a row from the time when each file had one, and was described in its key."""
+    _, kind, *fields = json.loads(key.removeprefix(ADDITION))
+    if kind != "file":
+        return Recording(key, covered=tuple(fields))
+    filename, sha256, index, url = fields
+    file = RecordedFile.named(filename, sha256, index)
+    name, _, version = fragment(url).get("egg", "").partition("==")
+    if name:
+        file = replace(file, name=name, version=version)
+    return Recording(key, (file,))
+
+
+def save_recording(home: Path, folder: Path, recording: Recording) -> None:
+    """Keep a recording in the place of the last one, and spare its files from the size limit."""
+    folder = folder.resolve()
+    for earlier in load_recordings(home).get(folder, ()):
+        if earlier.identity == recording.identity:
+            recording = recording.after(earlier)
+    key = ADDITION + json.dumps([str(folder), "recording", recording.identity])
+    names = [file.filename for file in recording.files]
+    # Unlike msgspec, `json` can write a path that is not valid Unicode.
+    text = json.dumps(msgspec.to_builtins(recording))
+    with Databases(home) as databases, opened(home) as archives:
+        keep_addition(databases.state, key, folder, names, text)
+        archives.touch({file.sha256 for file in recording.files})
+        KeptPages(databases.state, databases.catalog).save(archives.pinned_names(), names)
+
+
+def forget_recordings(home: Path, folder: Path) -> None:
+    """Drop the recordings of a folder. Their files stay in the cache."""
+    with Databases(home) as databases:
+        rows = read_additions(databases.state)
+        drop_additions(databases.state, [key for key, place, _ in rows if place == folder])

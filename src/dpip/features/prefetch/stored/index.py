@@ -1,0 +1,369 @@
+"""What a home has of one index, and of the archives that belong to none.
+
+An index is named by its URL, and the node's own index by `OWN`. Archives by URL and from pages of
+--find-links are in `StoredUrls`.
+"""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from functools import cache, cached_property, lru_cache
+from typing import TYPE_CHECKING, Protocol
+from urllib.parse import urlsplit
+
+from msgspec.structs import replace
+
+from dpip.base.errors import DpipError
+from dpip.base.http.pip_config import (
+    connection_settings,
+    public_index,
+)
+from dpip.base.http.urls import index_root, location_of
+from dpip.client.command.named_files import as_requested
+from dpip.features.guard.rules import NoticeKind
+from dpip.node.deleted_files import kept_files, restorable_files, with_deleted, yanked_entry
+from dpip.node.extended_pages import with_uploads
+from dpip.resolver.search.facts import (
+    CandidateFile,
+    DirectReference,
+    ProjectPage,
+    UnavailableFact,
+)
+from dpip.resolver.stored import (
+    StoredProjectPage,
+    archive_at,
+    dependencies_in,
+    metadata_without_build,
+)
+from dpip.simple.codecs import render
+from dpip.simple.model import Project
+from dpip.simple.names import project_from_filename
+from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
+from dpip.store.archives.content_store import ipfs_errors
+from dpip.store.catalog.file_records import OWN_INDEX, OWNER_URLS, FileRecord
+from dpip.store.catalog.url_contents import (
+    LINKS,
+    last_content,
+    release_name,
+    storable_url,
+    stored_links,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Iterator, Sequence
+    from pathlib import Path
+
+    from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.features.guard.policy.policy import Guard
+    from dpip.ipfs.disk import Archives
+    from dpip.resolver.search.facts import Dependencies
+    from dpip.simple.model import File
+    from dpip.simple.routing import Routes
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.records import PageRecord
+
+MAX_PAGES = 300
+"""Number of parsed pages that are kept in memory."""
+OWN = "http://node.invalid/simple/"
+"""In place of a URL: the node's own index. All stored pages have their links below this host."""
+
+
+class SnapshotFiles(Protocol):
+    """The snapshots that a home uses."""
+
+    @property
+    def has_any(self) -> bool:
+        """Whether it uses any."""
+        ...
+
+    def files_of(self, name: str) -> Sequence[File]:
+        """Return the files that they have of a project."""
+        ...
+
+    def offline_page(self, page: Project, catalog: Catalog) -> Project:
+        """Return a stored page with the files that an offline node adds to it."""
+        ...
+
+
+class StoredIndex:
+    """What a home has of one index. With a `guard`, what its rules withhold does not count.
+
+    `routes` are those of the node's own index. Given the names of the `prefetched` files, these and
+    the pinned ones count even if the index has deleted them. An offline node answers with the files
+    of `snapshots` in the place of any index.
+    """
+
+    def __init__(
+        self,
+        index: str,
+        catalog: Catalog,
+        archives: Archives,
+        guard: Guard | None = None,
+        routes: Routes | None = None,
+        *,
+        prefetched: Collection[str] | None = None,
+        snapshots: SnapshotFiles | None = None,
+    ) -> None:
+        self._snapshots = snapshots
+        self._prefetched = prefetched
+        self._index = index
+        self._routes = routes
+        self._guard = guard
+        self._catalog = catalog
+        self._archives = archives
+        catalog.check_against(archives.has)
+        self._page = lru_cache(MAX_PAGES)(self._read_page)
+        self.project = cache(self._read_project)
+        """Returns a project with the files that are stored."""
+
+    def has(self, file: CandidateFile) -> bool:
+        """Return whether a file is stored."""
+        return bool(self._catalog.stored_keys([self._key_of(file)]))
+
+    def why_not(self, file: CandidateFile) -> str:
+        """Return why an offline node would not serve a file; "" if it would."""
+        return self._why_not(self._key_of(file), file.filename)
+
+    def _why_not(self, key: str, filename: str) -> str:
+        if reason := self._why_blocked(key, filename):
+            return reason
+        return "" if self._catalog.stored_keys([key]) else f"{filename} is not stored"
+
+    def _why_blocked(self, key: str, filename: str) -> str:
+        notice = self._guard and self._guard.about_file(key, filename)
+        return notice.message if notice and notice.kind is NoticeKind.BLOCKED else ""
+
+    def is_offered_by_snapshot(self, file: CandidateFile) -> bool:
+        """Return whether a snapshot lists a file that is not blocked. It need not be stored."""
+        key = self._key_of(file)
+        names = (project_from_filename(file.filename) or "", project_for_hash(key))
+        is_listed = any(each.sha256 == key for name in names for each in self.in_snapshots(name))
+        return is_listed and not self._why_blocked(key, file.filename)
+
+    def record(self, file: CandidateFile) -> FileRecord | None:
+        """Return what the catalog knows of a file."""
+        return self._catalog.file(self._key_of(file), file.filename)
+
+    def _key_of(self, file: CandidateFile) -> str:
+        """Return the key of a file from a stored page, or from the page that the node relayed."""
+        if file.sha256:
+            return file.sha256
+        name, url = project_from_filename(file.filename) or "", location_of(file.url)
+        listed = self._catalog.files_named(name, file.filename, listed=False)
+        for each in listed:
+            # The link is that of the index, or one that the node has made.
+            if location_of(each.url) == url or f"/files/{each.key}/" in url:
+                return each.key
+        return ""
+
+    def page_record(self, name: str) -> PageRecord | None:
+        """Return the last answer of this index about a project."""
+        return self._catalog.page_record(name)
+
+    def has_page(self, name: str) -> bool:
+        """Return whether the page of a project is stored."""
+        return self._page(name) is not None
+
+    def has_other_source(self, name: str) -> bool:
+        """Return whether a stored project is private, routed, or from a followed index."""
+        record = self._catalog.page_record(name)
+        if record is not None and record.source != DEFAULT_SOURCE:
+            return True
+        return any(url.startswith("ipfs://") for url in self._catalog.file_urls(name).values())
+
+    def listed(self, name: str) -> ProjectPage | UnavailableFact:
+        """Return a project with all files on its stored page."""
+        page = self._page(name)
+        return page.project() if page else not_stored(name)
+
+    def _read_project(self, name: str) -> ProjectPage | UnavailableFact:
+        if (page := self._page(name)) is None:
+            return not_stored(name)
+        rows = {_key(row.url): row for row in page.rows()}
+        stored = self._catalog.stored_keys(rows)
+        notices = self._guard.decisions(name) if self._guard else []
+        withheld = {x.filename: x.message for x in notices if x.kind is not NoticeKind.ALLOWED}
+        present = [rows[key] for key in rows if key in stored]
+        if offered := [row for row in present if row.filename not in withheld]:
+            return page.project_with(offered)
+        if present:
+            return UnavailableFact("offline", withheld[present[-1].filename])
+        return not_stored(name)
+
+    def in_snapshots(self, name: str) -> Sequence[File]:
+        """Return the files that the snapshots in use have of a project."""
+        return self._snapshots.files_of(name) if self._snapshots else ()
+
+    def _read_page(self, name: str) -> StoredProjectPage | None:
+        """Return a page after the node's steps that add files, or None if there is no page."""
+        catalog, stored = self._catalog, self._catalog.project(name)
+        page = stored or Project(name)
+        if self._snapshots:
+            page = self._snapshots.offline_page(page, catalog)
+        page = with_deleted(page, self._kept_after_deletion(name))
+        if self._routes and self._routes.extends(name):
+            uploads = catalog.project(uploads_of(name))
+            page = with_uploads(page, uploads.files) if uploads else page
+        if stored is None and not page.files:
+            return None
+        return StoredProjectPage(render(page).json, name, OWN, self._index)
+
+    def _kept_after_deletion(self, name: str) -> list[File]:
+        if self._prefetched is None:
+            return []
+        catalog = self._catalog
+        source = self._routes.source_of(name) if self._routes else DEFAULT_SOURCE
+        deleted = restorable_files(catalog, name, source)
+        kept = kept_files(catalog, self._archives, deleted, self._prefetched)
+        # Other URLs are those of a followed index, which may be a closed one. The node then puts
+        # nothing back.
+        return [yanked_entry(catalog, file) for file in kept if file.url.startswith("http")]
+
+    def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
+        """Return the dependencies of a stored file, without building it."""
+        try:
+            return dependencies_in(self._metadata(file), file.filename)
+        except DpipError as error:
+            return UnavailableFact("broken", error.message)
+
+    def _metadata(self, file: CandidateFile) -> bytes:
+        stored = self._catalog.metadata(self._key_of(file)) if file.kind == "wheel" else None
+        if stored is not None:
+            return stored
+        with self.opened(file) as path:
+            return metadata_without_build(path, file)
+
+    def sha256_of(self, file: CandidateFile) -> str:
+        """Return the hash of a stored file, even if its page has none."""
+        record = self.record(file)
+        return (record and record.sha256) or file.sha256 or ""
+
+    @contextmanager
+    def opened(self, file: CandidateFile) -> Iterator[Path]:
+        """Yield the path of a stored file. Raises DpipError."""
+        sha256 = self.sha256_of(file)
+        with ipfs_errors():
+            whole = self._archives.files.find(sha256, file.filename)
+            with (whole or self._archives.open(sha256)).as_file() as path:
+                yield path
+
+
+class StoredUrls(StoredIndex):
+    """The archives that are known by their URL, and the pages of --find-links that list some."""
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        archives: Archives,
+        guard: Guard | None,
+        snapshots: SnapshotFiles | None,
+    ) -> None:
+        super().__init__(
+            OWNER_URLS, catalog.for_index(OWNER_URLS), archives, guard, snapshots=snapshots
+        )
+        self._links: dict[str, tuple[File, ...]] = {}
+        self._linked_urls: set[str] = set()
+
+    def links_on(self, url: str) -> tuple[File, ...] | None:
+        """Return the files on a page of --find-links; None if it is not stored."""
+        if url not in self._links:
+            indexes = (
+                stored_links(self._catalog, as_requested(url), verify_tls=verify_tls)
+                for verify_tls in {True, self.needs_certificate(url)}
+            )
+            index = next(filter(None, indexes), None)
+            if index is None or (page := index.project(LINKS)) is None:
+                # The node answers with the files of its snapshots, which are on their own pages.
+                return () if self._snapshots and self._snapshots.has_any else None
+            self._links[url] = tuple(file for file in page.files if index_root(file.url))
+            self._linked_urls.update(file.url for file in self._links[url])
+        return self._links[url]
+
+    def is_place_of(self, file: CandidateFile) -> bool:
+        """Return whether a file is from no index: it has none, or a page that was read has it."""
+        return not file.index or file.url in self._linked_urls
+
+    def stored_among(self, files: Iterable[File]) -> Iterator[File]:
+        """Yield those files of a page that an offline node would serve."""
+        for file in files:
+            if not self._why_not(file.sha256 or self._last_hash(file.url), file.filename):
+                yield file
+
+    def stored_since(self, files: Iterable[CandidateFile], since: float) -> list[CandidateFile]:
+        """Return the files of no index that were stored after a time, with their sizes."""
+        own = filter(self.is_place_of, files)
+        pairs = ((file, self._catalog.archive(self._key_of(file))) for file in own)
+        return [replace(file, size=at.size) for file, at in pairs if at and at.stored_at >= since]
+
+    def direct(self, url: str) -> DirectReference | UnavailableFact:
+        """Return the package at a URL, if its archive is stored."""
+        file = archive_at(url)
+        if why := self.why_not(file):
+            return UnavailableFact("offline", why)
+        file = replace(file, sha256=self._key_of(file))
+        dependencies = self.dependencies(file)
+        return (
+            dependencies
+            if isinstance(dependencies, UnavailableFact)
+            else DirectReference(url, file, dependencies)
+        )
+
+    def record(self, file: CandidateFile) -> FileRecord | None:
+        """Return a stored file under the name that it has in a snapshot."""
+        if not self.has(file):
+            return None
+        sha256, filename = self._key_of(file), release_name(file.url)
+        project, url = project_from_filename(filename) or "", storable_url(file.url)
+        return FileRecord(
+            key=sha256,
+            filename=filename,
+            project=project,
+            url=url,
+            sha256=sha256,
+            index_url=OWNER_URLS,
+        )
+
+    def _key_of(self, file: CandidateFile) -> str:
+        return file.sha256 or self._last_hash(file.url)
+
+    def _last_hash(self, url: str) -> str:
+        last = last_content(self._catalog, url, verify_tls=self.needs_certificate(url))
+        return last.sha256 if last else self._hash_on_public_page(url) or self._in_snapshot(url)
+
+    def _in_snapshot(self, url: str) -> str:
+        """Return the hash of the file that snapshots have for a URL, or ""."""
+        filename = release_name(url)
+        files = self.in_snapshots(project_from_filename(filename) or "")
+        return next((file.sha256 or "" for file in files if file.filename == filename), "")
+
+    def _hash_on_public_page(self, url: str) -> str:
+        """Return the hash of a file of the public index. The node takes it from its page."""
+        filename = archive_at(url).filename
+        name, own = project_from_filename(filename) or "", self._catalog.for_index(OWN_INDEX)
+        for file in own.files_named(name, filename, listed=False):
+            if file.url == url and urlsplit(url).netloc == public_index().files:
+                return file.sha256 or ""
+        return ""
+
+    def needs_certificate(self, url: str) -> bool:
+        """Return False for HTTPS on a trusted host, whose answers the node keeps apart."""
+        return not (url.startswith("https:") and self._connection.is_trusted(url))
+
+    @cached_property
+    def _connection(self) -> ConnectionSettings:
+        return connection_settings()
+
+
+def project_for_hash(sha256: str) -> str:
+    """Return the project under which a snapshot lists a file that has the name of another one."""
+    return f"sha256-{sha256[:32]}"
+
+
+def _key(url: str) -> str:
+    """Return the key of a file in its URL on a node."""
+    return url.rsplit("/", 2)[-2]
+
+
+def not_stored(name: str) -> UnavailableFact:
+    """Return what the solver gets in the place of a page."""
+    return UnavailableFact("offline", f"{name} is not stored")

@@ -1,0 +1,245 @@
+"""All indexes of a home. One URL may have pages in several places; this finds the right one."""
+
+from __future__ import annotations
+
+import os
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING
+from urllib.parse import urljoin
+
+from dpip.base.http.pip_config import (
+    PipMissing,
+    pip_index,
+    public_index_url,
+    user_environment,
+)
+from dpip.base.http.urls import index_root, origin
+from dpip.base.invitation import Invitation
+from dpip.client import control
+from dpip.client.command.project_indexes import MAX_INDEXES
+from dpip.features.guard.policy.catalogs import Guards
+from dpip.features.guard.policy.policy import Guard, GuardPolicy
+from dpip.features.prefetch.stored.index import MAX_PAGES, OWN, StoredIndex, StoredUrls
+from dpip.home import Home
+from dpip.ipc.process import read_record
+from dpip.simple.names import project_from_filename
+from dpip.store.archives.content_store import opened
+from dpip.store.catalog.file_records import OWNER_URLS, UNVERIFIED
+from dpip.store.databases import Databases
+from dpip.store.state.prefetched import prefetched_names
+from dpip.store.state.routing_table import routes_at
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+
+    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.features.prefetch.stored.index import SnapshotFiles
+    from dpip.ipfs.disk import Archives
+    from dpip.resolver.search.facts import (
+        CandidateFile,
+    )
+    from dpip.settings import Settings
+    from dpip.simple.routing import Routes
+    from dpip.store.catalog.catalog import Catalog
+
+_STORED_FILES = urljoin(OWN, "/files/")
+_LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
+
+
+class StoredPackages:
+    """Opens what a home has of indexes, and finds the page that the relay has for a URL.
+
+    The node's own index answers for all URLs that are not `relayed`. `upstream` are the URLs whose
+    pages may be in that index. What the rules of `guards` withhold does not count.
+    """
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        archives: Archives,
+        routes: Routes,
+        relayed: Collection[str],
+        upstream: Collection[str | None],
+        *,
+        guards: Guards,
+        prefetched: Collection[str] | None = None,
+        snapshots: SnapshotFiles | None = None,
+    ) -> None:
+        self._snapshots = snapshots
+        self._prefetched = prefetched
+        self._catalog = catalog
+        self._archives = archives
+        self.guards = guards
+        self.routes = routes
+        self.relayed = relayed
+        self.upstream = upstream
+        self.own = StoredIndex(
+            OWN, catalog, archives, guards.main, routes, prefetched=prefetched, snapshots=snapshots
+        )
+        self.urls = StoredUrls(catalog, archives, guards.of(OWNER_URLS), snapshots)
+        self._open = {OWN: self.own}
+
+    def _get(self, key: str) -> StoredIndex:
+        """Return the pages under one key of the catalog, or those of OWN."""
+        if key not in self._open:
+            self._open[key] = StoredIndex(
+                key,
+                self._catalog.for_index(key),
+                self._archives,
+                self.guards.of(key),
+                prefetched=self._prefetched,
+                snapshots=self._snapshots,
+            )
+        return self._open[key]
+
+    def _places(self, url: str) -> list[StoredIndex]:
+        """Return where the relay may have stored the pages of a URL."""
+        if url == OWN:
+            return [self.own]
+        places = [self._get(url)]
+        if not self.urls.needs_certificate(url):
+            places.append(self._get(url + UNVERIFIED))
+        # Pages of upstream are there if they came with the node's own credentials.
+        return [*places, self.own] if url in self.upstream else places
+
+    def answering(self, url: str, name: str) -> StoredIndex:
+        """Return the place with the answer of an index about a project, after a redirect."""
+        index = self._newest(url, name)
+        record = index.page_record(name)
+        if record is None or not record.location:
+            return index
+        # Some servers send tools on to the public index for the names that they lack.
+        page = urljoin(f"{url}{name}/", record.location)
+        target = index_root(page.removesuffix("/").rpartition("/")[0])
+        return self._newest(target, name) if target else index
+
+    def _newest(self, url: str, name: str) -> StoredIndex:
+        """As the relay does in an outage, prefer a page to a refusal, and then the newest."""
+        places = self._places(url)
+        if self.own in places and self.own.has_other_source(name):
+            return self.own
+        records = [(record, each) for each in places if (record := each.page_record(name))]
+        # The node's own index may still have the page of an earlier upstream.
+        records = [pair for pair in records if url == OWN or pair[0].is_from(url)]
+        if not records:
+            return places[0]
+        return max(records, key=lambda pair: (not pair[0].absent, pair[0].confirmed_at))[1]
+
+    def index_at(self, url: str) -> str:
+        """Return the index that answers for a URL: that URL without its credentials, or OWN."""
+        root = index_root(url)
+        return root if root and root in self.relayed else OWN
+
+    def unanswered(self, index: str, names: Iterable[str]) -> list[str]:
+        """Return the projects of which neither an index's page is stored, nor that it has none."""
+        found = []
+        for name in names:
+            place = self.answering(index, name)
+            if place.page_record(name) is None and not place.in_snapshots(name):
+                found.append(name)
+        return found
+
+    def for_file(self, file: CandidateFile) -> StoredIndex:
+        """Return the place whose page lists a file."""
+        if self.urls.is_place_of(file):
+            return self.urls
+        if file.url.startswith(_STORED_FILES):
+            return self._get(file.index)
+        name, own = project_from_filename(file.filename) or "", self.own
+        if own.has_other_source(name) and own.record(file):
+            # The node has answered in the place of the index that was asked.
+            return own
+        return self.answering(self.index_at(file.index), name)
+
+    def missing(self, files: Iterable[CandidateFile]) -> list[CandidateFile]:
+        """Return the files that are not stored."""
+        return [file for file in files if not self.for_file(file).has(file)]
+
+
+@contextmanager
+def stored_packages(
+    settings: Settings, relayed: Collection[str], upstream: str | None
+) -> Iterator[StoredPackages]:
+    """Open what a running node stores. Raises HomeNotWritable and StoreDamaged."""
+    with opened(settings.home) as archives, Databases(settings.home) as databases:
+        routes = databases.routes()
+        guards = _guards(settings, databases, routes)
+        yield StoredPackages(
+            databases.catalog, archives, routes, relayed, {upstream}, guards=guards
+        )
+
+
+def _guards(settings: Settings, databases: Databases, routes: Routes) -> Guards:
+    policy = GuardPolicy(settings, databases.state)
+    return Guards(
+        Guard(policy, databases.catalog, routes.source_of, lambda: settings.index_url or "")
+    )
+
+
+@contextmanager
+def offline_packages(
+    tasks: Sequence[InstallTask], settings: Settings, snapshots: SnapshotFiles | None
+) -> Iterator[StoredPackages]:
+    """Open what an offline node would offer to projects: all its indexes, under its rules."""
+    home, routes = settings.home, routes_at(settings.home)
+    with opened(home) as archives, Databases(home) as databases:
+        catalog = databases.catalog
+        known = {key.removesuffix(UNVERIFIED) for key in catalog.indexes()}
+        upstream = _urls_of_upstream(settings, catalog)
+        record = read_record(home)
+        ports = {settings.port, origin(record.url)[2] if record else None}
+        named = {url for task in tasks for url in task.needs.indexes.named_as_extra}
+
+        def is_node(url: str) -> bool:
+            # A lock file may be from a time when the node had another port.
+            _, host, port = origin(url)
+            return host in _LOOPBACK and (port in ports or url not in named)
+
+        extra = extra_indexes_of(
+            tasks, lambda url: url in known or not (url in upstream or is_node(url))
+        )
+        yield StoredPackages(
+            catalog,
+            archives,
+            routes,
+            extra,
+            upstream,
+            guards=_guards(settings, databases, routes),
+            prefetched=prefetched_names(databases.state),
+            snapshots=snapshots,
+        )
+
+
+def team_snapshots(settings: Settings) -> list[str]:
+    """Return the CIDs of the snapshots that a home uses as a member of a closed team."""
+    if not (settings.team and Home(settings.home).has_state()):
+        return []
+    with Databases(settings.home) as databases:
+        return databases.state.team_snapshots()[0]
+
+
+def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
+    """Return the indexes for which a node answers with the pages of upstream."""
+    # As the node does, this ignores the variables of the command.
+    mirror = pip_index(settings.url, user_environment(os.environ))
+    records = (catalog.page_record(name) for name, *_ in catalog.page_names()[:MAX_PAGES])
+    urls = [settings.index_url or mirror, *(record.origin for record in records if record)]
+    if settings.team:
+        urls.append(Invitation.parse(settings.team).private_url)
+    # A mirror stands in for the public index only if dpip has been told so, and not just pip.
+    if (
+        settings.index_url
+        or settings.followed_indexes
+        or not mirror
+        or control.needs_port(settings.home)
+    ):
+        with suppress(PipMissing):
+            urls.append(public_index_url())
+    return {index_root(url) for url in urls if url}
+
+
+def extra_indexes_of(tasks: Sequence[InstallTask], is_extra: Callable[[str], bool]) -> list[str]:
+    """Return the extra indexes among all that projects name."""
+    urls = {url for task in tasks for url in task.index_urls()} - {OWN}
+    roots = {root for url in urls if (root := index_root(url)) and is_extra(root)}
+    return sorted(roots)[:MAX_INDEXES]

@@ -1,0 +1,242 @@
+"""Gets the files of git dependencies into the store, or finds them there.
+
+A commit is stored as one archive (`client/git/archives.py`). For a branch, a tag or only a URL, the
+host is asked which commit that is now, and a record of its answer is stored beside the archive
+(`client/git/records.py`).
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, NamedTuple, TypeVar
+
+from dpip.base.errors import DpipError
+from dpip.base.git import RepositoryUnusable, git
+from dpip.base.git_sources import PUBLIC_FORGES
+from dpip.base.http.public_hosts import PublicHosts
+from dpip.cache.files.restricted_files import PrivateFiles
+from dpip.client.git.archives import (
+    NoSuchRevision,
+    add_archive,
+    check_out,
+    create_repository,
+    find_commit,
+    make_archive,
+)
+from dpip.client.git.from_node import MAX_ARCHIVES, NodeRepositories, StoredCommit, StoredFile
+from dpip.client.git.records import RecordedRef, read_ref, write_indirect, write_ref
+from dpip.client.git.redirects import unreachable
+from dpip.resolver.search.facts import CandidateFile
+from dpip.store.archives.content_store import opened
+from dpip.store.archives.repositories import best_first, repository_files
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from dpip.base.git_sources import GitSource
+    from dpip.client.node_link import NodeLink
+    from dpip.features.prefetch.stored.index import SnapshotFiles
+    from dpip.settings import Settings
+
+_Result = TypeVar("_Result")
+
+
+class StoredRevision(NamedTuple):
+    """The commit of a git dependency, the `files` that it takes, and a repository that has it.
+
+    `is_earlier`: the host has not said which commit a branch or a tag has, so a record was used.
+    """
+
+    commit: str
+    files: tuple[CandidateFile, ...]
+    repository: Path
+    is_earlier: bool = False
+
+
+class StoredRepositories(ExitStack):
+    """The stored commits, with temporary checkouts. Each is fetched once. Methods raise DpipError.
+
+    With a `link` to the node, it fetches missing ones. Without one, it looks where the node would:
+    among the archives of the home, and then among the files of its `snapshots`.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        link: NodeLink | None = None,
+        snapshots: SnapshotFiles | None = None,
+    ) -> None:
+        super().__init__()
+        self._settings = settings
+        self._snapshots = snapshots
+        self._node = NodeRepositories(settings.home, link) if link else None
+        self._revisions: dict[str, StoredRevision | str] = {}
+        self._trees: dict[str, Path | str] = {}
+        self._indirect: dict[str, CandidateFile | str] = {}
+
+    def revision(self, source: GitSource) -> StoredRevision:
+        """Return the commit that a dependency names now."""
+        if not source.location:
+            raise RepositoryUnusable("dpip fetches only plain https, http, ssh and git URLs")
+        if not (source.commit or source.ref_names):
+            raise NoSuchRevision(f"dpip does not accept {source.ref!r} as a branch or a tag")
+        if self._node is None:
+            find = self._stored_commit if source.commit else self._stored_ref
+        else:
+            find = partial(self._fetch_commit if source.commit else self._fetch_ref, self._node)
+        return _once(self._revisions, source.project, partial(find, source))
+
+    def tree(self, revision: StoredRevision) -> Path:
+        """Return a folder with the files of a commit."""
+
+        def write() -> Path:
+            check_out(revision.repository, revision.commit, tree := self._new_folder() / "tree")
+            return tree
+
+        return _once(self._trees, revision.commit, write)
+
+    def indirect_record(self, source: GitSource) -> CandidateFile:
+        """Return the record by which a command finds a dependency that its files do not show."""
+
+        def record() -> CandidateFile:
+            if self._node is None:
+                for file in self._in_home(source.indirect_project):
+                    return _candidate(file)
+                raise RepositoryUnusable("it is not stored as a dependency of this project")
+            with self._node.temporary_folder() as folder:
+                write_indirect(path := folder / "record.zip", source)
+                # It names the repository, so it is as private as that.
+                is_public = not any(map(self._is_private, self.revision(source).files))
+                return _candidate(
+                    self._node.store(source.indirect_project, path, is_public=is_public)
+                )
+
+        return _once(self._indirect, source.indirect_project, record)
+
+    # With a node
+
+    def _fetch_commit(self, node: NodeRepositories, source: GitSource) -> StoredRevision:
+        """Return a commit from the node, which is given its archive if it lacks it."""
+        with node.temporary_folder() as folder:
+            try:
+                stored = node.find_valid(source)
+            except RepositoryUnusable:
+                if self._settings.offline:
+                    raise
+                is_public = make_archive(
+                    source,
+                    archive := folder / "archive.zip",
+                    may_be_public=self._may_be_public(source),
+                    max_bytes=self._settings.max_file_size,
+                )
+                stored = StoredCommit(
+                    source.commit, node.store(source.project, archive, is_public=is_public)
+                )
+            else:
+                # It may be only on the team's server, even if it has been unpacked before.
+                with (folder / "archive.zip").open("wb") as file:
+                    node.download(stored.archive, file)
+        return StoredRevision(source.commit, (_candidate(stored.archive),), node.unpacked([stored]))
+
+    def _fetch_ref(self, node: NodeRepositories, source: GitSource) -> StoredRevision:
+        """Record the commit that a branch or a tag has now; without its host, take the last one."""
+        if self._settings.offline:
+            return self._as_recorded(source, *node.find_ref(source))
+        with node.temporary_folder() as folder:
+            try:
+                name, commit, is_public = find_commit(
+                    source,
+                    folder,
+                    may_be_public=self._may_be_public(source),
+                    max_bytes=self._settings.max_file_size,
+                )
+            except RepositoryUnusable:
+                # A deleted branch or a refused password is an answer, which has to be passed on.
+                if node.find(source.project) and unreachable([source], os.environ):
+                    return self._as_recorded(source, *node.find_ref(source))
+                raise
+            pinned = self.revision(source._replace(revision=commit))
+            commits = int(git(pinned.repository, "rev-list", "--count", commit, "--"))
+            write_ref(path := folder / "record.zip", source, RecordedRef(name, commit))
+            record = node.store(source.project, path, is_public=is_public, commits=commits)
+        return pinned._replace(files=(*pinned.files, _candidate(record)))
+
+    def _as_recorded(
+        self, source: GitSource, record: StoredFile, ref: RecordedRef
+    ) -> StoredRevision:
+        pinned = self.revision(source._replace(revision=ref.commit))
+        return pinned._replace(files=(*pinned.files, _candidate(record)), is_earlier=True)
+
+    def _may_be_public(self, source: GitSource) -> bool:
+        return PublicHosts((*PUBLIC_FORGES, *self._settings.public_hosts)).lists(source.url)
+
+    def _is_private(self, file: CandidateFile) -> bool:
+        with opened(self._settings.home) as archives, Databases(self._settings.home) as databases:
+            return PrivateFiles.of(databases, archives).is_private(file.sha256 or "")
+
+    # Without one
+
+    def _stored_commit(self, source: GitSource) -> StoredRevision:
+        """Return a commit from the first valid archive in the home."""
+        problem: DpipError = RepositoryUnusable(f"its commit {source.commit} is not stored")
+        for file in self._in_home(source.project):
+            try:
+                create_repository(repository := self._new_folder() / "repository.git")
+                with self._opened(file) as archive:
+                    add_archive(repository, archive, source.commit)
+                return StoredRevision(source.commit, (_candidate(file),), repository)
+            except DpipError as error:
+                problem = error
+        raise problem
+
+    def _stored_ref(self, source: GitSource) -> StoredRevision:
+        for file in self._in_home(source.project):
+            with self._opened(file) as record:
+                return self._as_recorded(source, file, read_ref(record, source))
+        raise RepositoryUnusable(f"no commit is stored for {source.ref}")
+
+    def _in_home(self, project: str) -> list[StoredFile]:
+        listed = self._snapshots.files_of(project) if self._snapshots else ()
+        with Databases(self._settings.home) as databases:
+            catalog = databases.catalog
+            files = repository_files(catalog, project)
+            files += [
+                (x.filename, x.sha256) for x in listed if x.sha256 and catalog.archive(x.sha256)
+            ]
+            return [*map(StoredFile._make, best_first(catalog, project, files)[:MAX_ARCHIVES])]
+
+    @contextmanager
+    def _opened(self, file: StoredFile) -> Iterator[IO[bytes]]:
+        with (
+            opened(self._settings.home) as archives,
+            (archives.files.find(file.sha256) or archives.open(file.sha256)).open() as content,
+        ):
+            yield content
+
+    def _new_folder(self) -> Path:
+        temporary = tempfile.TemporaryDirectory(prefix="dpip-git-", ignore_cleanup_errors=True)
+        return Path(self.enter_context(temporary)).resolve()
+
+
+def _once(results: dict[str, _Result | str], key: str, make: Callable[[], _Result]) -> _Result:
+    """Return a cached result. An error is cached too, as its message: plans are made repeatedly."""
+    if key not in results:
+        try:
+            results[key] = make()
+        except DpipError as error:
+            results[key] = error.message
+    if isinstance(result := results[key], str):
+        raise RepositoryUnusable(result)
+    return result
+
+
+def _candidate(file: StoredFile) -> CandidateFile:
+    """Return a stored file as one of a plan. It is found by its hash, not by this URL."""
+    return CandidateFile(
+        file.filename, f"http://node.invalid/{file.filename}", "sdist", file.sha256
+    )

@@ -1,0 +1,14 @@
+"""A few seeds of `oracle.py`. `make air-gap-oracle` runs many."""
+
+from __future__ import annotations
+
+import pytest
+from tests.air_gap.oracle import Story
+from tests.air_gap.world import World
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
+
+
+@pytest.mark.parametrize("seed", [5, 9, 13, pytest.param(2, marks=pytest.mark.full)])
+def test_a_snapshot_that_succeeds_also_installs(world: World, seed: int) -> None:
+    assert Story(world, seed).run().split()[-1] == "complete"

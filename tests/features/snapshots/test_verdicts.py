@@ -1,0 +1,120 @@
+"""Which releases a wheelhouse pins, and what `create` says when it cannot know."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.air_gap.random_cases import source_archive
+from tests.node.nodes import dpip, node
+from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.timeouts import expiring
+
+from dpip.features.prefetch.records import RecordedFile, Recording, save_recording
+from dpip.features.prefetch.stored.index import OWN
+
+pytestmark = pytest.mark.process
+POETRY = "[tool.poetry]\npackage-mode = false\n[tool.poetry.dependencies]\nlamp = '*'\n"
+
+
+@pytest.fixture(autouse=True)
+def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIndex]:
+    (tmp_path / "project").mkdir()
+    monkeypatch.chdir(tmp_path / "project")
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path / "home"))
+    with (
+        FixtureIndex() as index,
+        node(tmp_path / "home", "--index-url", index.url, **expiring(confirmed_page=0)),
+    ):
+        index.add("lamp", wheel("lamp", "1.0"), wheel("lamp", "2.0", requires_python=">=3.9.2"))
+        yield index
+
+
+def create(*arguments: str, code: int = 0, **environ: str) -> str:
+    command = ("snapshot", "create", "--format", "wheelhouse", "-o", "house")
+    done = dpip(*command, *arguments, **environ)
+    assert done.returncode == code, done.stderr
+    return done.stderr + done.stdout
+
+
+def pins(name: str = "requirements.txt") -> list[str]:
+    return re.findall(r"(?m)^\S+==\S+", Path("house", name).read_text())
+
+
+def test_an_unread_file_gets_no_line_and_fails_if_it_is_what_was_asked_for() -> None:
+    Path("pyproject.toml").write_text(POETRY)
+    said = create(code=1)
+    assert "run `poetry lock`" in said
+    assert "--exclude" not in said
+    create("pyproject.toml", "--with", "lamp", code=1)
+    assert not Path("house").exists()
+    said = create("--with", "lamp")
+    assert "warning: incomplete" in said
+    assert "It is complete" not in said
+    assert re.findall(r"-r house/(.*)", said) == ["requirements-with-lamp.txt"]
+    Path("docs").mkdir()
+    Path("docs/requirements.txt").write_text("lamp")
+    assert re.findall(r"-r house/(.*)", create()) == ["requirements-docs.txt"]
+
+
+def test_a_short_version_of_python_is_a_current_one() -> None:
+    Path("requirements.txt").write_text("lamp")
+    assert "It is complete\n" in create("--python", "3.9")
+    assert pins() == ["lamp==2.0"]
+    create("--python", "3.9.1")
+    assert pins() == ["lamp==1.0"]
+
+
+def test_pips_own_rules_and_settings_choose_the_files(index: FixtureIndex) -> None:
+    index.add("rug", wheel("rug", "1.0"), wheel("rug", "2.0", requires_python="<3.5"))
+    index.add("vase", wheel("vase", "1.0"), wheel("vase", "2.0rc1"))
+    index.add("saw", wheel("saw", "1.0"), wheel("saw", "2.0"))
+    built = wheel("chair", "1.0")
+    index.add("chair", source_archive(built, hides_dependencies=False, asked=[], saws=()))
+    Path("requirements.txt").write_text("lamp\nrug\nvase>=1.0rc1\nchair")
+    Path("limits.txt").write_text("lamp<2")
+    Path("for-builds.txt").write_text("saw<2")
+    create(PIP_CONSTRAINT="limits.txt", PIP_BUILD_CONSTRAINT="for-builds.txt")
+    assert pins() == ["chair==1.0", "lamp==1.0", "rug==1.0", "vase==2.0rc1"]
+    assert [path.name for path in Path("house").glob("saw*")] == ["saw-1.0-py3-none-any.whl"]
+    assert "chair" in create(code=1, PIP_ONLY_BINARY=":all:")
+
+
+def test_uv_is_not_bound_by_pip_and_production_has_no_groups(index: FixtureIndex) -> None:
+    index.add("rug", wheel("rug", "1.0", requires=["lamp<2"], requires_python="<3.5"))
+    text = "[project]\nname = 'a'\ndependencies = ['lamp']\n[dependency-groups]\ndev = ['rug']"
+    Path("pyproject.toml").write_text(text)
+    said = create("--python", "3.12", PIP_NO_BINARY=":all:")
+    assert pins() == ["lamp==1.0", "rug==1.0"]
+    assert pins("requirements-production.txt") == ["lamp==1.0"]
+    assert said.count("--ignore-requires-python") == 1
+
+
+def test_the_name_of_a_file_reaches_no_index(index: FixtureIndex) -> None:
+    Path("report.py").touch()
+    assert "is a file" in create("--with", "report.py", code=2)
+    assert dpip("prefetch", "--with", "report.py").returncode == 2
+    assert index.count("/simple/report") == 0
+
+
+@pytest.mark.parametrize("change", ["private", "block", "quarantine"])
+def test_a_recorded_file_passes_the_rules_again(
+    index: FixtureIndex, change: str, tmp_path: Path
+) -> None:
+    newest = index.projects["lamp"][-1]
+    file = RecordedFile.named(newest.filename, newest.sha256, OWN)
+    save_recording(tmp_path / "home", Path(), Recording("tox", (file,)))
+    create()
+    assert Path("house", newest.filename).exists()
+    if change == "private":
+        assert dpip("rules", "route", "set", "lamp", "private").returncode == 0
+    elif change == "block":
+        assert dpip("block", "lamp==2.0", "--why", "steals").returncode == 0
+    else:
+        index.status["lamp"], index.projects["lamp"] = ("quarantined", None), []
+    said = create("--include-private", code=1)
+    assert "run `dpip prefetch -- COMMAND` again" in said
+    assert change in said
+    assert "additions: missing" in dpip("prefetch", "--check").stdout
