@@ -54,6 +54,7 @@ class Lock(msgspec.Struct, frozen=True):
     """The packages that an environment needs, and local projects that an install builds."""
 
     packages: tuple[LockedPackage, ...]
+    """Those of all extras and groups, without local projects and archives."""
     folders: tuple[str, ...] = ()
     """Relative to the lock file."""
     others: tuple[LockedPackage, ...] = ()

@@ -77,7 +77,11 @@ class ReleaseControl(msgspec.Struct, frozen=True):
     """Normalized names, or ":all:": pre-releases are never candidates."""
 
     def allows_prereleases(self, name: str) -> bool | None:
-        """Return whether pre-releases of a project are allowed; None: only as a last resort."""
+        """Return whether pre-releases of a project are allowed; None: only as a last resort.
+
+        Args:
+            name: The normalized name of the project (PEP 503).
+        """
         for key in (name, ALL):
             if key in self.every or key in self.final:
                 return key in self.every
