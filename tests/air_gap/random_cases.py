@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from email import message_from_bytes
 from typing import Any
 
+from packaging.requirements import Requirement
 from tests.features.install.oracle import NAMES, SPECIFIERS, VERSIONS, _requirement, _wheel
 from tests.parity.indexes import JSON
 from tests.parity.network import PUBLIC_FILES, Request, Response
@@ -139,6 +140,28 @@ class Case:
 
 
 def random_case(chance: random.Random) -> tuple[Case, PublicIndex]:
+    """Return a case that is not plainly impossible. Conflicts and settings may still make it so."""
+    while True:
+        case, index = _any_case(chance)
+        if all(_is_available(line, index, depth=3) for line in case.dependencies + case.group):
+            return case, index
+
+
+def _is_available(line: str, index: PublicIndex, depth: int) -> bool:
+    wanted = Requirement(line)
+    if depth == 0 or (wanted.marker and not wanted.marker.evaluate({"extra": ""})):
+        return True
+    for archive in index.projects[wanted.name]:
+        if archive.requires_python == ">=4" or "-py2-" in archive.filename:
+            continue
+        if not wanted.specifier.contains(archive.version, prereleases=True):
+            continue
+        if all(_is_available(each, index, depth - 1) for each in requirements_of(archive)):
+            return True
+    return False
+
+
+def _any_case(chance: random.Random) -> tuple[Case, PublicIndex]:
     releases = {name: sorted(chance.sample(VERSIONS, chance.randint(2, 5))) for name in NAMES}
     tool = chance.choices(["pip", "uv", "poetry"], [5, 5, 1])[0]
     wanted = chance.sample(NAMES, chance.randint(2, 3))
