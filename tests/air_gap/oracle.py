@@ -73,9 +73,9 @@ class Story:
         self.record_and_change()
         verdicts, output = self.create()
         expected = self.install_connected(INSTALL[case.tool])
-        if verdicts[-1] == "incomplete":
+        if verdicts[-1] == "refused":
             assert expected is None, f"refused, although the tool installs {expected}"
-            return "incomplete, and the tool fails too"
+            return "refused, and the tool fails too"
 
         closed = self.cross_the_gap()
         if expected is None:
@@ -165,7 +165,12 @@ class Story:
             if complaint is None:
                 assert done.returncode == 0, "it has failed without an error"
                 return [*verdicts, "complete"], done.stdout
-            verdicts.append("incomplete" if done.returncode else "unknown")
+            if done.returncode:
+                verdicts.append("refused")
+            elif "warning: incomplete" in done.stdout:
+                verdicts.append("incomplete")
+            else:
+                verdicts.append("unknown")
             advice = [each for each in _ADVICE.findall(complaint[0]) if each not in followed]
             if not advice:
                 break
