@@ -9,7 +9,13 @@ from email import message_from_bytes
 from typing import Any
 
 from packaging.requirements import Requirement
-from tests.features.install.oracle import NAMES, SPECIFIERS, VERSIONS, _requirement, _wheel
+from tests.features.install.oracle import (
+    NAMES,
+    SPECIFIERS,
+    VERSIONS,
+    random_requirement,
+    random_wheel,
+)
 from tests.parity.indexes import JSON
 from tests.parity.network import PUBLIC_FILES, Request, Response
 from tests.simple.fixture_index import Archive, FixtureIndex, _tar_bytes, wheel
@@ -166,7 +172,7 @@ def _any_case(chance: random.Random) -> tuple[Case, PublicIndex]:
     tool = chance.choices(["pip", "uv", "poetry"], [5, 5, 1])[0]
     wanted = chance.sample(NAMES, chance.randint(2, 3))
     if tool != "poetry":
-        wanted = [_requirement(chance, name, releases) for name in wanted]
+        wanted = [random_requirement(chance, name, releases) for name in wanted]
     group, setting, change = [], "", ""
     if tool != "pip" and chance.random() < 0.5:
         group = [wanted.pop()]
@@ -203,7 +209,7 @@ def _random_index(chance: random.Random, case: Case, releases: dict[str, list[st
         saws, share_of_sources = ("1.0",), 0.3
     for name, versions in releases.items():
         for version in versions:
-            archive = _random_wheel(chance, case, _wheel(chance, name, version, releases))
+            archive = _wheel_like(chance, case, random_wheel(chance, name, version, releases))
             if chance.random() < share_of_sources:
                 archive = source_archive(
                     archive,
@@ -216,7 +222,7 @@ def _random_index(chance: random.Random, case: Case, releases: dict[str, list[st
     return index
 
 
-def _random_wheel(chance: random.Random, case: Case, model: Archive) -> Archive:
+def _wheel_like(chance: random.Random, case: Case, model: Archive) -> Archive:
     """Return a wheel like `model` that shares no files, and may need a current Python."""
     requires_python = model.requires_python
     if chance.random() < 0.15:

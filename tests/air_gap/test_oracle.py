@@ -1,4 +1,4 @@
-"""A few seeds of `oracle.py`. `make air-gap-oracle` runs many."""
+"""A few seeds of `oracle.py`. `make oracle-air-gap` runs many."""
 
 from __future__ import annotations
 
