@@ -30,6 +30,8 @@ class ConcernKind(enum.Enum):
     """The tool would have to download the project's Python."""
     REMOTE_FILE = enum.auto()
     """The tool reads a requirements file from the web for each install."""
+    MAY_BE_BLOCKED = enum.auto()
+    """A package has blocked releases, and only a build can tell its version."""
     WITHDRAWN = enum.auto()
     """An index has yanked or deleted a recorded file. A snapshot has no way to say that."""
 

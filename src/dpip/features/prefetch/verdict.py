@@ -61,8 +61,8 @@ def verdict_on(plan: Plan, source: InstallFrom, *, brings_python: bool = False) 
         # It is installed from a requirements file of its own.
         ignored |= {ConcernKind.NO_LOCK, ConcernKind.REMOTE_FILE}
     if source is InstallFrom.THIS_HOME:
-        # Its stored pages say what is yanked.
-        ignored.add(ConcernKind.WITHDRAWN)
+        # These are about what leaves the home, and with it the pages and the rules.
+        ignored |= {ConcernKind.WITHDRAWN, ConcernKind.MAY_BE_BLOCKED}
     if source is InstallFrom.THIS_HOME and plan.proved_by:
         # Locking takes pages and metadata. The home has them now, but a snapshot has only files.
         ignored |= {ConcernKind.NO_LOCK, ConcernKind.OUTDATED_LOCK}

@@ -80,10 +80,17 @@ def refuse_if_incomplete(installs: Sequence[JudgedInstall], *, has_store_failed:
 
 def warnings(installs: Sequence[JudgedInstall], request: PrefetchRequest) -> Iterator[str]:
     """Yield the messages for a snapshot that is made although it is not known to be complete."""
-    unread, doubts = [], []
-    for each in installs:
-        unread += [(each.task, concern) for concern in each.verdict.problems]
-        doubts += [(each.task, x) for x in each.verdict.doubts if x.kind is not ConcernKind.UNBUILT]
+    unread, doubts, risks = [], [], []
+    for task, _, verdict in installs:
+        unread += [(task, concern) for concern in verdict.problems]
+        for concern in verdict.doubts:
+            if concern.kind in {ConcernKind.WITHDRAWN, ConcernKind.MAY_BE_BLOCKED}:
+                risks.append(concern)
+            elif concern.kind is not ConcernKind.UNBUILT:
+                doubts.append((task, concern))
+    # These are about a file that the snapshot has, and must not be lost in a shortened list.
+    for concern in dict.fromkeys(risks):
+        yield printable(f"warning: {concern}")
     if unread:
         yield f"warning: incomplete, because dpip could not read all files:{_listed(unread)}"
     if doubts:

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.features.guard.rules import Action, NoticeKind
-from dpip.features.prefetch.concerns import missing, uncertain
+from dpip.features.prefetch.concerns import Concern, ConcernKind, missing
 from dpip.features.prefetch.planning.plan import Plan
 from dpip.features.prefetch.planning.planner import Planner
 from dpip.features.prefetch.planning.view import IndexView
@@ -17,7 +17,6 @@ from dpip.home import Home
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
 
-    from dpip.features.prefetch.concerns import Concern
     from dpip.features.prefetch.planning.plan import PlannedPackage
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.stored.index import SnapshotFiles
@@ -58,7 +57,8 @@ def _blocks_by_name(package: PlannedPackage, stored: StoredPackages) -> Iterator
     if notice and notice.kind is NoticeKind.BLOCKED:
         yield missing(notice.message)
     elif not package.version and (has_blocks or rules.malicious):
-        yield uncertain(
+        yield Concern(
+            ConcernKind.MAY_BE_BLOCKED,
             f"releases of {package.name} are blocked, and dpip cannot tell without a build whether"
-            " this is one of them"
+            " this is one of them",
         )
