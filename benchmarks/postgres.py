@@ -16,7 +16,7 @@ from pathlib import Path
 
 import psutil
 from benchmarks.serve import wrk
-from tests.isolation import leave_the_network
+from tests.isolation import isolate
 from tests.node.nodes import NodeProcess, node_process
 from tests.servers.cluster import NAMES, Cluster
 from tests.servers.teams import download, get
@@ -61,7 +61,7 @@ def slow_downloads(server: NodeProcess, large: Archive) -> str:
 
 def main() -> None:
     """Print both results."""
-    leave_the_network()
+    isolate()
     large = wheel("large", "1.0", files={"data": noise(20_000_000)})
     with (
         tempfile.TemporaryDirectory(prefix="dpip-bench-") as folder,

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 from tests import programs
-from tests.isolation import leave_the_network
+from tests.isolation import isolate
 from tests.node.uploading import upload
 from tests.servers.cluster import NAMES, Cluster
 from tests.servers.postgres import postgres_program
@@ -118,7 +118,7 @@ def main() -> int:
     for name in [name for name in os.environ if name.startswith(("DPIP_", "PIP_", "AWS_", "PG"))]:
         if name != "DPIP_PEERS":
             del os.environ[name]
-    leave_the_network()
+    isolate()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         with (

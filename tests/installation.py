@@ -19,7 +19,7 @@ from importlib import metadata
 from pathlib import Path
 
 from packaging.requirements import Requirement
-from tests.isolation import leave_the_network
+from tests.isolation import isolate
 from tests.programs import ROOT
 
 
@@ -67,6 +67,6 @@ def pip(*argv: str | Path) -> None:
 
 
 if __name__ == "__main__":
-    leave_the_network()
+    isolate()
     with tempfile.TemporaryDirectory() as scratch:
         install(build_wheel(ROOT, Path(scratch)), Path(sys.argv[1]).absolute())

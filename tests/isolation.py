@@ -12,7 +12,7 @@ import loopback_only
 import private_home
 
 
-def leave_the_network() -> None:
+def isolate() -> None:
     """Give this process and its children an empty home, and no network but loopback.
 
     Call it before starting threads.

@@ -31,7 +31,7 @@ from tests import programs
 from tests.air_gap.projects import LOCK
 from tests.air_gap.random_cases import RECORDED, old_wheel, random_case, requirements_of
 from tests.air_gap.world import Machine, World
-from tests.isolation import leave_the_network
+from tests.isolation import isolate
 from tests.parity.network import PUBLIC, PUBLIC_FILES
 from tests.ports import free_port
 from tests.timeouts import expiring
@@ -294,7 +294,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1, help="the first one")
     parser.add_argument("--verbose", action="store_true", help="print the commands of each fault")
     args = parser.parse_args()
-    leave_the_network()
+    isolate()
     outcomes = Counter[str]()
     for seed in range(args.seed, args.seed + args.count):
         log, fault = io.StringIO(), ""

@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 from tests.ipfs import fuzz
-from tests.isolation import leave_the_network
+from tests.isolation import isolate
 from tests.simple.fixture_index import sdist, wheel
 from tests.simple.test_fuzz import reader as archive_reader
 from tests.simple.test_upload import encode, parse
@@ -47,7 +47,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--minutes", type=float, default=20)
     minutes = parser.parse_args().minutes
-    leave_the_network()
+    isolate()
     # The reader of forms logs what it refuses.
     logging.disable(logging.WARNING)
     seed = random.randrange(10**12)

@@ -18,7 +18,7 @@ from contextlib import closing
 from pathlib import Path
 from urllib.parse import urljoin
 
-from tests.isolation import leave_the_network
+from tests.isolation import isolate
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, noise, wheel
 from tests.waiting import until
@@ -152,5 +152,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    leave_the_network()
+    isolate()
     main()

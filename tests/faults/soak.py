@@ -41,7 +41,7 @@ from urllib.parse import urljoin
 from tests.faults.disks import LoopDisk
 from tests.faults.pip_client import BACKOFF, RETRIES, Failed, PipClient
 from tests.faults.upstream import KINDS, FaultyIndex
-from tests.isolation import leave_the_network
+from tests.isolation import isolate
 from tests.node.nodes import NodeProcess, dpip_process
 from tests.node.uploading import upload
 from tests.simple.fixture_index import Archive, noise, wheel
@@ -513,7 +513,7 @@ def main() -> int:
         os.environ[OWN_MOUNTS] = "1"
         command = [*own, sys.executable, "-m", "tests.faults.soak", *sys.argv[1:]]
         os.execvp(command[0], command)
-    leave_the_network()
+    isolate()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with tempfile.TemporaryDirectory(prefix="soak-") as name, contextlib.ExitStack() as stack:
         folder = Path(name)

@@ -23,7 +23,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import httptools
-from tests.isolation import leave_the_network
+from tests.isolation import isolate
 from tests.node.test_requests import ANSWERED, LAST, REFUSED, bodies, echo, statuses
 from tests.node.test_server import connected, running
 from tests.node.wire import converse
@@ -200,7 +200,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=int(time.time()))
     parser.add_argument("--inputs", type=int, default=sys.maxsize, help="at most this many")
     given = parser.parse_args()
-    leave_the_network()
+    isolate()
     import uvloop
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:

@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 import pytest
-from tests.isolation import leave_the_network
+from tests.isolation import isolate
 from tests.parity import cases
 from tests.parity.cases import DIMENSIONS, Case
 from tests.parity.compare import Outcome, differences
@@ -129,7 +129,7 @@ def main() -> int:
     if options.list:
         print(*chosen, sep="\n")
         return 0
-    leave_the_network()
+    isolate()
     # The cases that have begun still stop their nodes.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     return run(chosen, options)

@@ -24,7 +24,7 @@ from itertools import product
 from pathlib import Path
 
 from tests.features.install.sides import PIPS, Sides
-from tests.isolation import leave_the_network
+from tests.isolation import isolate
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 NAMES = ("ant", "bee", "cat", "dog", "elk", "fox")
@@ -179,7 +179,7 @@ def main() -> int:
     parser.add_argument("--pips", default=",".join(PIPS), help="peers, or paths of environments")
     parser.add_argument("--targets", default=",".join(TARGETS))
     args, is_same = parser.parse_args(), True
-    leave_the_network()
+    isolate()
     for pip, target in product(args.pips.split(","), args.targets.split(",")):
         with tempfile.TemporaryDirectory() as folder:
             seeds = range(args.seed, args.seed + args.count)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from dpip.features.prefetch.recording.observed import SeenPackage
 from dpip.features.prefetch.records import (
     RecordedFile,
     Recording,
@@ -16,6 +17,7 @@ from dpip.features.prefetch.records import (
     save_recording,
 )
 from dpip.home import prepare
+from dpip.resolver.stored import dependencies_in
 from dpip.store.databases import Databases
 from dpip.store.state.prefetched import ADDITION, keep_prefetched, prefetched_names
 
@@ -58,3 +60,15 @@ def test_the_additions_of_an_earlier_version_count_until_they_are_dropped(tmp_pa
     assert found.files == recording("", DESK).files
     forget_recordings(home, folder)
     assert load_recordings(home) == {}
+
+
+def test_a_failed_trial_inherits_nothing_from_an_earlier_state_of_the_project() -> None:
+    earlier = recording("trial", DESK, trial=Trial("", "before"))
+    assert not recording("trial", trial=Trial("", "now", failure="no network")).after(earlier).files
+
+
+def test_no_secret_in_a_dependency_is_recorded() -> None:
+    metadata = b"Metadata-Version: 2.1\nName: lamp\nVersion: 1\nRequires-Dist: rug\n"
+    metadata += b"Requires-Dist: desk @ https://me:secret@files.example/desk.zip?key=secret\n"
+    seen = SeenPackage(dependencies_in(metadata, LAMP_1))
+    assert set(seen.as_tried().requires) == {"rug", "desk @ https://files.example/desk.zip"}

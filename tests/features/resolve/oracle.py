@@ -40,7 +40,7 @@ from tests.features.install.oracle import (
     random_wheel,
 )
 from tests.features.resolve.resolving import built_sdist, pins_in
-from tests.isolation import leave_the_network
+from tests.isolation import isolate
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 IN_FILES = {"extra-index-url", "find-links", "no-index", "only-binary", "no-binary", "pre"}
@@ -291,7 +291,7 @@ def main() -> int:
     parser.add_argument("--count", type=int, default=200)
     parser.add_argument("--seed", type=int, default=1, help="the first one")
     args = parser.parse_args()
-    leave_the_network()
+    isolate()
     outcomes, differences = Counter[str](), 0
     for seed in range(args.seed, args.seed + args.count):
         with tempfile.TemporaryDirectory() as folder:

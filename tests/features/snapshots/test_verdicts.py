@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import venv
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -118,3 +119,35 @@ def test_a_recorded_file_passes_the_rules_again(
     assert "run `dpip prefetch -- COMMAND` again" in said
     assert change in said
     assert "additions: missing" in dpip("prefetch", "--check").stdout
+
+
+def test_a_file_from_a_link_does_not_become_a_private_one(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    create("--with", "lamp")
+    newest = index.projects["lamp"][-1]
+    file = RecordedFile.named(newest.filename, newest.sha256)
+    save_recording(tmp_path / "home", Path(), Recording("tox", (file,), has_failed=True))
+    assert "a recorded command has failed" in create()
+    assert dpip("rules", "route", "set", "lamp", "private").returncode == 0
+    assert "lamp is private or routed now" in create("--include-private", code=1)
+
+
+def test_the_lock_of_a_script_hides_no_project() -> None:
+    Path("pyproject.toml").write_text("[project]\nname = 'a'\ndependencies = ['lamp']")
+    Path("tool.py.lock").write_text("version = 1\n")
+    create("--python", "3.12")
+    assert pins() == ["lamp==2.0"]
+
+
+def test_a_skipped_lock_file_is_part_of_the_verdict() -> None:
+    Path("uv.lock").symlink_to("nowhere")
+    assert "complete, apart from what was skipped" in create("--with", "lamp")
+
+
+def test_the_settings_of_the_projects_environment_count(tmp_path: Path) -> None:
+    venv.create(".venv", symlinks=True)
+    Path(".venv/pip.conf").write_text("[install]\nconstraint = limits.txt\n")
+    Path("limits.txt").write_text("lamp<2")
+    create("--with", "lamp", PIP_CONFIG_FILE=str(tmp_path / "none"))
+    assert pins("requirements-with-lamp.txt") == ["lamp==1.0"]

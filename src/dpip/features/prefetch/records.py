@@ -20,6 +20,7 @@ from dpip.resolver.inputs import fragment
 from dpip.resolver.search.facts import CandidateFile
 from dpip.simple.filenames import release_of
 from dpip.simple.names import project_from_filename
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.archives.content_store import opened
 from dpip.store.databases import Databases
 from dpip.store.kept_pages import KeptPages
@@ -43,6 +44,8 @@ class RecordedFile(msgspec.Struct, frozen=True, omit_defaults=True):
     index: str = ""
     """Empty for an archive by URL, and for a file of a git repository."""
     was_yanked: bool = False
+    route: str = DEFAULT_SOURCE
+    """The source that the rules gave its name at that time, such as "private"."""
     built_requires: tuple[str, ...] | None = None
     """Of a source archive that the run has built: the Requires-Dist of the resulting wheel."""
 
@@ -101,6 +104,8 @@ class Trial(msgspec.Struct, frozen=True):
     installed: tuple[TriedPackage, ...] = ()
     sources: tuple[str, ...] = ()
     """The `Concern.source` of each build that was in question when it began."""
+    commits: tuple[str, ...] = ()
+    """Those that the branches and tags of its git dependencies had."""
 
 
 class Recording(msgspec.Struct, frozen=True):
@@ -115,6 +120,8 @@ class Recording(msgspec.Struct, frozen=True):
     covered: tuple[str, ...] = ()
     """The `UnreadFile.version` of each file whose program has run to its end."""
     trial: Trial | None = None
+    has_failed: bool = False
+    """Whether the command has ended with an error, perhaps before it had fetched everything."""
 
     def after(self, earlier: Recording) -> Recording:
         """Return this recording with what still counts of the last one of the same command.
@@ -124,6 +131,8 @@ class Recording(msgspec.Struct, frozen=True):
         """
         if self.trial and not self.trial.failure:
             return self  # Its environment was empty.
+        if self.trial and earlier.trial and self.trial.digest != earlier.trial.digest:
+            return self  # The project has changed, and may no longer need the earlier files.
         names = {file.name for file in self.files}
         filenames = {file.filename for file in self.files}
         releases = {(x.name, x.version, x.index) for x in self.files if x.index}

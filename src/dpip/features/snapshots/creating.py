@@ -90,6 +90,7 @@ class _Contents:
     uv_version: str = ""
     """That of the uv which has chosen the archives of Python; empty if there are none."""
     not_read: Sequence[UnreadFile] = ()
+    has_skipped_any: bool = False
     warnings: Sequence[str] = ()
 
     @property
@@ -117,6 +118,8 @@ class _Contents:
             exceptions.append("what you have left out")
         if self.not_read:
             exceptions.append(f"what {counted(len(self.not_read), 'unread file')} may need")
+        if self.has_skipped_any:
+            exceptions.append("what was skipped because it cannot be read")
         if exceptions:
             sys.stderr.write(f"It is complete, apart from {' and '.join(exceptions)}\n")
         else:
@@ -306,6 +309,7 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
         made_for=sorted({f"Python {x.python} on {platform_of(x.target)}" for x in targets}),
         uv_version=uv_version,
         not_read=read.unread,
+        has_skipped_any=read.has_skipped_any,
         warnings=list(verdicts.warnings(installs, request)),
     )
 

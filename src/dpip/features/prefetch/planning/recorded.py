@@ -40,6 +40,9 @@ _LEFT_TO_THE_TOOL = frozenset({ConcernKind.UNSOLVED, ConcernKind.UNREAD, Concern
 def with_recordings(plan: Plan, view: IndexView, task: InstallTask) -> Plan:
     """Return a plan together with the recordings of its task."""
     recorded = _plan_files(view, task, plan)
+    if any(each.has_failed for each in task.recordings):
+        reason = "a recorded command has failed, so it may need more"
+        plan = plan.with_concerns([Concern(ConcernKind.UNCERTAIN, reason, _remedy(task))])
     built = set[str]()
     for recording in filter(task.is_like, (*task.recordings, *task.other_recordings)):
         built.update(x.sha256 for x in recording.files if x.built_requires is not None)
@@ -75,6 +78,9 @@ def _plan_files(view: IndexView, task: InstallTask, own: Plan) -> Plan:
 
 def _plan_unlisted(view: IndexView, file: RecordedFile, task: InstallTask) -> Plan:
     """Plan an archive by URL, or a file of a repository. No index can send these again."""
+    if view.stored.routes.source_of(file.name) not in {file.route, DEFAULT_SOURCE}:
+        reason = f"{file.filename} was recorded, but {file.name} is private or routed now"
+        return Plan(concerns=(missing(reason, _remedy(task)),))
     stored = file.by_hash()
     if view.stored.missing([stored]):
         return Plan(concerns=(missing(f"{file.filename} is no longer stored", _remedy(task)),))
@@ -92,6 +98,11 @@ def _plan_listed(
         reason = f"{file.filename} was recorded, but {_why_gone(view, file, page)}"
         return Plan(concerns=(missing(reason, _remedy(task)),))
 
+    # A trial with 3.9.18 also counts for 3.9.1, but some of its files may not.
+    is_tried = not task.project.is_additions and any(map(task.is_like, task.recordings))
+    if is_tried and not task.target.admits_python(listed.requires_python):
+        reason = f"{file.filename} was recorded, but requires Python {listed.requires_python}"
+        return Plan(concerns=(missing(reason, "drop the recording with `dpip prefetch --forget`"),))
     files = {listed}
     if file.kind == "wheel" and not file.filename.endswith("-any.whl"):
         # A command may install for any Python, but a trial was for one.
@@ -164,6 +175,9 @@ def _after_trial(plan: Plan, trial: Trial, recorded: Plan, task: InstallTask) ->
         return plan.with_concerns([uncertain(f"at the last --build, {trial.failure}")])
     if not trial.has_everything:
         return _after_partial_trial(plan, trial, task)
+    if any(each.commit not in trial.commits for each in plan.commits):
+        # A branch has moved, and may have other dependencies now.
+        return _without_builds(plan, trial.sources)
     plan = replace(plan, proved_by=trial.command)
     if not _knows_better(trial, plan):
         return _without_builds(plan, trial.sources)

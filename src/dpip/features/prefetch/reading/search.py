@@ -42,6 +42,8 @@ class FoundFiles(NamedTuple):
 
     projects: tuple[LocalProject, ...]
     scripts: tuple[Path, ...]
+    has_skipped_any: bool
+    """Whether there were files or folders that the user may not read."""
 
 
 def find(places: Iterable[Path]) -> FoundFiles:
@@ -71,7 +73,7 @@ def find(places: Iterable[Path]) -> FoundFiles:
     if unreadable:
         _warn_of_unreadable(unreadable)
     others = [path for path in scripts[:MAX_SCRIPTS] if _key(path) not in projects]
-    return FoundFiles(tuple(projects.values()), tuple(others))
+    return FoundFiles(tuple(projects.values()), tuple(others), bool(unreadable))
 
 
 def _key(path: Path) -> Path:
@@ -159,4 +161,7 @@ def _named(folder: Path, files: Sequence[str]) -> list[str]:
     if is_in_package and not re.search("setuptools|distutils", text_of(folder / "setup.py")):
         unlocked = []
     of_conda = [name for name in files if conda.has_pip_section(folder / name)]
-    return [*(locks or unlocked), *texts, *of_conda]
+    # The lock file of a script says nothing about the project beside it.
+    if any(not is_script(name.removesuffix(".lock")) for name in locks):
+        unlocked = []
+    return [*locks, *unlocked, *texts, *of_conda]

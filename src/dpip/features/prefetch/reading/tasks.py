@@ -95,6 +95,8 @@ class ReadProjects:
 
     tasks: tuple[InstallTask, ...]
     unread: tuple[UnreadFile, ...]
+    has_skipped_any: bool
+    """Whether the search has met files or folders that the user may not read."""
 
 
 def read_projects(
@@ -127,7 +129,8 @@ def read_projects(
             other_recordings=tuple(commands),
             excluded=request.excluded,
         )
-    return ReadProjects(tuple(tasks), _unread(request.places, tasks, found.scripts, recordings))
+    unread = _unread(request.places, tasks, found.scripts, recordings)
+    return ReadProjects(tuple(tasks), unread, found.has_skipped_any)
 
 
 def project_of_requirement(requirement: str) -> LocalProject:

@@ -13,6 +13,8 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from dpip.base.units import counted
 from dpip.cli.output import print_result
 from dpip.cli.text import printable
@@ -92,7 +94,8 @@ def record(
 
     lines = []
     if files:
-        save_recording(settings.home, folder, _recording(command, files, is_whole=not warnings))
+        recording = _recording(command, files, is_whole=not warnings)
+        save_recording(settings.home, folder, replace(recording, has_failed=code != 0))
         packages = counted(len({file.name for file in files}), "package")
         lines.append(f"Added {packages} to this project; `dpip snapshot create` includes them")
     names = sorted({file.filename for file in files})

@@ -17,6 +17,7 @@ from dpip.client import control
 from dpip.features.prefetch.fetching.fetch import print_commits
 from dpip.features.prefetch.planning.plan import RecordedCommit
 from dpip.features.prefetch.planning.repositories import project_in
+from dpip.features.prefetch.reading.files import shown_url
 from dpip.features.prefetch.records import RecordedFile, TriedPackage
 from dpip.features.prefetch.stored.index import OWN, StoredUrls
 from dpip.features.prefetch.stored.repositories import StoredRepositories
@@ -52,11 +53,11 @@ class SeenPackage(NamedTuple):
     is_from_git: bool = False
 
     def as_tried(self) -> TriedPackage:
-        """Return what is kept of it. The URL is not: it may have a secret."""
+        """Return what is kept of it. Its URL is not, nor the secrets in those that it requires."""
         return TriedPackage(
             self.metadata.name,
             self.metadata.version,
-            tuple(map(str, self.metadata.requires)),
+            tuple(str(replace(each, url=shown_url(each.url))) for each in self.metadata.requires),
             is_local=self.url.startswith("file:"),
             is_from_git=self.is_from_git,
         )
@@ -106,6 +107,7 @@ def observed_files(
     control.indexes(home, control.ensure_running(node.settings).url, plan_headers(()))
     files, problems = [], []
     with Databases(home) as databases, opened(home) as archives:
+        routes = databases.routes()
         by_url = StoredUrls(databases.catalog, archives, None, None)
         for url in sorted(urls):
             found = _stored_for(url, databases.catalog, by_url)
@@ -114,7 +116,8 @@ def observed_files(
                 filename = archive_at(url).filename
                 problems.append(f"{filename}: the node has not stored it; see `dpip doctor`")
     of_git = _store_repositories(node, repositories, quiet=quiet)
-    unique = dict.fromkeys([*files, *of_git.files])
+    files += of_git.files
+    unique = dict.fromkeys(replace(file, route=routes.source_of(file.name)) for file in files)
     return ObservedFiles(tuple(unique), (*problems, *of_git.problems))
 
 

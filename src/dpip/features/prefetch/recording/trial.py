@@ -117,6 +117,7 @@ class TrialInstall:
         )
         trial = replace(
             trial,
+            commits=tuple(each.commit for each in self.plan.commits),
             command=shown,
             has_everything=command == commands[0],
             installed=tuple(each.as_tried() for each in online.installed),
@@ -239,7 +240,9 @@ def _run(command: Sequence[str | Path], folder: Path, environ: Mapping[str, str]
         log.seek(max(0, log.tell() - 2**16))
         lines = [line.strip() for line in log.read().decode("utf-8", "replace").splitlines()]
     lines = [line for line in lines if line] or [f"exit code {code}"]
-    return next(filter(_ERROR.search, reversed(lines)), lines[-1])[:MAX_REASON]
+    reason = next(filter(_ERROR.search, reversed(lines)), lines[-1])
+    # It is stored, and a URL may have a password or a token.
+    return re.sub(r"(?<=://)[^\s/]*@|\?\S+", "", reason)[:MAX_REASON]
 
 
 def _copy(task: InstallTask, target: Path) -> Path:
