@@ -69,7 +69,7 @@ def store(
 ) -> None:
     """Cache a result. Errors are ignored.
 
-    `texts` and `states` are those of files by path, as they were read. `kept_hashes`: the output
+    `texts` and `states` are those of files by path, as they were read. `kept_pins`: the output
     file had pins, which were preferred.
     """
     key = _key(argv)
