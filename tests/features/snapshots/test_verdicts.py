@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import venv
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -143,11 +142,3 @@ def test_the_lock_of_a_script_hides_no_project() -> None:
 def test_a_skipped_lock_file_is_part_of_the_verdict() -> None:
     Path("uv.lock").symlink_to("nowhere")
     assert "complete, apart from what was skipped" in create("--with", "lamp")
-
-
-def test_the_settings_of_the_projects_environment_count(tmp_path: Path) -> None:
-    venv.create(".venv", symlinks=True)
-    Path(".venv/pip.conf").write_text("[install]\nconstraint = limits.txt\n")
-    Path("limits.txt").write_text("lamp<2")
-    create("--with", "lamp", PIP_CONFIG_FILE=str(tmp_path / "none"))
-    assert pins("requirements-with-lamp.txt") == ["lamp==1.0"]

@@ -28,7 +28,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import PipMissing, environment_python, has_pip, pip_of
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.files import user_id
-from dpip.base.system.places import PIP_FILE, environment_of, environment_program
+from dpip.base.system.places import environment_of, environment_program
 from dpip.base.system.programs import absolute_search_path, find_program
 
 if TYPE_CHECKING:
@@ -391,21 +391,3 @@ def is_ours(folder: Path) -> bool:
     if not folder.is_dir():
         return False
     return folder.lstat().st_uid in {user_id(), folder.parent.stat().st_uid}
-
-
-def configured_environment() -> Path | None:
-    """Return the environment that `dpip install` would use, if it has settings for pip."""
-    path = pip_file_of_target()
-    # A file that came with a repository could send the user's passwords to a stranger's proxy.
-    if path is None or not os.access(path, os.R_OK) or is_tracked(path):
-        return None
-    return path.parent
-
-
-def pip_file_of_target() -> Path | None:
-    """Return where that environment would have its settings for pip."""
-    # Choosing files for a named version of Python needs no working environment.
-    with suppress(NoEnvironment, PermissionError):
-        if python := target_python(os.environ):
-            return environment_of(python) / PIP_FILE
-    return None

@@ -27,12 +27,9 @@ from dpip.base.http.pip_config import (
     environment_python,
 )
 from dpip.base.http.urls import index_root, local_path, without_credentials
+from dpip.base.system.places import PIP_FILE, environment_of
 from dpip.cache.upstream_index import upstream_of
-from dpip.client.environments.target_environment import (
-    configured_environment,
-    pip_file_of_target,
-    target_python,
-)
+from dpip.client.environments.target_environment import NoEnvironment, is_tracked, target_python
 from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.home import Home
 from dpip.ipc.process import read_record
@@ -78,6 +75,23 @@ def default_index(options: ResolveOptions) -> DefaultIndex:
     if node is not None and node.has_default_index():
         return DefaultIndex(node.upstream_url, connection, node, is_upstream=True)
     return DefaultIndex(upstream_of(loaded).index_url, connection, node)
+
+
+def configured_environment() -> Path | None:
+    """Return the environment that `dpip install` would use, if it has settings for pip."""
+    path = _pip_file_of_target()
+    # A file that came with a repository could send the user's passwords to a stranger's proxy.
+    if path is None or not os.access(path, os.R_OK) or is_tracked(path):
+        return None
+    return path.parent
+
+
+def _pip_file_of_target() -> Path | None:
+    # With --python-version, a resolve needs no working environment.
+    with suppress(NoEnvironment, PermissionError):
+        if python := target_python(os.environ):
+            return environment_of(python) / PIP_FILE
+    return None
 
 
 def _connection(options: ResolveOptions, environment: Path | None) -> ConnectionSettings:
@@ -241,7 +255,7 @@ def watched_files() -> list[str]:
     with suppress(pip_config.PipMissing):
         python = environment_python()
     pip_files = pip_config.configuration(python, os.environ)
-    if of_target := pip_file_of_target():
+    if of_target := _pip_file_of_target():
         pip_files.append(of_target)
     names = [Home.config, Home.node_record, Home.mirror_config, Home.guard, Home.state]
     names += [Home.catalog, Path(f"{Home.catalog}-wal"), Home.changes]

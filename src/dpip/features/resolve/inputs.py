@@ -25,8 +25,7 @@ from dpip.base.errors import UsageError
 from dpip.base.file_arguments import refuse_file
 from dpip.base.http.pip_config import install_settings
 from dpip.base.http.transport import Transport, get
-from dpip.client.environments.target_environment import configured_environment
-from dpip.features.resolve.indexes import index_config, way_to_indexes
+from dpip.features.resolve.indexes import configured_environment, index_config, way_to_indexes
 from dpip.resolver.inputs import (
     ALL,
     ProjectReader,

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from dpip import settings
 from dpip.base.http.pip_config import PipMissing, is_on_node, pip_index, public_index_url
 from dpip.base.http.urls import index_root, without_credentials
-from dpip.client.environments.target_environment import configured_environment
+from dpip.features.resolve.indexes import configured_environment
 from dpip.resolver.formats.requirements_txt import CHOICES
 from dpip.resolver.locking import option_lines
 from dpip.simple.routing import DEFAULT_SOURCE

@@ -13,7 +13,6 @@ from urllib.parse import urlsplit
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.git_sources import sources_in
 from dpip.base.http.pip_config import install_settings
-from dpip.client.environments.target_environment import configured_environment
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.reading.files import files_of, shown_url
 from dpip.features.prefetch.reading.indexes import with_indexes_of_tool
@@ -50,7 +49,8 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
     path = project.path
     of_pip: tuple[PipSetting, ...] = ()
     if tool_of(path).reads_pip_settings:
-        of_pip = install_settings("", os.environ, configured_environment())
+        # Not those of a .venv that is not active: it may have come with a stranger's project.
+        of_pip = install_settings("", os.environ)
     # The files in pip's settings are the user's own, so they may be anywhere.
     files, pip_files = files_of(project, remote), ProjectFiles(read_url=remote.read)
     pip = read_pip_settings(of_pip, pip_files, os.environ)

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.http.pip_config import PipMissing, pip_index, public_index_url
 from dpip.base.http.urls import index_root
-from dpip.client.environments.target_environment import configured_environment
 from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
 from dpip.tools import Tool, is_lock, tool_of_file
 from dpip.tools.files import read_toml, table
@@ -89,7 +88,7 @@ def default_index(tool: Tool, folder: Path, environ: Mapping[str, str]) -> str:
     """Return the index that a tool asks last."""
     named = tool.default_indexes(folder.absolute(), environ)
     if tool.takes_pip_options:
-        named.append(pip_index("", environ, environment=configured_environment()))
+        named.append(pip_index("", environ))
     with suppress(PipMissing):
         named.append(public_index_url())
     return next(filter(None, (index_root(str(url)) for url in named if url)), "")
