@@ -33,17 +33,17 @@ from dpip.features.published.service import PublishedService
 from dpip.features.team.service import TeamService, TeamSource, choose_team
 from dpip.features.web.service import WebService
 from dpip.node.core import NodeCore
-from dpip.node.default_indexes import DefaultIndexes
 from dpip.node.extensions import CacheExtensions, ServerExtensions
 from dpip.node.foundation import Foundation
-from dpip.node.index import Index
+from dpip.node.index.default_indexes import DefaultIndexes
+from dpip.node.index.index import Index
 from dpip.node.lifecycle import Node
 from dpip.store.stores import Stores
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
     from dpip.node.admin.settings import Launch
-    from dpip.node.supervisor import Supervisor
+    from dpip.node.health.supervisor import Supervisor
     from dpip.settings import Settings
 
 

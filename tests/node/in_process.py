@@ -24,8 +24,8 @@ from dpip.compose import build
 from dpip.home import Home
 from dpip.ipc.starting import locked_home
 from dpip.node.admin.settings import Launch
+from dpip.node.health.supervisor import Supervisor, Task
 from dpip.node.run import new_runner, serve_until_stopped
-from dpip.node.supervisor import Supervisor, Task
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 from tests.waiting import until_async
 
-from dpip.node.supervisor import (
+from dpip.node.health.supervisor import (
     LONGEST_BACKOFF,
     Failure,
     Supervisor,

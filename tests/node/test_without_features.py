@@ -23,10 +23,10 @@ sys.modules["dpip.features"] = sys.modules["dpip.compose"] = None  # importing t
 from dpip import settings
 from dpip.node.admin.settings import Launch
 from dpip.node.core import NodeCore
-from dpip.node.default_indexes import DefaultIndexes
+from dpip.node.index.default_indexes import DefaultIndexes
 from dpip.node.extensions import CacheExtensions, ServerExtensions
 from dpip.node.foundation import Foundation
-from dpip.node.index import Index
+from dpip.node.index.index import Index
 from dpip.node.lifecycle import Node
 from dpip.node.run import run
 from dpip.store.stores import Stores

@@ -216,7 +216,7 @@ def test_rules_that_another_server_has_just_issued_are_no_loss(team: Team) -> No
     invitation = team.run("one", "invite", "alice", "--url", one.url)
     assert versions(two, "lamp") == ["1.0", "2.0"]
     # The second server still relies on its last look at the database when the member comes to it.
-    with patch("dpip.node.team_database.LEASE", 3600):
+    with patch("dpip.node.shared_state.team_database.LEASE", 3600):
         team.run("one", "block", "lamp==2.0", "--why", "steals keys")
         for server in (one, two):
             address = urlsplit(server.url).netloc

@@ -397,7 +397,7 @@ def test_a_new_server_is_not_ready_until_it_has_the_snapshots(team: Team, snapsh
 
     with (
         patch.object(team_pins.TeamPins, "fetch", slowly),
-        patch("dpip.node.pin_follower.PATIENCE", 0),
+        patch("dpip.node.shared_state.pin_follower.PATIENCE", 0),
     ):
         new = team.start("new")
         try:

@@ -23,7 +23,7 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.timeouts import expiring
 from tests.waiting import until
 
-from dpip.node.team_database import QUICK_ATTEMPTS, SLOW_ATTEMPT_ROUNDS
+from dpip.node.shared_state.team_database import QUICK_ATTEMPTS, SLOW_ATTEMPT_ROUNDS
 from dpip.store.state.postgres import watermarks
 from dpip.store.state.postgres.database import POLL_INTERVAL
 from dpip.store.state.state import State

@@ -1,14 +1,20 @@
 """The node: a server for package tools, which relays their requests and keeps the answers.
 
-ARCHITECTURE.md has the ways of a page and of a file. These are the other subjects:
+The modules at the top put a node together, in this order: `foundation.py`, the `extensions.py` of
+features, `core.py`, `application.py` with its `endpoints.py` and `routing.py`, and `lifecycle.py`.
+`run.py` runs it. Each folder has one subject:
 
-- Background tasks and the shutdown: `lifecycle.py`, `supervisor.py`. The known problems, and so
-  whether a node is ready: `problems.py`.
-- Private packages: `access/private_packages.py`, and `access/decoys.py` for how their names look
-  unknown to strangers. In a project's lock file: `private_index.py`.
-- A team with several servers: `team_database.py` for its rules, `pin_follower.py` for its pins and
-  snapshots, `bucket_pages.py` for outages of upstream, and `forgotten_database.py`.
-- Lost uploads and damaged files: `losses.py`.
-- The size limit of the store: `maintenance/default_limit.py`.
-- Why a command has failed: `monitoring/refusals.py`.
+- `http/`: the HTTP server.
+- `access/`: who is asking, and what they may have, above all of private packages.
+- `index/`: the node's own index, and what its pages list.
+- `relay/`: answers in the place of another host.
+- `admin/`: the API through which dpip's commands ask and change the node.
+- `for_commands/`: the larger jobs that they ask for.
+- `interfaces/`: the base classes that features implement.
+- `shared_state/`: a team with several servers, and a home that several machines use.
+- `health/`: known problems, such as lost uploads and failing background tasks.
+- `monitoring/`: status, metrics, logs, and why a command has failed.
+- `maintenance/`: the size limit of the store, and its upkeep.
+
+ARCHITECTURE.md follows a page and a file through these.
 """

@@ -13,17 +13,17 @@ from dpip.node.access.sessions import answer_proof, open_page
 from dpip.node.admin.application import answer_admin
 from dpip.node.admin.settings import LiveSettings
 from dpip.node.endpoints import PackageHandlers
+from dpip.node.for_commands.pip_cache import store_from_pip_cache
+from dpip.node.for_commands.prefetched import PrefetchedProjects
+from dpip.node.for_commands.repositories import RepositoryArchives
 from dpip.node.monitoring.metrics import RequestStats, answer_metrics
 from dpip.node.monitoring.monitor import RequestMonitor
 from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import answer_health, answer_ready
-from dpip.node.pip_cache import store_from_pip_cache
-from dpip.node.prefetched import PrefetchedProjects
 from dpip.node.relay.assembly import build_own_index, build_relay
-from dpip.node.repositories import RepositoryArchives
 from dpip.node.routing import AND_BELOW, router
-from dpip.node.shared_home import SharedHome
-from dpip.node.team_database import DatabaseFollower
+from dpip.node.shared_state.shared_home import SharedHome
+from dpip.node.shared_state.team_database import DatabaseFollower
 from dpip.simple.server import redirect_to_root
 from dpip.store.route_changes import remove_route, set_route
 from dpip.store.team_config import change_followed_indexes, set_team_setting

@@ -14,19 +14,19 @@ from dpip.ipfs.archive import SharedArchiveStore
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.team_sessions import owner_of
 from dpip.node.admin.operations import StateChanges
+from dpip.node.health.losses import LossWatch
+from dpip.node.health.problems import KnownProblems
+from dpip.node.health.supervisor import Supervisor
 from dpip.node.http.certificate import ServerCertificate
-from dpip.node.losses import LossWatch
+from dpip.node.index.pages import Pages
 from dpip.node.maintenance.schedule import StoreMaintenance
-from dpip.node.pages import Pages
-from dpip.node.problems import KnownProblems
-from dpip.node.supervisor import Supervisor
 
 if TYPE_CHECKING:
     from dpip.cache.files.sources import BlobSource
-    from dpip.node.default_indexes import DefaultIndexes
     from dpip.node.extensions import CacheExtensions
     from dpip.node.foundation import Foundation
-    from dpip.node.index import Index
+    from dpip.node.index.default_indexes import DefaultIndexes
+    from dpip.node.index.index import Index
 
 
 class NodeCore:

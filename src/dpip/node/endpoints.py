@@ -11,8 +11,8 @@ from starlette.responses import Response
 
 from dpip.base.handlers.responses import uncached
 from dpip.cache.files.hits import counting_hits
-from dpip.node.extended_pages import ExtendedPages
-from dpip.node.private_index import PrivateIndex, require_credentials
+from dpip.node.index.extended_pages import ExtendedPages
+from dpip.node.index.private_index import PrivateIndex, require_credentials
 from dpip.simple.repository import UploadLost
 from dpip.simple.server import FileServer, agent_of, provenance_of_download
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from dpip.node.rules import ReleaseRules
+from dpip.node.interfaces.rules import ReleaseRules
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -22,10 +22,10 @@ if TYPE_CHECKING:
     from dpip.node.access.policy import Route
     from dpip.node.access.tokens import TokenSource
     from dpip.node.admin.application import Operations
-    from dpip.node.deleted_files import FileNames
-    from dpip.node.explainer import Explainer
-    from dpip.node.pages import Peers, RemoteFiles
-    from dpip.node.service import Service
+    from dpip.node.index.deleted_files import FileNames
+    from dpip.node.index.pages import Peers, RemoteFiles
+    from dpip.node.interfaces.explainer import Explainer
+    from dpip.node.interfaces.service import Service
     from dpip.settings import Settings
     from dpip.simple.page import PageFilter
 

@@ -15,12 +15,12 @@ from dpip.ipfs.archive import RemoteStoreError
 from dpip.node.admin.settings import Launch
 from dpip.node.application import NodeApplication
 from dpip.node.foundation import TRAFFIC_MARK
+from dpip.node.health.losses import HOME_CHECK_INTERVAL
+from dpip.node.health.problems import BUCKET_INTERVAL, CHECK_INTERVAL
 from dpip.node.http import server
-from dpip.node.losses import HOME_CHECK_INTERVAL
 from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL
 from dpip.node.monitoring.logs import write_repeats
-from dpip.node.problems import BUCKET_INTERVAL, CHECK_INTERVAL
-from dpip.node.team_database import (
+from dpip.node.shared_state.team_database import (
     COPY_CHECK_INTERVAL,
     FOLLOW_INTERVAL,
     SHARING_INTERVAL,

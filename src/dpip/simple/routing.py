@@ -7,8 +7,8 @@ no other source is asked, even if the project is missing there or the source is 
 The owner can *extend* a public project: wheels that are uploaded for it then stand beside
 upstream's files. They do not become a second source of its name. They are a private project of
 their own, under a name that no index can have, such as "six+" (`uploads_of`). So they are stored,
-fetched and kept from strangers like all private files, and `node/extended_pages.py` shows the two
-pages as one.
+fetched and kept from strangers like all private files, and `node/index/extended_pages.py` shows the
+two pages as one.
 """
 
 from __future__ import annotations

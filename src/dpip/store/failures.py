@@ -2,7 +2,7 @@
 
 A node that cannot store a page or a file passes it on all the same, so no tool notices. Whoever
 stores one notes the outcome here. Commands ask for the failures since their start. A failure that
-no success has followed is a problem of the node (`node/problems.py`).
+no success has followed is a problem of the node (`node/health/problems.py`).
 """
 
 from __future__ import annotations

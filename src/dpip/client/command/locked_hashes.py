@@ -1,7 +1,7 @@
 """The hashes that a command allows for each project, in its lock files or with `--hash`.
 
 pip looks such a file up on the page of its project. The proxy adds the hashes to that request, so
-that the node can put the file back if the index has deleted it (`node/deleted_files.py`).
+that the node can put the file back if the index has deleted it (`node/index/deleted_files.py`).
 
 The hashes are collected at the first request, because a tool with nothing to do makes none.
 """

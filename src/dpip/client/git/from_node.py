@@ -52,7 +52,10 @@ class StoredCommit(NamedTuple):
 
 
 class NodeRepositories:
-    """The repositories of a home's node (`node/repositories.py`). All methods raise DpipError."""
+    """The repositories of a home's node (`node/for_commands/repositories.py`).
+
+    All methods raise DpipError.
+    """
 
     def __init__(self, home: Path, link: NodeLink) -> None:
         self._home = home

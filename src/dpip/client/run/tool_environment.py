@@ -164,7 +164,7 @@ def _wait_until_stored(loaded: Settings, report: ProxyReport, began: float) -> N
 
 
 def _store_what_pip_had(command: ToolCommand, loaded: Settings, report: ProxyReport) -> None:
-    """Let the node store the files that pip has had in its own cache (`node/pip_cache.py`)."""
+    """Let the node store the files from pip's own cache (`node/for_commands/pip_cache.py`)."""
     projects = report.read_by_pip.difference(map(project_from_filename, report.archives))
     # pip looks for a new version of itself after each command. A recorded one has an empty cache.
     if projects - {"pip"} and not report.is_recording:
@@ -178,7 +178,7 @@ def _store_what_pip_had(command: ToolCommand, loaded: Settings, report: ProxyRep
 def _prefetched_for(folder: Path, loaded: Settings, link: NodeLink) -> tuple[bool, list[str]]:
     """Return whether a project has additions, and its indirect git dependencies.
 
-    `node/prefetched.py` explains the answer.
+    `node/for_commands/prefetched.py` explains the answer.
     """
     # A node of an older version has no such query.
     with contextlib.suppress(DpipError):

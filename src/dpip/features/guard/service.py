@@ -38,9 +38,9 @@ from dpip.features.guard.rules import (
 )
 from dpip.features.guard.team_downloads import TeamDownloads
 from dpip.features.guard.watch import Holding, Watch
-from dpip.node.explainer import Explainer, Refusal
-from dpip.node.page_explanation import explain_page
-from dpip.node.service import Service
+from dpip.node.for_commands.page_explanation import explain_page
+from dpip.node.interfaces.explainer import Explainer, Refusal
+from dpip.node.interfaces.service import Service
 from dpip.simple.page import PageRequest
 from dpip.simple.routing import TEAM, uploads_of
 from koinode.errors import UnreadableState

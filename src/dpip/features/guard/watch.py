@@ -21,7 +21,7 @@ from dpip.features.guard.copies.environments import installations
 from dpip.features.guard.policy.quarantines import describe_quarantine
 from dpip.features.guard.policy.store import GuardHistory
 from dpip.features.guard.rules import DAY, WITHHELD, NoticeKind, Subject, listed_files, version_of
-from dpip.node.extended_pages import UPLOADED
+from dpip.node.index.extended_pages import UPLOADED
 from dpip.simple.routing import project_of, uploads_of
 from dpip.store.catalog.file_records import BY_URL
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.policy.policy import ClientActivity, Guard
     from dpip.features.guard.rules import Notice, RuleEntry
     from dpip.features.guard.team_downloads import TeamDownloads
-    from dpip.node.page_explanation import FileOutcome, PageExplanation
+    from dpip.node.for_commands.page_explanation import FileOutcome, PageExplanation
     from dpip.settings import Settings
     from dpip.store.quarantine import Quarantine
 

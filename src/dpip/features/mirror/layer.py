@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.features.mirror.mirror import LiveScope
 from dpip.features.mirror.mirrored_pages import RULES_HINT, MirroredPages
-from dpip.node.explainer import Explainer, Refusal
-from dpip.node.index import UpstreamLayer
+from dpip.node.index.index import UpstreamLayer
+from dpip.node.interfaces.explainer import Explainer, Refusal
 from dpip.simple.repository import ProjectNotFound
 from dpip.store.state.rules_in_force import RulesInForce
 

@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 
     from dpip.ipfs import CID
     from dpip.ipfs.archive import StoredArchive
-    from dpip.node.default_indexes import DefaultIndexes
-    from dpip.node.index import Index
-    from dpip.node.rules import ReleaseRules
+    from dpip.node.index.default_indexes import DefaultIndexes
+    from dpip.node.index.index import Index
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.stores import Stores
 

@@ -18,7 +18,7 @@ from koinode.network.contact import Contact
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from dpip.node.index import Index
+    from dpip.node.index.index import Index
     from dpip.settings import Settings
 
 

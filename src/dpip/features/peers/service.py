@@ -20,9 +20,9 @@ from dpip.features.peers.transfer.exchange import PeerExchange
 from dpip.features.peers.transfer.names import PeerFileNames
 from dpip.features.peers.transfer.server import PeerServer
 from dpip.node.access.policy import Access, Route
-from dpip.node.explainer import Explainer, Refusal
+from dpip.node.interfaces.explainer import Explainer, Refusal
+from dpip.node.interfaces.service import Service
 from dpip.node.routing import AND_BELOW
-from dpip.node.service import Service
 from dpip.store.catalog.records import BUCKET_SENDER
 from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, forget_senders
 
@@ -37,11 +37,11 @@ if TYPE_CHECKING:
     from dpip.features.peers.peer import PeerStatus
     from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
-    from dpip.node.default_indexes import DefaultIndexes
     from dpip.node.extensions import LiveSettings
     from dpip.node.foundation import Foundation
-    from dpip.node.index import Index
-    from dpip.node.rules import ReleaseRules
+    from dpip.node.index.default_indexes import DefaultIndexes
+    from dpip.node.index.index import Index
+    from dpip.node.interfaces.rules import ReleaseRules
     from koinode import KnowledgeHandler
 
 

@@ -19,9 +19,9 @@ from dpip.features.private.recovery import reserve_unlisted_names
 from dpip.features.private.uploads import PrivateUploads
 from dpip.node.access.policy import Access, Route
 from dpip.node.access.tokens import TokenSource
-from dpip.node.index import NamedSource
+from dpip.node.index.index import NamedSource
+from dpip.node.interfaces.service import Service
 from dpip.node.routing import AND_BELOW
-from dpip.node.service import Service
 from dpip.simple.repository import CredentialsRequired
 from dpip.simple.routing import PRIVATE, uploads_of
 from dpip.simple.server import UploadServer, provenance_of_upload

@@ -137,7 +137,7 @@ class PrivateUploads:
         try:
             page = await self._pages.upstream.get(PageRequest(name, Freshness.CONFIRMED))
         except DpipError:
-            # That is safe: on a page, upstream's file always wins (`node/extended_pages.py`).
+            # That is safe: on a page, upstream's file always wins (`node/index/extended_pages.py`).
             return set()
         return {release_key(file.filename) for file in (await page.decode()).files}
 

@@ -26,9 +26,9 @@ from dpip.ipfs.ipns import DnsLinks, parse_name
 from dpip.ipfs.kubo import POLL_INTERVAL
 from dpip.ipfs.remote import in_thread
 from dpip.node.access.policy import Access, Route
+from dpip.node.interfaces.service import Service
 from dpip.node.lifecycle import RELOAD_INTERVAL
 from dpip.node.routing import AND_BELOW
-from dpip.node.service import Service
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:

@@ -42,9 +42,9 @@ from dpip.features.team.sources import NoInvitation, TeamIndex
 from dpip.features.team.stored_rules import Teams, forget_server, leave_team, log_joining
 from dpip.home import Home
 from dpip.node.access.policy import Access, Route
-from dpip.node.explainer import Explainer
-from dpip.node.index import NamedSource
-from dpip.node.service import Service
+from dpip.node.index.index import NamedSource
+from dpip.node.interfaces.explainer import Explainer
+from dpip.node.interfaces.service import Service
 from dpip.simple.page import PageRequest
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import TEAM, project_of
@@ -64,8 +64,8 @@ if TYPE_CHECKING:
     from dpip.node.access.policy import Endpoint, View
     from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
-    from dpip.node.explainer import Refusal
     from dpip.node.foundation import Foundation
+    from dpip.node.interfaces.explainer import Refusal
     from dpip.settings import Settings
     from dpip.store.databases import Databases
     from dpip.store.state.postgres.servers import ListedServer

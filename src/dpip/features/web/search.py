@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
     from dpip.features.web.releases import ReleaseReader, ReleaseView
     from dpip.features.web.visitors import Visitor
-    from dpip.node.index import Index
+    from dpip.node.index.index import Index
     from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from dpip.base.handlers.requests import GET
 from dpip.node.access.policy import Access, Route
+from dpip.node.interfaces.service import Service
 from dpip.node.routing import AND_BELOW
-from dpip.node.service import Service
 
 if TYPE_CHECKING:
     from starlette.requests import Request

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from dpip.features.guard.rules import NoticeKind
     from dpip.node.core import NodeCore
-    from dpip.node.index import Index
+    from dpip.node.index.index import Index
     from dpip.simple.routing import Routes
 
 

@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from dpip.ipc.owner import Owner
     from dpip.ipfs import Blockstore
     from dpip.node.access.private_packages import PackageAccess
-    from dpip.node.pages import Pages
-    from dpip.node.rules import ReleaseRules
+    from dpip.node.index.pages import Pages
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.simple.page import PageSource
     from dpip.simple.server import FileHandler, RequestedFile
 

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
     from dpip.base.handlers.responses import Handler
     from dpip.ipc.owner import Owner
-    from dpip.node.index import Index
+    from dpip.node.index.index import Index
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Page, PageRequest, PageSource

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from dpip.node.index import Index
-    from dpip.node.rules import ReleaseRules
+    from dpip.node.index.index import Index
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.store.databases import Databases
 
 

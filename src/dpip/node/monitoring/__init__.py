@@ -1,1 +1,1 @@
-"""Status, readiness, metrics, logs, and background tasks that restart."""
+"""Status, readiness, metrics, logs, and why a command has failed."""

@@ -16,9 +16,9 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from dpip.base.errors import DpipError
 from dpip.base.handlers.responses import uncached
 from dpip.cache.files.traffic import SOURCES, MissReason, Traffic
+from dpip.node.health.problems import PARTS
 from dpip.node.monitoring import logs
 from dpip.node.monitoring.refusals import RecentRequests, RefusedHosts
-from dpip.node.problems import PARTS
 from dpip.store.checks.problems import status_of
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.node.core import NodeCore
-    from dpip.node.service import Service
+    from dpip.node.interfaces.service import Service
 
 
 BUCKETS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 from packaging.tags import platform_tags
 
 from dpip.base.handlers.requests import CROSS_SITE, client_address
-from dpip.node.explainer import UNAVAILABLE, UNKNOWN, Explainer, Refusal
+from dpip.node.interfaces.explainer import UNAVAILABLE, UNKNOWN, Explainer, Refusal
 from dpip.node.monitoring.missing import describe_missing
 from dpip.simple.model import SDIST_SUFFIXES
 from dpip.simple.names import normalize, project_from_filename

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from dpip import __version__
 from dpip.base.handlers.responses import uncached_json
 from dpip.node.access.sessions import is_owner
-from dpip.node.problems import PARTS
+from dpip.node.health.problems import PARTS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.node.core import NodeCore
-    from dpip.node.service import Service
+    from dpip.node.interfaces.service import Service
 
 
 async def answer_health(core: NodeCore, services: Sequence[Service], request: Request) -> Response:

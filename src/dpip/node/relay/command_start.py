@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.http.urls import origin
 from dpip.ipc.certificates import keep_certificate
-from dpip.node.default_indexes import SAMPLE, origins_of_files
+from dpip.node.index.default_indexes import SAMPLE, origins_of_files
 from dpip.store.catalog.file_records import UNVERIFIED
 
 if TYPE_CHECKING:
@@ -16,10 +16,10 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.cache.files.files import Files
-    from dpip.node.default_indexes import DefaultIndexes
-    from dpip.node.index import Index
-    from dpip.node.pages import Pages
-    from dpip.node.rules import ReleaseRules
+    from dpip.node.index.default_indexes import DefaultIndexes
+    from dpip.node.index.index import Index
+    from dpip.node.index.pages import Pages
+    from dpip.node.interfaces.rules import ReleaseRules
 
 MAX_FILE_HOSTS = 8
 

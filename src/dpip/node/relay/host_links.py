@@ -40,8 +40,8 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
-    from dpip.node.default_indexes import DefaultIndexes
-    from dpip.node.index import FallbackFiles
+    from dpip.node.index.default_indexes import DefaultIndexes
+    from dpip.node.index.index import FallbackFiles
     from dpip.simple.model import File, Project
     from dpip.store.catalog.catalog import Catalog
     from dpip.tools import UserAgent

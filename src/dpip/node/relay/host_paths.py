@@ -23,8 +23,8 @@ from dpip.base.handlers.requests import CROSS_SITE
 from dpip.base.http.urls import decoded_location, location_of
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, FOLLOWED_PROJECT
 from dpip.node.access.sessions import has_token
-from dpip.node.default_indexes import JSON_API
-from dpip.node.extended_pages import ExtendedPages
+from dpip.node.index.default_indexes import JSON_API
+from dpip.node.index.extended_pages import ExtendedPages
 from dpip.node.relay.errors import NotFollowed, NotForPackages
 from dpip.node.relay.host_links import HostLinks, HostRequest, relative_prefix
 from dpip.node.relay.responses import with_notes
@@ -56,10 +56,10 @@ if TYPE_CHECKING:
     from dpip.ipc.owner import Owner
     from dpip.node.access.policy import View
     from dpip.node.access.private_packages import PackageAccess
-    from dpip.node.default_indexes import DefaultIndexes
-    from dpip.node.index import FallbackFiles, Index
+    from dpip.node.index.default_indexes import DefaultIndexes
+    from dpip.node.index.index import FallbackFiles, Index
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.node.relay.host_links import Links
-    from dpip.node.rules import ReleaseRules
     from dpip.simple.codecs import RenderedPage
     from dpip.simple.model import Project
     from dpip.simple.page import Page

@@ -29,13 +29,13 @@ from dpip.store.catalog.tombstones import YANK_REASON
 if TYPE_CHECKING:
     from starlette.responses import Response
 
-    from dpip.node.default_indexes import DefaultIndexes
-    from dpip.node.index import Index
-    from dpip.node.pages import Pages
+    from dpip.node.index.default_indexes import DefaultIndexes
+    from dpip.node.index.index import Index
+    from dpip.node.index.pages import Pages
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.tool_request import ToolRequest
-    from dpip.node.rules import ReleaseRules
     from dpip.simple.page import PageResponse
 
 

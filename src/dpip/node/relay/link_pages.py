@@ -32,9 +32,9 @@ from dpip.store.catalog.url_contents import (
 
 if TYPE_CHECKING:
     from dpip.cache.pages.writes import PageWrites
-    from dpip.node.index import FallbackFiles
+    from dpip.node.index.index import FallbackFiles
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.node.relay.tool_request import ToolRequest
-    from dpip.node.rules import ReleaseRules
     from dpip.simple.page import Page, PageRequest, PageResponse
     from dpip.store.catalog.catalog import Catalog
 

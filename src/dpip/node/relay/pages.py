@@ -36,12 +36,12 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.cache.pages.nearest import NearestPages
-    from dpip.node.default_indexes import DefaultIndexes
-    from dpip.node.index import Index
-    from dpip.node.pages import Pages
+    from dpip.node.index.default_indexes import DefaultIndexes
+    from dpip.node.index.index import Index
+    from dpip.node.index.pages import Pages
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.tool_request import ToolRequest
-    from dpip.node.rules import ReleaseRules
     from dpip.settings import Settings
     from dpip.simple.client import Fetched
     from dpip.simple.page import Page, PageContent, PageResponse, Validators

@@ -45,8 +45,8 @@ if TYPE_CHECKING:
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.cache.pages.writes import PageWrites
-    from dpip.node.default_indexes import DefaultIndexes
-    from dpip.node.index import Index
+    from dpip.node.index.default_indexes import DefaultIndexes
+    from dpip.node.index.index import Index
     from dpip.node.relay.files.serving import RelayedFiles
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.pages import RelayedPages

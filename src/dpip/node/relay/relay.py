@@ -26,9 +26,9 @@ from dpip.base.handlers.requests import header, resources
 from dpip.base.handlers.responses import uncached_json
 from dpip.ipc.relay_protocol import OWN_SOURCE, RELAY, RelayContext
 from dpip.node.access.sessions import has_token
-from dpip.node.default_indexes import project_in_json_api
-from dpip.node.extended_pages import ExtendedPages
-from dpip.node.private_index import PrivateIndex, require_credentials
+from dpip.node.index.default_indexes import project_in_json_api
+from dpip.node.index.extended_pages import ExtendedPages
+from dpip.node.index.private_index import PrivateIndex, require_credentials
 from dpip.node.relay.errors import NotForPackages, OtherSource
 from dpip.node.relay.files.model import WayIn
 from dpip.node.relay.responses import naming_routed, relayed_page, unchanged_response
@@ -45,9 +45,10 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.ipc.owner import Owner
-    from dpip.node.default_indexes import DefaultIndexes
-    from dpip.node.index import Index, NamedSource
-    from dpip.node.pages import Pages
+    from dpip.node.index.default_indexes import DefaultIndexes
+    from dpip.node.index.index import Index, NamedSource
+    from dpip.node.index.pages import Pages
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.node.relay.command_start import CommandStart
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.files.direct_urls import DirectUrls
@@ -57,7 +58,6 @@ if TYPE_CHECKING:
     from dpip.node.relay.pages import PageAddress, RelayedPages
     from dpip.node.relay.public_indexes import PublicIndexes
     from dpip.node.relay.snapshot_fallback import SnapshotFallback
-    from dpip.node.rules import ReleaseRules
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

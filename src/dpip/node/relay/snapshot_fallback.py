@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from starlette.responses import Response
 
-    from dpip.node.index import FallbackFiles, UpstreamLayer
+    from dpip.node.index.index import FallbackFiles, UpstreamLayer
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.tool_request import ToolRequest

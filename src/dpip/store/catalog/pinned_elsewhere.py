@@ -1,9 +1,9 @@
 """Files that another server of the team has pinned, and that this catalog may never have listed.
 
-A pinned file comes back to its page after its index has deleted it (`node/deleted_files.py`). That
-needs a tombstone, which a catalog writes when a file leaves a page. A new server sees only the page
-without the file. So each such pin leaves a mark, and a page that lacks the file gets the tombstone
-all the same. Functions with a `connection` run in a transaction of the writer.
+A pinned file comes back to its page after its index has deleted it (`node/index/deleted_files.py`).
+That needs a tombstone, which a catalog writes when a file leaves a page. A new server sees only the
+page without the file. So each such pin leaves a mark, and a page that lacks the file gets the
+tombstone all the same. Functions with a `connection` run in a transaction of the writer.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 WHY_DELETED = "files are sometimes deleted because they are malware"
 YANK_REASON = f"deleted from its index, and kept by dpip; {WHY_DELETED}"
-"""That of a deleted file which is put back on its page (`node/deleted_files.py`)."""
+"""That of a deleted file which is put back on its page (`node/index/deleted_files.py`)."""
 QUARANTINED = "quarantined"
 """Project status (PEP 792) under which no file is offered."""
 SHA256_HEX = 64

@@ -1,6 +1,6 @@
 """A lasting failure as `dpip status` shows it, and those that a home has even without its node.
 
-`node/problems.py` has the one list of a running node, which includes these.
+`node/health/problems.py` has the one list of a running node, which includes these.
 """
 
 from __future__ import annotations

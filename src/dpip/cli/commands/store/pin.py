@@ -142,7 +142,7 @@ def _keep_pages(loaded: Settings, archives: Archives, roots: list[CID]) -> None:
 
 
 def _vouch_for_single_files(loaded: Settings, arguments: list[str]) -> None:
-    """Let the files that are named one by one return to their page; see `node/deleted_files.py`."""
+    """Let files that are named one by one return to their page (`node/index/deleted_files.py`)."""
     if arguments := [arg for arg in arguments if is_sha256(arg) or release_of(arg)]:
         with Databases(loaded.home) as databases:
             for arg in arguments:

@@ -12,7 +12,7 @@ from dpip.features.guard.policy.policy import Guard, GuardPolicy
 from dpip.features.guard.rules import WITHHELD, NoticeKind, PackageBlocked
 from dpip.features.guard.serving.files import BlockedContent, GuardedBlockstore, GuardedFiles
 from dpip.features.guard.serving.pages import WithheldFiles
-from dpip.node.rules import ReleaseRules
+from dpip.node.interfaces.rules import ReleaseRules
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from dpip.base.handlers.responses import Handler
     from dpip.ipfs import Blockstore
     from dpip.node.foundation import Foundation
-    from dpip.node.index import Index
+    from dpip.node.index.index import Index
     from dpip.simple.server import FileHandler
     from dpip.store.catalog.file_records import FileRecord
 

@@ -36,7 +36,7 @@ from dpip.features.identity.server.trust import add_trust_rule, remove_trust_rul
 from dpip.features.identity.server.userinfo import complete_claims
 from dpip.node.access.error_answers import error_response
 from dpip.node.access.policy import Access, Route, nothing_at
-from dpip.node.service import Service
+from dpip.node.interfaces.service import Service
 from dpip.store.checks.problems import Problem
 
 if TYPE_CHECKING:

@@ -14,11 +14,11 @@ if TYPE_CHECKING:
 
     from dpip.features.peers.network import PeerNetwork
     from dpip.features.peers.peer import Peer
-    from dpip.node.default_indexes import DefaultIndexes
+    from dpip.node.index.default_indexes import DefaultIndexes
 
 
 class PeerFileNames:
-    """The `FileNames` of `node/deleted_files.py`."""
+    """The `FileNames` of `node/index/deleted_files.py`."""
 
     def __init__(self, network: PeerNetwork, defaults: DefaultIndexes) -> None:
         self._network = network

@@ -21,8 +21,8 @@ from dpip.base.http.pip_config import (
 from dpip.base.http.urls import index_root, location_of
 from dpip.client.command.named_files import as_requested
 from dpip.features.guard.rules import NoticeKind
-from dpip.node.deleted_files import kept_files, restorable_files, with_deleted, yanked_entry
-from dpip.node.extended_pages import with_uploads
+from dpip.node.index.deleted_files import kept_files, restorable_files, with_deleted, yanked_entry
+from dpip.node.index.extended_pages import with_uploads
 from dpip.resolver.search.facts import (
     CandidateFile,
     DirectReference,

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from dpip.cache.protocols import PageFetcher
     from dpip.features.published.following.subscribed import PublishedIndex
-    from dpip.node.index import FallbackFiles
+    from dpip.node.index.index import FallbackFiles
     from dpip.simple.model import Project
 
 

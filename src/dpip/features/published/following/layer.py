@@ -30,8 +30,8 @@ from dpip.features.published.remotes import TeamGatewayHttp, open_remotes
 from dpip.ipfs import CID, CachedBlockstore, FailoverBlockstore
 from dpip.ipfs.errors import InvalidCid
 from dpip.ipfs.remote import GatewayClient, Remote, in_thread
-from dpip.node.explainer import Explainer, Refusal
-from dpip.node.index import UpstreamLayer
+from dpip.node.index.index import UpstreamLayer
+from dpip.node.interfaces.explainer import Explainer, Refusal
 from dpip.simple.model import is_valid_name
 from dpip.simple.page import StepReason
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
@@ -50,8 +50,8 @@ if TYPE_CHECKING:
     from dpip.features.team.sources import TeamIndex
     from dpip.ipfs import Blockstore
     from dpip.node.foundation import Foundation
-    from dpip.node.index import FallbackFiles, Index
-    from dpip.node.rules import ReleaseRules
+    from dpip.node.index.index import FallbackFiles, Index
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.settings import Settings
     from dpip.simple.model import File
     from dpip.simple.page import Page, PageRequest

@@ -4,7 +4,8 @@ With a hash, such a file is found like any other. Without one, nobody can vouch 
 but its host: no page, no peer, and no lock file of an earlier command. So it is what that very URL
 has sent last (`store/catalog/url_contents.py`). Each time, the host is asked whether that has
 changed; only if it cannot be asked is the stored copy sent as it is. If the host has
-deleted it, the rules of `node/deleted_files.py` apply: it must have been pinned or prefetched.
+deleted it, the rules of `node/index/deleted_files.py` apply: it must have been pinned or
+prefetched.
 
 Tools have caches of their own, by URL. What the node has found by a hash must not stay in there
 unless the URL is known to have it: a lock file with a wrong hash would change later commands.
@@ -29,8 +30,8 @@ from dpip.store.catalog.url_contents import (
 if TYPE_CHECKING:
     from starlette.responses import Response
 
-    from dpip.node.index import Index
-    from dpip.node.pages import Pages
+    from dpip.node.index.index import Index
+    from dpip.node.index.pages import Pages
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.tool_request import ToolRequest
     from dpip.simple.page import Validators

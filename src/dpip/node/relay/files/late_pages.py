@@ -21,13 +21,13 @@ from dpip.simple.repository import ProjectNotFound
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
-    from dpip.node.pages import Pages
+    from dpip.node.index.pages import Pages
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.files.listings import ToolListings
     from dpip.node.relay.files.model import FileQuery
     from dpip.node.relay.pages import PageAddress, RelayedPages
     from dpip.node.relay.tool_request import ToolRequest
-    from dpip.node.rules import ReleaseRules
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 

@@ -26,7 +26,7 @@ from dpip.store.catalog.page_values import offered
 if TYPE_CHECKING:
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.pages.writes import PageWrites
-    from dpip.node.default_indexes import DefaultIndexes
+    from dpip.node.index.default_indexes import DefaultIndexes
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.files.model import FileQuery
     from dpip.node.relay.pages import RelayedPages

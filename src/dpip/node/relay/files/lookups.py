@@ -20,13 +20,13 @@ from dpip.store.catalog.url_contents import record_at
 
 if TYPE_CHECKING:
     from dpip.cache.files.files import Files
-    from dpip.node.default_indexes import DefaultIndexes
-    from dpip.node.index import Index
+    from dpip.node.index.default_indexes import DefaultIndexes
+    from dpip.node.index.index import Index
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.files.direct_urls import DirectUrls
     from dpip.node.relay.files.listings import PublicListings, ToolListings
     from dpip.node.relay.tool_request import ToolRequest
-    from dpip.node.rules import ReleaseRules
     from dpip.store.catalog.catalog import Catalog
 
 

@@ -37,8 +37,9 @@ if TYPE_CHECKING:
 
     from dpip.cache.files.files import Files
     from dpip.cache.files.traffic import Traffic
-    from dpip.node.index import Index
-    from dpip.node.pages import Pages
+    from dpip.node.index.index import Index
+    from dpip.node.index.pages import Pages
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.files.late_pages import LatePages
     from dpip.node.relay.files.lookups import FileLookups
@@ -46,7 +47,6 @@ if TYPE_CHECKING:
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.snapshot_fallback import SnapshotFallback
     from dpip.node.relay.tool_request import ToolRequest
-    from dpip.node.rules import ReleaseRules
     from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)

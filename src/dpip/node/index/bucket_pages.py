@@ -36,7 +36,7 @@ from dpip.store.page_entries import DELETED, PageEntries, PageEntry
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from dpip.node.index import Index
+    from dpip.node.index.index import Index
     from dpip.settings import Settings
     from dpip.simple.model import File
     from dpip.store.catalog.file_records import FileRecord

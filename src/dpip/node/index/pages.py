@@ -21,7 +21,7 @@ from dpip.cache.pages.clients import ConfiguredClient, NoCredentials, NodeClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.cache.pages.nearest import NearestPages
 from dpip.cache.pages.writes import PageWrites
-from dpip.node.deleted_files import DeletedFiles
+from dpip.node.index.deleted_files import DeletedFiles
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE, routed_entries
 from dpip.simple.server import RenderedPages
@@ -32,10 +32,10 @@ if TYPE_CHECKING:
 
     from dpip.cache.pages.nearest import PageCopies
     from dpip.cache.protocols import PageFetcher
-    from dpip.node.bucket_pages import BucketPages
-    from dpip.node.deleted_files import FileNames
-    from dpip.node.index import Index
-    from dpip.node.rules import ReleaseRules
+    from dpip.node.index.bucket_pages import BucketPages
+    from dpip.node.index.deleted_files import FileNames
+    from dpip.node.index.index import Index
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Page, PageFilter, PageRequest
@@ -224,6 +224,6 @@ class Pages:
 def _bucket_pages(settings: Settings, stored: Stores, index: Index) -> BucketPages | None:
     if stored.state.database is None:
         return None
-    from dpip.node.bucket_pages import BucketPages  # noqa: PLC0415 - obstore is optional
+    from dpip.node.index.bucket_pages import BucketPages  # noqa: PLC0415 - obstore is optional
 
     return BucketPages(settings, stored, index)

@@ -52,8 +52,8 @@ if TYPE_CHECKING:
 
     from dpip.cache.pages.writes import PageWrites
     from dpip.ipfs.disk import Archives
-    from dpip.node.index import Index
-    from dpip.node.rules import ReleaseRules
+    from dpip.node.index.index import Index
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.simple.model import File
     from dpip.simple.page import PageRequest
     from dpip.simple.repository import ProjectNotFound

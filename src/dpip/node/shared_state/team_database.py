@@ -71,7 +71,7 @@ class DatabaseFollower:
         self._applied_position = Position()
         self._applying = asyncio.Lock()
         self._has_moved_indexes = False
-        from dpip.node.pin_follower import PinFollower  # noqa: PLC0415 - obstore is optional
+        from dpip.node.shared_state.pin_follower import PinFollower  # noqa: PLC0415 - obstore is optional
 
         self.pins = PinFollower(core, database)
 

@@ -27,9 +27,9 @@ from dpip.store.catalog.records import ArchiveRecord
 
 if TYPE_CHECKING:
     from dpip.ipfs.disk import Archives
-    from dpip.node.index import Index
-    from dpip.node.pages import Pages
-    from dpip.node.rules import ReleaseRules
+    from dpip.node.index.index import Index
+    from dpip.node.index.pages import Pages
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.store.catalog.catalog import Catalog
 
 

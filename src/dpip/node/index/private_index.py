@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.node.extended_pages import ExtendedPages
+from dpip.node.index.extended_pages import ExtendedPages
 from dpip.simple.model import ProjectEntry
 from dpip.simple.repository import CredentialsRequired, ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE, project_of, uploads_of

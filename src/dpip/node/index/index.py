@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from dpip.cache.pages.freshness import FreshnessPolicy
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.node.foundation import Foundation
-    from dpip.node.rules import ReleaseRules
+    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.simple.page import Page
 
 FallbackFiles = frozenset[tuple[str, str | None]]

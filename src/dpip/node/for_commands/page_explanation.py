@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import without_credentials
-from dpip.node.extended_pages import ExtendedPages
+from dpip.node.index.extended_pages import ExtendedPages
 from dpip.simple.codecs import file_key
 from dpip.simple.page import FileAction, Freshness, PageRequest, Purpose, StepReason
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of

@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import DpipError
 from dpip.base.units import format_duration
 from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
-from dpip.node.forgotten_database import ForgottenDatabase
+from dpip.node.health.forgotten_database import ForgottenDatabase
 from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.checks.problems import DAMAGE, Problem, problems_of_home, status_of
 from dpip.store.state.postgres.model import DatabaseIncomplete
@@ -36,9 +36,9 @@ from dpip.store.state.postgres.model import DatabaseIncomplete
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from dpip.node.index import Index
-    from dpip.node.losses import LossWatch
-    from dpip.node.supervisor import Supervisor
+    from dpip.node.health.losses import LossWatch
+    from dpip.node.health.supervisor import Supervisor
+    from dpip.node.index.index import Index
     from dpip.settings import Settings
     from dpip.store.stores import Stores
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from dpip.base.http.pip_config import PublicIndex
     from dpip.cache.pages.cache import PageCache
     from dpip.node.foundation import Foundation
-    from dpip.node.index import Index
+    from dpip.node.index.index import Index
     from dpip.store.catalog.catalog import Catalog
 
 _PAGE = re.compile(r"(?:.*/)?simple/([^/]*/?)")

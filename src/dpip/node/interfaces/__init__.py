@@ -1,0 +1,1 @@
+"""The base classes that features implement. `node/extensions.py` lists all that they can add."""
