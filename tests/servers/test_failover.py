@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -12,6 +13,8 @@ from tests.ipfs.s3 import S3Server
 from tests.servers.postgres import Postgres, postgres_server, sql
 from tests.servers.teams import ACME, BAD_LAMP, Team, download, get, versions
 from tests.waiting import until
+
+from dpip.features.private import service
 
 pytestmark = pytest.mark.process
 BLOCK = ("block", "lamp==2.0", "--why", "steals keys")
@@ -63,7 +66,11 @@ def test_a_current_standby_takes_over_without_any_loss(replicated: Replicated) -
         assert team.json(each.home.name, "status")["status"] == "ok"
 
 
-def test_a_standby_that_lags_makes_no_private_name_public(replicated: Replicated) -> None:
+def test_a_standby_that_lags_makes_no_private_name_public(
+    replicated: Replicated, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The lost upload must leave its page at once, and not only when that expires.
+    monkeypatch.setattr(service, "POLICY", replace(service.POLICY, max_age=3600))
     team, server = replicated, replicated.start("one")
     team.run("one", "invite", "alice", "--url", server.url)
     team.wait_for_standby()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -22,7 +23,7 @@ from dpip.node.access.tokens import TokenSource
 from dpip.node.index.index import NamedSource
 from dpip.node.interfaces.service import Service
 from dpip.node.routing import AND_BELOW
-from dpip.simple.repository import CredentialsRequired
+from dpip.simple.repository import CredentialsRequired, ProjectNotFound
 from dpip.simple.routing import PRIVATE, uploads_of
 from dpip.simple.server import UploadServer, provenance_of_upload
 from dpip.simple.upload import TokenPermissions, token_from_header
@@ -110,7 +111,14 @@ class PrivateService(Service):
         """Update the pages of the projects whose uploads or source have changed."""
         routes = self._core.index.routes()
         copy_id = await asyncio.to_thread(self._core.stored.state.copy_id)
-        for page, of_files in (await asyncio.to_thread(self.packages.page_versions)).items():
+        with_uploads = await asyncio.to_thread(self.packages.page_versions)
+        # A restored database may have lost all uploads of a project.
+        for page in self._page_versions.keys() - with_uploads.keys():
+            if routes.source_of(page) == PRIVATE:
+                with contextlib.suppress(ProjectNotFound):
+                    await self._core.pages.of_source(PRIVATE).refresh(page)
+            self._page_versions.pop(page, None)
+        for page, of_files in with_uploads.items():
             version = (copy_id, of_files, routes.source_of(page))
             if self._page_versions.get(page) != version:
                 await self.uploads.refresh(page)
