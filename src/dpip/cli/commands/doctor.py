@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
+from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip import settings
@@ -25,10 +26,33 @@ from dpip.tools import TOOLS
 
 if TYPE_CHECKING:
     import argparse
+    from collections.abc import Iterator
+
+    from dpip.client.setup.plain_tools import PlainTool
+    from dpip.settings import Settings
 
 _OF_THE_NETWORK = frozenset({"upstream", "background"})
 """The parts that have problems whenever a machine is offline, or a peer is away."""
 _OUTAGES = frozenset({"database", "bucket", "disk", "store"})
+
+
+@dataclass(frozen=True)
+class _Findings:
+    """All that the command has found. `node_url` is None if the node does not answer."""
+
+    home: Path
+    node_url: str | None
+    node_problem: str
+    has_fixed_port: bool
+    python: str | None
+    why_no_python: str
+    service_advice: str
+    default_index: list[str]
+    tools: list[PlainTool]
+    tools_set_up: set[str]
+    """The names of the tools that are meant to use the node."""
+    of_home: list[DoctorReport]
+    of_folder: list[DoctorReport]
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -47,51 +71,64 @@ def run(args: argparse.Namespace) -> int:
         return 0
     config = settings.load()
     check_format(config.home)
-    python, no_python = _python()
-    of_home = [examine(config) for examine in command_table.doctor_of_home()]
-    node_url, problem = _node(config.home)
-    of_home.insert(0, _problems(config.home, node_url))
+    findings = _examine(config, command_table)
+    # Files of a repository could otherwise rewrite the terminal.
+    lines = map(printable_lines, _describe(findings))
+    print_result(_as_json(findings), *lines, as_json=args.json, is_prose=True)
+    return int(_has_failed(findings))
+
+
+# Gathering
+
+
+def _examine(config: Settings, command_table: CommandTable) -> _Findings:
+    python, why_no_python = _python()
+    of_features = [examine(config) for examine in command_table.doctor_of_home()]
+    node_url, node_problem = _node(config.home)
+    known = _problems(config.home, node_url)
     record = SetupRecord.of(config.home)
-    used = record.node or node_url or config.url
-    tools = list(plain_tools(Path.cwd(), os.environ, used))
+    tools, tools_set_up = _tools(config, record, node_url)
+    return _Findings(
+        home=config.home,
+        node_url=node_url,
+        node_problem=node_problem,
+        has_fixed_port=bool(record.port),
+        python=python,
+        why_no_python=why_no_python,
+        service_advice=service.advice(config.home),
+        default_index=list(settings.default_index()),
+        tools=tools,
+        tools_set_up=tools_set_up,
+        of_home=[known, *of_features],
+        of_folder=[examine(config) for examine in command_table.doctor_of_folder()],
+    )
+
+
+def _tools(
+    config: Settings, record: SetupRecord, node_url: str | None
+) -> tuple[list[PlainTool], set[str]]:
+    """Return whether each installed tool uses the node, and the names of those that should."""
+    configured_url = record.node or node_url or config.url
+    tools = list(plain_tools(Path.cwd(), os.environ, configured_url))
     set_up = {tool.tool for tool in tools if tool.uses_node}
     if record.node:
+        # `dpip setup` has run, so it is a problem if something has overridden that since.
         set_up |= {tool.name for tool in TOOLS if tool.is_set_up}
-    if record.port and (taken := port_problem(config._replace(port=record.port))):
-        tools = [tool.unless(f"{taken}: {control.SETUP_HINT}") for tool in tools]
-    if node_url is None or urlsplit(node_url).port != urlsplit(used).port:
-        obstacle = f"it is set up, but the node does not answer at {used}"
-        tools = [tool.unless(obstacle) for tool in tools]
-    of_folder = [examine(config) for examine in command_table.doctor_of_folder()]
-    failed = any(not tool.uses_node for tool in tools if tool.tool in set_up)
-    failed = failed or bool(problem) or any(each.failed for each in (*of_home, *of_folder))
-    report = {
-        "node": node_url,
-        "node_problem": problem,
-        **{key: value for each in of_home for key, value in each.facts.items()},
-        "python": python,
-        "home": str(config.home),
-        "default_index": list(settings.default_index()),
-        "tools": [tool._asdict() for tool in tools],
-        **{key: value for each in of_folder for key, value in each.facts.items()},
-    }
-    start = "run `dpip node start`" if record.port else "it starts with the first install"
-    node = node_url or problem or f"not running ({start})"
-    lines = [f"node:    {node}", f"python:  {python or no_python}", f"home:    {config.home}"]
-    if node_url and problem:
-        lines.append(f"warning: {problem}")
-    if advice := service.advice(config.home):
-        lines.append(f"note:    {advice}")
-    if shipped := ", ".join(settings.default_index()):
-        lines.append(f"note:    this build of dpip comes with the published index {shipped}")
-    lines += [line for each in of_home for line in each.lines]
-    for tool in tools:
-        uses = "uses the node" if tool.uses_node else "does not use the node"
-        lines.append(f"plain {tool.tool} {uses}{f' ({tool.reason})' if tool.reason else ''}")
-    lines += [line for each in of_folder for line in each.lines]
-    # Files of a repository could otherwise rewrite the terminal.
-    print_result(report, *map(printable_lines, lines), as_json=args.json, is_prose=True)
-    return int(failed)
+    obstacle = _why_unreachable(config, record, node_url, configured_url)
+    return [tool.unless(obstacle) for tool in tools], set_up
+
+
+def _why_unreachable(
+    config: Settings, record: SetupRecord, node_url: str | None, configured_url: str
+) -> str:
+    """Return why tools do not find the node at the URL in their settings; "" if they do."""
+    if record.port:
+        taken = port_problem(config._replace(port=record.port))
+        if taken:
+            return f"{taken}: {control.SETUP_HINT}"
+    if node_url is None or urlsplit(node_url).port != urlsplit(configured_url).port:
+        return f"it is set up, but the node does not answer at {configured_url}"
+    return ""
 
 
 def _python() -> tuple[str | None, str]:
@@ -142,3 +179,71 @@ def _node(home: Path) -> tuple[str | None, str]:
     except NotRunning as error:
         return None, f"{error.message}: {error.hint}"
     return node.url, control.outdated_warning(node)
+
+
+# Deciding
+
+
+def _has_failed(findings: _Findings) -> bool:
+    if findings.node_problem:
+        return True
+    for tool in findings.tools:
+        if tool.tool in findings.tools_set_up and not tool.uses_node:
+            return True
+    return any(report.failed for report in (*findings.of_home, *findings.of_folder))
+
+
+# Printing
+
+
+def _as_json(findings: _Findings) -> dict[str, Any]:
+    facts: dict[str, Any] = {"node": findings.node_url, "node_problem": findings.node_problem}
+    for report in findings.of_home:
+        facts.update(report.facts)
+    facts["python"] = findings.python
+    facts["home"] = str(findings.home)
+    facts["default_index"] = findings.default_index
+    facts["tools"] = [tool._asdict() for tool in findings.tools]
+    for report in findings.of_folder:
+        facts.update(report.facts)
+    return facts
+
+
+def _describe(findings: _Findings) -> Iterator[str]:
+    yield f"node:    {_describe_node(findings)}"
+    yield f"python:  {findings.python or findings.why_no_python}"
+    yield f"home:    {findings.home}"
+    if findings.node_url and findings.node_problem:
+        yield f"warning: {findings.node_problem}"
+    if findings.service_advice:
+        yield f"note:    {findings.service_advice}"
+    if findings.default_index:
+        index = ", ".join(findings.default_index)
+        yield f"note:    this build of dpip comes with the published index {index}"
+    for report in findings.of_home:
+        yield from report.lines
+    for tool in findings.tools:
+        yield _describe_tool(tool)
+    for report in findings.of_folder:
+        yield from report.lines
+
+
+def _describe_node(findings: _Findings) -> str:
+    if findings.node_url:
+        return findings.node_url
+    if findings.node_problem:
+        return findings.node_problem
+    if findings.has_fixed_port:
+        # Plain pip and uv expect it there, and cannot start it.
+        return "not running (run `dpip node start`)"
+    return "not running (it starts with the first install)"
+
+
+def _describe_tool(tool: PlainTool) -> str:
+    if tool.uses_node:
+        line = f"plain {tool.tool} uses the node"
+    else:
+        line = f"plain {tool.tool} does not use the node"
+    if tool.reason:
+        line += f" ({tool.reason})"
+    return line

@@ -36,7 +36,7 @@ from dpip.client import control
 from dpip.client.command import uv_caches
 from dpip.client.setup import service, setup, shell_files, team_credentials
 from dpip.client.setup.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
-from dpip.client.setup.setup import FILE_STOPS, UvWay, read, write
+from dpip.client.setup.setup import FILE_STOPS, ConfigChange, UvWay, read, write
 from dpip.home import Home, prepare
 from dpip.ipc.admin import RESTART_HINT
 from dpip.ipc.owner import Owner, with_token
@@ -127,59 +127,121 @@ def set_up(
     config = config._replace(**own)
     if problem := port_problem(config):
         raise PortTaken(problem, hint=control.SETUP_HINT)
-    node = _url(config, scope)
-    indexes = _public_hosts(config).indexes
-    uv_way = uv_way or _default_uv_way(scope, may_ask=not dry_run)
-    # The token is this user's secret, so it is written for no other scope.
-    team = Invitation.parse(config.team) if config.team and scope == "user" else None
-    if team is not None:
-        indexes = {**indexes, **team_credentials.proxied_index(team)}
-    url = node + SETUP_PREFIX
-    planned = list(setup.changes(scope, os.environ, url, indexes=indexes, uv_way=uv_way))
-    if team is not None:
-        planned = team_credentials.with_credentials(planned, team, os.environ)
-    changed = {each.tool for each in planned if each.path}
-    has_variables = "uv" in changed and uv_way is UvWay.VARIABLES
-    variables = setup.uv_variables(url, indexes) if has_variables else {}
-    tool_files = [each.path for each in planned if each.path]
-    if "uv" in changed or not _has_uv_variables(scope):
-        planned += setup.shell_changes(scope, os.environ, config, variables, tool_files)
-    files = {each.path: each for each in planned if each.path}
-    answer: dict[str, Any] = {
-        "node": without_credentials(node),
-        "upstream": without_credentials(own["index_url"]) if own.get("index_url") else None,
-        "changed": [{"tool": each.tool, "path": str(path)} for path, each in files.items()],
-        "not_changed": [{"tool": e.tool, "reason": e.reason} for e in planned if not e.path],
-        "uv": _about_uv(scope, uv_way, indexes) if "uv" in changed else None,
-    }
+    if uv_way is None:
+        uv_way = _default_uv_way(scope, may_ask=not dry_run)
+    plan = _plan(config, scope, uv_way)
+    answer = _summary(plan, own["index_url"])
     if dry_run:
         return answer
     with record.saved():
-        _create_folders(files, record)
+        _create_folders(plan.files, record)
         record.node = answer["node"]
         change_settings(config.home, own, record)
         for_all_machines = Home(config.home).shared.root
         uv_caches.remember_caches(for_all_machines, uv_caches.caches_of_user(os.environ))
         answer["service"] = _start(config, as_service=as_service)
         record.port = config.port
-        for path, each in files.items():
-            if not path.exists():
-                record.created.append(str(path))
-            record.files[str(path)] = scope
-            has_token = team is not None and team.token in each.text
-            has_credentials = "@" in node and node in each.text
-            # The check has the user's proxies, with their passwords.
-            is_own_check = scope == "user" and path.name == shell_files.CHECK_NAME
-            setup.write(path, each.text, private=has_credentials or has_token or is_own_check)
-    # Another file or a variable may have priority.
-    tools = setup.plain_tools(Path.cwd(), {**os.environ, **variables}, record.node)
-    answer["warnings"] = [
-        f"plain {tool.tool} does not use the node: {tool.reason}"
-        for tool in tools
-        # An older uv beside the shell's has its version behind its name.
-        if tool.tool.split()[0] in changed and not tool.uses_node
-    ]
+        _write_files(plan, record)
+    answer["warnings"] = _check_tools(plan)
     return answer
+
+
+@dataclass(frozen=True)
+class _SetupPlan:
+    """What `set_up` will write. `node_url` has a token if reading needs one."""
+
+    scope: str
+    node_url: str
+    team: Invitation | None
+    indexes: Mapping[str, str]
+    uv_way: UvWay
+    uv_variables: Mapping[str, str]
+    tools: set[str]
+    """The names of the package tools whose files change."""
+    files: dict[Path, ConfigChange]
+    skipped: list[ConfigChange]
+    """What cannot be set up, with the reasons."""
+
+
+def _plan(config: Settings, scope: str, uv_way: UvWay) -> _SetupPlan:
+    """Work out the new text of each file of the package tools and of the shells."""
+    node_url = _url(config, scope)
+    url = node_url + SETUP_PREFIX
+    indexes = _public_hosts(config).indexes
+    team = None
+    # The token is this user's secret, so it is written for no other scope.
+    if config.team and scope == "user":
+        team = Invitation.parse(config.team)
+        indexes = {**indexes, **team_credentials.proxied_index(team)}
+
+    changes = list(setup.changes(scope, os.environ, url, indexes=indexes, uv_way=uv_way))
+    if team is not None:
+        changes = team_credentials.with_credentials(changes, team, os.environ)
+    tools = {each.tool for each in changes if each.path}
+
+    variables = {}
+    if "uv" in tools and uv_way is UvWay.VARIABLES:
+        variables = setup.uv_variables(url, indexes)
+    if "uv" in tools or not _has_uv_variables(scope):
+        tool_files = [each.path for each in changes if each.path]
+        changes += setup.shell_changes(scope, os.environ, config, variables, tool_files)
+    return _SetupPlan(
+        scope=scope,
+        node_url=node_url,
+        team=team,
+        indexes=indexes,
+        uv_way=uv_way,
+        uv_variables=variables,
+        tools=tools,
+        files={each.path: each for each in changes if each.path},
+        skipped=[each for each in changes if not each.path],
+    )
+
+
+def _summary(plan: _SetupPlan, upstream: str | None) -> dict[str, Any]:
+    """Return a plan as `--json` prints it."""
+    summary: dict[str, Any] = {
+        "node": without_credentials(plan.node_url),
+        "upstream": None,
+        "changed": [{"tool": each.tool, "path": str(path)} for path, each in plan.files.items()],
+        "not_changed": [{"tool": each.tool, "reason": each.reason} for each in plan.skipped],
+        "uv": None,
+    }
+    if upstream:
+        summary["upstream"] = without_credentials(upstream)
+    if "uv" in plan.tools:
+        summary["uv"] = _about_uv(plan.scope, plan.uv_way, plan.indexes)
+    return summary
+
+
+def _write_files(plan: _SetupPlan, record: SetupRecord) -> None:
+    for path, each in plan.files.items():
+        if not path.exists():
+            record.created.append(str(path))
+        record.files[str(path)] = plan.scope
+        setup.write(path, each.text, private=_has_secret(plan, path, each.text))
+
+
+def _has_secret(plan: _SetupPlan, path: Path, text: str) -> bool:
+    """Return whether only its owner may read a file."""
+    if plan.team is not None and plan.team.token in text:
+        return True
+    if "@" in plan.node_url and plan.node_url in text:
+        return True
+    # The check has the user's proxies, with their passwords.
+    return plan.scope == "user" and path.name == shell_files.CHECK_NAME
+
+
+def _check_tools(plan: _SetupPlan) -> list[str]:
+    """Return a warning for each tool whose new settings another file or a variable overrides."""
+    environ = {**os.environ, **plan.uv_variables}
+    warnings = []
+    for tool in setup.plain_tools(Path.cwd(), environ, without_credentials(plan.node_url)):
+        # An older uv beside the shell's has its version behind its name.
+        name = tool.tool.split()[0]
+        if name in plan.tools and not tool.uses_node:
+            warnings.append(f"plain {tool.tool} does not use the node: {tool.reason}")
+    return warnings
 
 
 def _has_uv_variables(scope: str) -> bool:

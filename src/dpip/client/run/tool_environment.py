@@ -16,7 +16,7 @@ import sys
 import time
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip import settings
 from dpip.base.errors import DpipError
@@ -29,7 +29,7 @@ from dpip.client.command.locked_hashes import LockedHashes, pins_of_command
 from dpip.client.command.named_files import NamedFiles, named_files
 from dpip.client.command.pip_commands import INSTALLS, REMOTE
 from dpip.client.command.project_indexes import extra_indexes, find_links
-from dpip.client.command.tool_settings import has_own_certificates, tool_settings
+from dpip.client.command.tool_settings import ToolSettings, has_own_certificates, tool_settings
 from dpip.client.git.named import git_sources
 from dpip.client.node_link import NodeLink
 from dpip.client.proxy.environment import as_activated, through_node, with_file_hosts, without_setup
@@ -57,6 +57,32 @@ if TYPE_CHECKING:
     from dpip.tools import NamedIndex
 
 
+class _NodeFacts(NamedTuple):
+    """The running node, and what it says about a command."""
+
+    link: NodeLink
+    plan: Mapping[str, Any]
+    """For which indexes it answers, and whether it has rules, routes and snapshots."""
+    extra_indexes: list[NamedIndex]
+    """The command's indexes for which it does not answer anyway."""
+    has_additions: bool
+    indirect_repositories: list[str]
+
+
+class _Routing(NamedTuple):
+    """Which of a command's requests go through the node."""
+
+    relayed_indexes: list[NamedIndex]
+    direct_indexes: set[str]
+    origins: list[str]
+    """The hosts of the node's own indexes, and of the command's `files`."""
+    files: NamedFiles
+    find_links: list[str]
+    takes_all_hosts: bool
+    """Whether all other hosts go through it too, except those of the `direct_indexes`."""
+    expects_any_url: bool
+
+
 @contextlib.contextmanager
 def environment_through_node(
     argv: Sequence[str],
@@ -78,45 +104,23 @@ def environment_through_node(
     try:
         connections = tool_settings(command)
         check_bypasses(command, connections, loaded, additions)
-        link = _link_to_node(loaded, additions)
-        url = link.node.url
-        named = extra_indexes(command)
-        plan = control.indexes(loaded.home, url, plan_headers(index.url for index in named))
+        node = _ask_node(command, loaded, additions)
     except DpipError as error:
         go_without_node_or_raise(loaded, additions, error, fallback)
         yield None
         return
-    if warning := control.outdated_warning(link.node):
-        sys.stderr.write(f"dpip: warning: {warning}\n")
-
-    # Now that the node runs, its answer about rules counts, and the home need not be read.
-    has_routes, has_rules = plan["has_routes"], plan["has_rules"]
-    report.has_snapshots = plan["has_snapshots"]
-    if report.has_snapshots and command.tool.uses_proxy_indexes and command.uses_project:
-        # Plain `uv sync` may have written it, and the node has no way to make uv print a warning.
-        report.has_made_up_urls = FOLLOWED_FILES in command.uv_lock().text
-    has_own_tls = has_own_certificates(command)
-    has_additions, indirect = _prefetched_for(command.project, loaded, link)
-    known = _indexes_of_node(url, plan["urls"], loaded)
-    extra = [index for index in named if index.url not in known]
-    relayed = [
-        index for index in extra if _is_relayed(index, loaded, plan, has_own_tls=has_own_tls)
-    ]
-    direct = {index.url for index in extra} - {index.url for index in relayed}
-    files, links = named_files(command), find_links(command)
-    files.add_link_pages(links)
-    # A command can also use an index that dpip has not found, such as one that a script names. For
-    # the rules to apply there too, the proxy takes all hosts but those that are known to be direct.
-    # So it does with a page of links, which alone says where its files are.
-    # And so it does for a command whose files are being kept, or may have been.
-    is_kept = report.is_recording or has_additions
-    needs_all_hosts = has_rules or ((files.link_pages or is_kept) and not has_own_tls)
-    takes_all_hosts = has_routes or (needs_all_hosts and loaded.cache_extra_indexes)
-    # For one run of `pip install`, a page that was confirmed after its start is current, however
-    # often its builds ask. Any other command may run for hours, or upload a release and install it.
-    started = time.time() if is_run_as_module(argv) and not INSTALLS.isdisjoint(argv) else None
-    origins = [*plan["origins"], *_hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)]
-    run = ToolRun(command, loaded, link, has_rules=has_rules, direct_indexes=direct, variables={})
+    _note_snapshots(command, node, report)
+    routing = _choose_routing(command, loaded, node, is_recording=report.is_recording)
+    run = ToolRun(
+        command,
+        loaded,
+        node.link,
+        # Now that the node runs, its answer about rules counts, and the home need not be read.
+        has_rules=node.plan["has_rules"],
+        direct_indexes=routing.direct_indexes,
+        variables={},
+    )
+    access = _node_access(argv, node.link)
     # `at_end` waits for the process of the proxy, which meanwhile ends beside the steps in `stack`.
     with contextlib.ExitStack() as at_end, contextlib.ExitStack() as stack:
         for step in additions.steps_around_tool():
@@ -124,55 +128,43 @@ def environment_through_node(
         # This runs after the proxy has sent its report.
         stack.callback(_wait_until_stored, loaded, report, time.time())
         stack.callback(_store_what_pip_had, command, loaded, report)
-        proxy = Proxy(
-            NodeAccess(url=url, token=link.token, started=started, connect=link.connect),
-            origins,
-            connections,
-            with_file_hosts(relayed, plan["file_origins"]),
-            report=report,
-            has_rules=has_rules,
-            exempt=direct if takes_all_hosts else None,
-            # A wrong "no" costs the cache, and the rules. A wrong "yes" may fail another program.
-            expects_tools=command.tool.is_known or has_rules,
-            may_run_long=command.runs_other_programs,
-            named_files=files,
-            locked=_locked_hashes(command, loaded, [*links, *(each.url for each in extra)]),
-        )
-        # The additions of a snapshot may have such archives too.
-        proxy.expects_any_url = loaded.cache_extra_indexes and (
-            is_kept or (report.has_snapshots and bool(command_to_prefetch(command)))
+        proxy = _make_proxy(
+            run, node, routing, access=access, connections=connections, report=report
         )
         stack.enter_context(proxy.listener)
-        # With routes, tools may name the node itself: the proxy has the token for private packages.
-        others = [*direct, *links, *([url] if has_routes else [])]
+        others = [*routing.direct_indexes, *routing.find_links]
+        if node.plan["has_routes"]:
+            # Tools may then name the node itself: the proxy has the token for private packages.
+            others.append(access.url)
         tools = Home(loaded.home.absolute()).tools
         environ = stack.enter_context(through_node(proxy, tools, own, others, at_end))
-        _add_variables(environ, command, url, plan["urls"][0])
-        if (sources := git_sources(command)) or indirect or report.is_recording:
-            from dpip.client.git.redirects import Redirects  # noqa: PLC0415 - rarely needed
-
-            redirects = Redirects(loaded.home, link, own, report)
-            environ |= stack.enter_context(redirects.variables(sources, indirect))
+        _add_variables(environ, command, access.url, node.plan["urls"][0])
+        environ |= stack.enter_context(_git_variables(command, loaded, node, report))
         yield environ | run.variables
 
 
-def _wait_until_stored(loaded: Settings, report: ProxyReport, began: float) -> None:
-    """Wait for the node to store what it has sent: a container may end with this command."""
-    # A node that has ended, or is of an older version, has nothing left to store.
-    with contextlib.suppress(DpipError):
-        report.not_stored.update(control.admin(loaded.home).post("end_command", since=began))
+# Asking the node
 
 
-def _store_what_pip_had(command: ToolCommand, loaded: Settings, report: ProxyReport) -> None:
-    """Let the node store the files from pip's own cache (`node/for_commands/pip_cache.py`)."""
-    projects = report.read_by_pip.difference(map(project_from_filename, report.archives))
-    # pip looks for a new version of itself after each command. A recorded one has an empty cache.
-    if projects - {"pip"} and not report.is_recording:
-        with contextlib.suppress(DpipError):
-            configured = settings_on(["cache-dir"], command.environ).get("cache-dir")
-            if caches := [*map(str, cache_folders(command, configured))]:
-                admin = control.admin(loaded.home)
-                admin.post("store_from_pip_cache", projects=sorted(projects), caches=caches)
+def _ask_node(command: ToolCommand, loaded: Settings, additions: ToolAdditions) -> _NodeFacts:
+    """Find or start the node, and ask it about a command. Raises DpipError."""
+    link = _link_to_node(loaded, additions)
+    named = extra_indexes(command)
+    plan = control.indexes(loaded.home, link.node.url, plan_headers(index.url for index in named))
+    if warning := control.outdated_warning(link.node):
+        sys.stderr.write(f"dpip: warning: {warning}\n")
+    known = _indexes_of_node(link.node.url, plan["urls"], loaded)
+    extra = [index for index in named if index.url not in known]
+    has_additions, repositories = _prefetched_for(command.project, loaded, link)
+    return _NodeFacts(link, plan, extra, has_additions, repositories)
+
+
+def _note_snapshots(command: ToolCommand, node: _NodeFacts, report: ProxyReport) -> None:
+    """Note whether the node uses snapshots, and whether uv.lock has URLs that only those have."""
+    report.has_snapshots = node.plan["has_snapshots"]
+    if report.has_snapshots and command.tool.uses_proxy_indexes and command.uses_project:
+        # Plain `uv sync` may have written it, and the node has no way to make uv print a warning.
+        report.has_made_up_urls = FOLLOWED_FILES in command.uv_lock().text
 
 
 def _prefetched_for(folder: Path, loaded: Settings, link: NodeLink) -> tuple[bool, list[str]]:
@@ -203,6 +195,68 @@ def _indexes_of_node(node_url: str, answered: Sequence[str], loaded: Settings) -
     return set(map(index_root, (*answered, *own_indexes)))
 
 
+# Deciding what goes through the node
+
+
+def _choose_routing(
+    command: ToolCommand, loaded: Settings, node: _NodeFacts, *, is_recording: bool
+) -> _Routing:
+    plan, has_own_tls = node.plan, has_own_certificates(command)
+    relayed = [
+        index
+        for index in node.extra_indexes
+        if _is_relayed(index, loaded, plan, has_own_tls=has_own_tls)
+    ]
+    direct = {index.url for index in node.extra_indexes} - {index.url for index in relayed}
+    files, links = named_files(command), find_links(command)
+    files.add_link_pages(links)
+    file_hosts = _hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)
+    is_kept = is_recording or node.has_additions
+    return _Routing(
+        relayed_indexes=relayed,
+        direct_indexes=direct,
+        origins=[*plan["origins"], *file_hosts],
+        files=files,
+        find_links=links,
+        takes_all_hosts=_takes_all_hosts(
+            loaded, node, files, is_kept=is_kept, has_own_tls=has_own_tls
+        ),
+        expects_any_url=_expects_any_url(command, loaded, node, is_kept=is_kept),
+    )
+
+
+def _takes_all_hosts(
+    loaded: Settings, node: _NodeFacts, files: NamedFiles, *, is_kept: bool, has_own_tls: bool
+) -> bool:
+    """Return whether the proxy also takes hosts that dpip has not found, such as a script's index.
+
+    `is_kept`: the files of the command are being recorded, or may have been. The first four
+    cases have the same reasons as in `_is_relayed`.
+    """
+    if node.plan["has_routes"]:
+        return True
+    if not loaded.cache_extra_indexes:
+        return False
+    if node.plan["has_rules"]:
+        return True
+    if has_own_tls:
+        return False
+    # Only a page of links itself says where its files are.
+    return is_kept or bool(files.link_pages)
+
+
+def _expects_any_url(
+    command: ToolCommand, loaded: Settings, node: _NodeFacts, *, is_kept: bool
+) -> bool:
+    """Return whether the node is asked for archives whose URLs the command does not name."""
+    if not loaded.cache_extra_indexes:
+        return False
+    if is_kept:
+        return True
+    # The additions of a snapshot may have such archives too.
+    return bool(node.plan["has_snapshots"] and command_to_prefetch(command))
+
+
 def _is_relayed(
     index: NamedIndex, loaded: Settings, plan: Mapping[str, Any], *, has_own_tls: bool
 ) -> bool:
@@ -222,14 +276,6 @@ def _is_relayed(
     return not needs_tools_certificates
 
 
-def _locked_hashes(command: ToolCommand, loaded: Settings, sources: Sequence[str]) -> LockedHashes:
-    """Return the hashes that a command allows. `sources` are its extra indexes and link pages."""
-    read = partial(pins_of_command, command)
-    if not sources:
-        return LockedHashes(read, are_public=True)
-    return LockedHashes(read, are_public=all(map(PublicHosts(loaded.public_hosts).lists, sources)))
-
-
 def _hosts_of_files(
     files: NamedFiles, loaded: Settings, direct: Collection[str], *, has_own_tls: bool
 ) -> list[str]:
@@ -239,6 +285,68 @@ def _hosts_of_files(
     # As in `_is_relayed`, the cache alone is not worth a failed install.
     usable = [url for url in files.origins if not (has_own_tls and url.startswith("https:"))]
     return [url for url in usable if origin(url) not in map(origin, direct)]
+
+
+# Starting the proxy
+
+
+def _node_access(argv: Sequence[str], link: NodeLink) -> NodeAccess:
+    started = None
+    # For one run of `pip install`, a page that was confirmed after its start is current, however
+    # often its builds ask. Any other command may run for hours, or upload a release and install it.
+    if is_run_as_module(argv) and not INSTALLS.isdisjoint(argv):
+        started = time.time()
+    return NodeAccess(url=link.node.url, token=link.token, started=started, connect=link.connect)
+
+
+def _make_proxy(
+    run: ToolRun,
+    node: _NodeFacts,
+    routing: _Routing,
+    *,
+    access: NodeAccess,
+    connections: ToolSettings,
+    report: ProxyReport,
+) -> Proxy:
+    command = run.command
+    sources = [*routing.find_links, *(index.url for index in node.extra_indexes)]
+    proxy = Proxy(
+        access,
+        routing.origins,
+        connections,
+        with_file_hosts(routing.relayed_indexes, node.plan["file_origins"]),
+        report=report,
+        has_rules=run.has_rules,
+        exempt=routing.direct_indexes if routing.takes_all_hosts else None,
+        # A wrong "no" costs the cache, and the rules. A wrong "yes" may fail another program.
+        expects_tools=command.tool.is_known or run.has_rules,
+        may_run_long=command.runs_other_programs,
+        named_files=routing.files,
+        locked=_locked_hashes(command, run.settings, sources),
+    )
+    proxy.expects_any_url = routing.expects_any_url
+    return proxy
+
+
+def _locked_hashes(command: ToolCommand, loaded: Settings, sources: Sequence[str]) -> LockedHashes:
+    """Return the hashes that a command allows. `sources` are its extra indexes and link pages."""
+    read = partial(pins_of_command, command)
+    if not sources:
+        return LockedHashes(read, are_public=True)
+    return LockedHashes(read, are_public=all(map(PublicHosts(loaded.public_hosts).lists, sources)))
+
+
+def _git_variables(
+    command: ToolCommand, loaded: Settings, node: _NodeFacts, report: ProxyReport
+) -> contextlib.AbstractContextManager[Mapping[str, str]]:
+    """Return a context with the variables that lead git to the node's copies of repositories."""
+    sources = git_sources(command)
+    if not (sources or node.indirect_repositories or report.is_recording):
+        return contextlib.nullcontext({})
+    from dpip.client.git.redirects import Redirects  # noqa: PLC0415 - rarely needed
+
+    redirects = Redirects(loaded.home, node.link, command.environ, report)
+    return redirects.variables(sources, node.indirect_repositories)
 
 
 def _add_variables(environ: dict[str, str], command: ToolCommand, url: str, upstream: str) -> None:
@@ -258,3 +366,25 @@ def _add_variables(environ: dict[str, str], command: ToolCommand, url: str, upst
     loses_certificates = command.tool.loses_certificates_with_ca_bundle and not is_own_bundle
     if loses_certificates and has_own_certificates(command):
         del environ["REQUESTS_CA_BUNDLE"]
+
+
+# After the command
+
+
+def _wait_until_stored(loaded: Settings, report: ProxyReport, began: float) -> None:
+    """Wait for the node to store what it has sent: a container may end with this command."""
+    # A node that has ended, or is of an older version, has nothing left to store.
+    with contextlib.suppress(DpipError):
+        report.not_stored.update(control.admin(loaded.home).post("end_command", since=began))
+
+
+def _store_what_pip_had(command: ToolCommand, loaded: Settings, report: ProxyReport) -> None:
+    """Let the node store the files from pip's own cache (`node/for_commands/pip_cache.py`)."""
+    projects = report.read_by_pip.difference(map(project_from_filename, report.archives))
+    # pip looks for a new version of itself after each command. A recorded one has an empty cache.
+    if projects - {"pip"} and not report.is_recording:
+        with contextlib.suppress(DpipError):
+            configured = settings_on(["cache-dir"], command.environ).get("cache-dir")
+            if caches := [*map(str, cache_folders(command, configured))]:
+                admin = control.admin(loaded.home)
+                admin.post("store_from_pip_cache", projects=sorted(projects), caches=caches)

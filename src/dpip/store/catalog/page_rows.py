@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 import secrets
-from typing import TYPE_CHECKING
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.simple.codecs import file_keys
 from dpip.simple.model import Project
@@ -71,6 +72,37 @@ ON CONFLICT (index_url, project, filename, key) DO UPDATE SET url=excluded.url,
 """
 
 
+class _EarlierRecord(NamedTuple):
+    """Where the page that is being replaced has come from, as in a `PageRecord`."""
+
+    source: str
+    sender: str = ""
+    origin: str = ""
+    was_reset: bool = False
+    """Whether it was made to expire, as all pages are when the followed indexes change."""
+
+
+@dataclass(frozen=True, slots=True)
+class _PageChange:
+    """A new page beside the stored one. Files are identified by (key, file name)."""
+
+    index_url: str
+    record: PageRecord
+    earlier: _EarlierRecord
+    rows: list[FileRecord]
+    """The project's rows in the table `files`, before the change."""
+    old: Project
+    new: Project
+    before: dict[tuple[str, str], File]
+    after: dict[tuple[str, str], File]
+    gone: list[File]
+
+    @property
+    def page(self) -> tuple[str, str]:
+        """The parameters for `OF_PAGE` and `OF_PROJECT`."""
+        return self.index_url, self.record.name
+
+
 def write_page(
     connection: sqlite3.Connection,
     index_url: str,
@@ -86,106 +118,156 @@ def write_page(
 
     `is_closed`: the page is that of a closed index, which takes the place of upstream's.
     """
-    name, now, page = record.name, record.confirmed_at, (index_url, record.name)
-    earlier = connection.execute(
-        f"SELECT source, sender, origin, confirmed_at=0 FROM projects {OF_PAGE}", page
-    )
-    old_source, old_sender, old_origin, was_reset = earlier.fetchone() or (record.source, "", "", 0)
+    claimed = _drop_claims_of_others(connection, index_url, record)
+    change = _compare(connection, index_url, record, project)
+    revision = new_revision()
+    number = _put_page(connection, change.page, revision, value)
+    _update_listings(connection, change, number)
+    _update_records(connection, change)
+    _delete_doubtful_sidecars(connection, change, claimed)
+    _record_arrivals(connection, change)
+    _record_removals(connection, change, reasons, default, is_closed=is_closed)
+    if change.earlier.source != record.source:
+        tombstones.note_new_source(connection, change.page)
+    if record.status == QUARANTINED:
+        tombstones.note_quarantine(connection, change.page, project.status_reason or "")
+    note_change(connection, *change.page)
+    return DecodedPage(change.new, revision)
+
+
+def _drop_claims_of_others(
+    connection: sqlite3.Connection, index_url: str, record: PageRecord
+) -> list[tuple[str, str]]:
+    """Forget what other senders have said about files. Return all files that have a sender."""
+    page = index_url, record.name
     claimed = connection.execute(f"SELECT key, filename FROM files {_CLAIMED}", page).fetchall()
     if claimed:
         connection.execute(_DROP_CLAIMS, (*page, record.sender))
+    return claimed
+
+
+def _compare(
+    connection: sqlite3.Connection, index_url: str, record: PageRecord, project: Project
+) -> _PageChange:
+    """Read the stored page, and complete both it and the new one from the rows of their files."""
+    page = index_url, record.name
+    query = f"SELECT source, sender, origin, confirmed_at=0 FROM projects {OF_PAGE}"
+    earlier = _EarlierRecord(record.source)
+    if row := connection.execute(query, page).fetchone():
+        earlier = _EarlierRecord(*row)
+    stored = None
+    if row := connection.execute(f"SELECT value FROM pages {OF_PAGE}", page).fetchone():
+        stored = project_in(row[0], record.name)
     rows = [FileRecord(*row) for row in connection.execute(FILES_OF_PROJECT, page)]
-    stored = connection.execute(f"SELECT value FROM pages {OF_PAGE}", page).fetchone()
-    old = with_known_facts((stored and project_in(stored[0], name)) or Project(name), rows)
-    new = DecodedPage(with_known_facts(offered(project), rows), new_revision())
-    before, after = _by_key_and_name(old), _by_key_and_name(new.project)
-    number = _put_page(connection, page, new.version, value)
+    old = with_known_facts(stored or Project(record.name), rows)
+    new = with_known_facts(offered(project), rows)
+    before, after = _by_key_and_name(old), _by_key_and_name(new)
     gone = [file for pair, file in before.items() if pair not in after]
-    prefixes = json.dumps([key_prefix(key) for key, _ in before.keys() - after.keys()])
-    connection.execute(_UNLIST, (number, prefixes))
-    # Files that stay are listed again only if one of the same content may be gone.
-    added = after if gone else {pair: after[pair] for pair in after.keys() - before.keys()}
-    sizes = sorted((key_prefix(key), file.size or 0) for (key, _), file in added.items())
+    return _PageChange(index_url, record, earlier, rows, old, new, before, after, gone)
+
+
+def _update_listings(connection: sqlite3.Connection, change: _PageChange, number: int) -> None:
+    """Update the table that leads from a file's key to the page with the row `number`."""
+    before, after = change.before, change.after
+    prefixes = [key_prefix(key) for key, _ in before.keys() - after.keys()]
+    connection.execute(_UNLIST, (number, json.dumps(prefixes)))
+    to_list = after.keys() - before.keys()
+    if change.gone:
+        # A file that stays may have the same content, and so the same key, as one that is gone.
+        to_list = set(after)
+    sizes = sorted((key_prefix(key), after[key, filename].size or 0) for key, filename in to_list)
     connection.execute(_LIST, (number, json.dumps(sizes)))
-    current = [after[row[:2]] for row in rows if row[:2] in after]
-    changed = (to_record(name, file, index_url) for file in (*gone, *current))
+
+
+def _update_records(connection: sqlite3.Connection, change: _PageChange) -> None:
+    """Write the record of the page, and those of the files that are gone or have one already."""
+    record, index_url = change.record, change.index_url
+    with_row = [(row.key, row.filename) for row in change.rows]
+    still_listed = [pair for pair in with_row if pair in change.after]
+    files = change.gone + [change.after[pair] for pair in still_listed]
     # In this order, a file that is gone gets the sender of the page that has listed it.
-    connection.executemany(PUT_FILE, changed)
+    connection.executemany(PUT_FILE, [to_record(record.name, file, index_url) for file in files])
     connection.execute(_PUT_RECORD, (index_url, *record))
-    still_listed = [(record.sender, *page, *row[:2]) for row in rows if row[:2] in after]
-    connection.executemany(_SET_SENDER, still_listed)
-    if old_sender:
-        # Metadata has come from the URL that the sender has named, or by its hash for that.
-        moved = [pair[0] for pair, file in before.items() if after.get(pair, file) != file]
-        _delete_sidecars(connection, index_url, moved)
-    if back := [pair[0] for pair in claimed if pair in after and pair not in before]:
-        _delete_sidecars(connection, index_url, back)
-    _record_arrivals(connection, index_url, record, rows, (old, new.project), old_sender=old_sender)
-    is_quarantined = record.status == QUARANTINED
-    default = default or (Reason.QUARANTINED if is_quarantined else Reason.DELETED, "")
-    if default[0] is Reason.DELETED:
-        deleted = (file for file in gone if file.filename not in reasons)
-        tombstones.keep_entries(connection, index_url, deleted)
-    tombstones.update_tombstones(
-        connection,
-        page,
-        {filename: key for key, filename in before},
-        {filename: key for key, filename in after},
-        reasons,
-        now=now,
-        default=default,
-    )
-    if default[0] is not Reason.FILTERED and not is_closed:
-        known_names = {filename for _, filename in after}.union(reasons)
-        pinned_elsewhere.note_missing(connection, page, record.source, known_names, now)
-    replaced = _replaced_with_index(
-        gone, record, old_origin, is_closed=is_closed, was_reset=bool(was_reset)
-    )
-    tombstones.note_former_index(connection, page, replaced)
-    if old_source != record.source:
-        tombstones.note_new_source(connection, page)
-    if is_quarantined:
-        tombstones.note_quarantine(connection, page, project.status_reason or "")
-    note_change(connection, *page)
-    return new
+    senders = [(record.sender, *change.page, *pair) for pair in still_listed]
+    connection.executemany(_SET_SENDER, senders)
 
 
-def _record_arrivals(
-    connection: sqlite3.Connection,
-    index_url: str,
-    record: PageRecord,
-    rows: list[FileRecord],
-    pages: tuple[Project, Project],
-    *,
-    old_sender: str,
+def _delete_doubtful_sidecars(
+    connection: sqlite3.Connection, change: _PageChange, claimed: list[tuple[str, str]]
 ) -> None:
-    """Record the files that the second of two `pages` adds to the first, and to the `rows`."""
+    """Delete the metadata that rests only on the word of an earlier sender.
+
+    It has come from the URL that the sender has named, or by the hash that the sender has given.
+    """
+    doubtful = []
+    if change.earlier.sender:
+        for pair, file in change.before.items():
+            if pair in change.after and change.after[pair] != file:
+                doubtful.append(pair)
+    for pair in claimed:
+        is_back = pair in change.after and pair not in change.before
+        if is_back:
+            doubtful.append(pair)
+    if doubtful:
+        _delete_sidecars(connection, change.index_url, [key for key, _ in doubtful])
+
+
+def _record_arrivals(connection: sqlite3.Connection, change: _PageChange) -> None:
+    """Record the files that neither the old page nor the table `files` has had."""
+    record = change.record
     # A page from a bucket lacks most files. As the first one, it would make all others look new.
     if record.absent or is_from_bucket(record.sender):
         return
-    (old, new), page = pages, (index_url, record.name)
-    known = [(row.filename, row.sha256) for row in rows]
-    known += [(file.filename, file.sha256) for file in old.files]
-    had_files = bool(old.files) and not is_from_bucket(old_sender)
+    known = [(row.filename, row.sha256) for row in change.rows]
+    known += [(file.filename, file.sha256) for file in change.old.files]
+    had_files = bool(change.old.files) and not is_from_bucket(change.earlier.sender)
     arrivals.record_arrivals(
-        connection, page, known, new.files, record.confirmed_at, had_files=had_files
+        connection, change.page, known, change.new.files, record.confirmed_at, had_files=had_files
     )
 
 
-def _replaced_with_index(
-    gone: list[File], record: PageRecord, old_origin: str, *, is_closed: bool, was_reset: bool
-) -> list[str]:
-    """Return the names of the files that are gone only because another index has sent the page.
+def _record_removals(
+    connection: sqlite3.Connection,
+    change: _PageChange,
+    reasons: RemovalReasons,
+    default: tuple[Reason, str] | None,
+    *,
+    is_closed: bool,
+) -> None:
+    """Give each file that is gone a tombstone. The arguments are those of `write_page`."""
+    record, page, now = change.record, change.page, change.record.confirmed_at
+    if default is None:
+        default = Reason.DELETED, ""
+        if record.status == QUARANTINED:
+            default = Reason.QUARANTINED, ""
+    usual_reason, _ = default
+    if usual_reason is Reason.DELETED:
+        # With its entry, such a file can be put back on the page if somebody pins it.
+        deleted = (file for file in change.gone if file.filename not in reasons)
+        tombstones.keep_entries(connection, change.index_url, deleted)
+    keys_before = {filename: key for key, filename in change.before}
+    keys_after = {filename: key for key, filename in change.after}
+    tombstones.update_tombstones(
+        connection, page, keys_before, keys_after, reasons, now=now, default=default
+    )
+    if usual_reason is not Reason.FILTERED and not is_closed:
+        known_names = {*keys_after, *reasons}
+        pinned_elsewhere.note_missing(connection, page, record.source, known_names, now)
+    replaced = _replaced_with_index(change, is_closed=is_closed)
+    tombstones.note_former_index(connection, page, replaced)
 
-    `was_reset`: the old page was made to expire, as all are when the followed indexes change. A
-    page does not record which of those has listed a file, so that is the only sign of the change.
-    """
-    if not record.is_from(old_origin):
+
+def _replaced_with_index(change: _PageChange, *, is_closed: bool) -> list[str]:
+    """Return the names of the files that are gone only because another index has sent the page."""
+    gone = change.gone
+    if not change.record.is_from(change.earlier.origin):
         return [file.filename for file in gone]
     names = []
     if is_closed:
         names += [file.filename for file in gone if not file.url.startswith("ipfs://")]
-    if was_reset:
+    if change.earlier.was_reset:
+        # A page does not record which followed index has listed a file, so this is the only sign
+        # that they have changed.
         names += [file.filename for file in gone if file.url.startswith("ipfs://")]
     return names
 
