@@ -46,8 +46,8 @@ if TYPE_CHECKING:
 
     from tests.node.nodes import NodeProcess
 
+    from dpip.features.guard.inventory import Holding
     from dpip.features.guard.rules import Subject
-    from dpip.features.guard.watch import Holding
 
 COLUMNS = (
     "members", "until the last has it, s", "slowest round, s", "budget, s",

@@ -30,7 +30,8 @@ from dpip.features.published.following.layer import (
     SnapshotFilter,
 )
 from dpip.features.published.service import PublishedService
-from dpip.features.team.service import TeamService, TeamSource, choose_team
+from dpip.features.team.as_member import TeamSource, choose_team
+from dpip.features.team.service import TeamService
 from dpip.features.web.service import WebService
 from dpip.node.core import NodeCore
 from dpip.node.extensions import CacheExtensions, ServerExtensions
@@ -130,7 +131,7 @@ def build(
         published=published,
         private=PrivateService(core, uploads),
         team=team,
-        identity=IdentityService(core, identity_tokens, team.key_id),
+        identity=IdentityService(core, identity_tokens, team.as_server.key_id),
         web=WebService(core, guard, peers, team),
         mirror=MirrorExplainer(core, mirror),
     )

@@ -141,9 +141,9 @@ def test_what_any_server_has_seen_removed_stays_away(team: Team, what: str) -> N
         del team.index.projects["lamp"]
     else:
         team.index.status["lamp"] = ("quarantined", "malware")
-    witness = team.start("witness")
-    get(witness, "/simple/lamp/")
-    witness.run_tasks("pages in the bucket")
+    observer = team.start("observer")
+    get(observer, "/simple/lamp/")
+    observer.run_tasks("pages in the bucket")
     team.index.switches.status = 503
     new = team.start("new")
     assert BAD_LAMP.filename.encode() not in get(new, "/simple/lamp/")[1]
@@ -474,7 +474,7 @@ def test_two_sets_of_rules_never_have_one_serial(team: Team, snapshot: Path) -> 
     sent: dict[int, set[tuple[str, ...]]] = {}
     for server in (connected, closed) * 3:
         server.run_tasks("changes of other servers", "servers of the team")
-        issue = server.node.features.team._issuer._issue
+        issue = server.node.features.team.as_server._issuer._issue
         assert issue is not None
         sent.setdefault(issue.receipt.serial, set()).add(issue.rules.snapshots)
     assert all(len(rules) == 1 for rules in sent.values())

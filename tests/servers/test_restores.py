@@ -37,7 +37,7 @@ from tests.waiting import until
 from dpip.ipfs.archive import RemoteStoreError
 from dpip.store.bucket import connect
 from dpip.store.state.postgres.markers import FOLDER, Markers
-from dpip.store.state.postgres.witness import Witness
+from dpip.store.state.postgres.restore_detection import RestoreDetector
 
 pytestmark = pytest.mark.process
 BLOCK = ("block", "lamp==2.0", "--why", "steals keys")
@@ -344,20 +344,20 @@ def test_a_server_with_later_changes_learns_new_names_and_can_save_the_team(
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("witness", ["the bucket", "the running server"])
+@pytest.mark.parametrize("revealed_by", ["the bucket", "the running server"])
 def test_an_earlier_backup_of_dpip_makes_no_name_public(
-    team: Team, postgres: Postgres, witness: str
+    team: Team, postgres: Postgres, revealed_by: str
 ) -> None:
     backup = str(team.folder / "nightly.tar")
     team.run("first", "node", "backup", backup)
     server = with_rules(team)
-    if witness == "the bucket":
+    if revealed_by == "the bucket":
         server.stop()
     else:
         connect(team.archive_url).delete(markers(team))
     postgres.replace(team.database_url, postgres.database())
     team.run("restored", "node", "restore", backup)
-    if witness == "the bucket":
+    if revealed_by == "the bucket":
         server = team.start("new")
     assert is_private(team, server)
     assert team.json(server.home.name, "status")["status"] == "waiting"
@@ -413,7 +413,7 @@ def test_a_start_reads_no_names_unless_the_database_is_behind(team: Team) -> Non
 @pytest.mark.parametrize("cause", ["an earlier release", "a crash after the commit"])
 def test_a_missing_marker_is_written(team: Team, cause: str) -> None:
     path, other = dump_of(team), team.start("other")
-    with patch.object(Witness, "update", return_value=True):
+    with patch.object(RestoreDetector, "update", return_value=True):
         with_rules(team).stop()
     if cause == "an earlier release":
         other.stop()

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from dpip.node.access.policy import Route
     from dpip.node.access.tokens import TokenSource
     from dpip.node.admin.application import Operations
-    from dpip.node.index.deleted_files import FileNames
     from dpip.node.index.pages import Peers, RemoteFiles
+    from dpip.node.index.unlisted_files import FileNames
     from dpip.node.interfaces.explainer import Explainer
     from dpip.node.interfaces.service import Service
     from dpip.settings import Settings

@@ -141,7 +141,7 @@ async def test_the_rules_know_an_upload_by_the_name_of_its_project(office: Offic
     [found] = await asyncio.to_thread(judge.forbidden, [copy])
     assert found.fault is Fault.BLOCKED
     for subject in ("demo", PATCH.sha256):
-        assert [each.release for each in guard.watch.who_has(Subject.parse(subject))] == [
+        assert [each.release for each in guard.inventory.who_has(Subject.parse(subject))] == [
             "demo==1.0+acme1"
         ]
 

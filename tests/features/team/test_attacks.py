@@ -226,7 +226,7 @@ async def test_a_home_has_one_team_and_leave_ends_its_rules(office: Office) -> N
 
 @in_office()
 async def test_made_up_machines_do_not_crowd_out_members(office: Office) -> None:
-    alice, members = await office.member(), office.server.features.team.members
+    alice, members = await office.member(), office.server.features.team.as_server.members
     assert await alice.problem() is None
     [real] = members._seen
     settings = Settings(home=office.folder, timeouts=patient())
@@ -247,7 +247,7 @@ async def test_made_up_machines_do_not_crowd_out_members(office: Office) -> None
 
 @in_office()
 async def test_a_new_user_name_makes_no_room_for_more_machines(office: Office) -> None:
-    members = office.server.features.team.members
+    members = office.server.features.team.as_server.members
     with patch("dpip.features.team.members.MAX_MACHINES", 2):
         for name in (f"user{number}#3f9c1a" for number in range(20)):
             if members.admit(name, f"{name}, laptop"):

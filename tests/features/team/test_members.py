@@ -211,13 +211,13 @@ async def test_who_has_covers_members_and_names_those_that_are_away(office: Offi
     alice, bob = await office.member(), await office.member("bob")
     await alice.versions("demo")
     await alice.download(BAD)
-    members = office.server.features.team.members
+    members = office.server.features.team.as_server.members
     [of_alice] = members._seen
     await bob.problem()
     [of_bob] = members._seen.keys() - {of_alice}
     age(members, of_bob, 3600)
 
-    asking = asyncio.create_task(office.server.features.team.who_has("demo==1.1"))
+    asking = asyncio.create_task(office.server.features.team.as_server.who_has("demo==1.1"))
     while not asking.done():
         assert await alice.problem() is None
     found = asking.result()
@@ -230,11 +230,11 @@ async def test_who_has_covers_members_and_names_those_that_are_away(office: Offi
 async def test_a_member_that_is_away_is_still_missed_after_a_restart(office: Office) -> None:
     (office.folder / "other").mkdir()
     async with aclosing(build(Settings(home=office.folder / "other", offline=True))) as first:
-        first.features.team.members.wanted_from("alice, laptop")
-        first.features.team.members.wanted_from("bob, sold long ago")
-        age(first.features.team.members, "alice, laptop", 3600)
-        age(first.features.team.members, "bob, sold long ago", 31 * 86400)
-    answers = await office.node("other").features.team.members.who_has("demo")
+        first.features.team.as_server.members.wanted_from("alice, laptop")
+        first.features.team.as_server.members.wanted_from("bob, sold long ago")
+        age(first.features.team.as_server.members, "alice, laptop", 3600)
+        age(first.features.team.as_server.members, "bob, sold long ago", 31 * 86400)
+    answers = await office.node("other").features.team.as_server.members.who_has("demo")
     assert list(answers) == ["alice, laptop"]
     assert str(answers["alice, laptop"]).startswith("last seen ")
 

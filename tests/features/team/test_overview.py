@@ -26,7 +26,7 @@ from dpip.settings import Settings
 @in_office()
 async def test_the_server_knows_who_has_the_current_rules(office: Office) -> None:
     async def states() -> list[str]:
-        return [each.state for each in await office.server.features.team.listed_members()]
+        return [each.state for each in await office.server.features.team.as_server.listed_members()]
 
     alice, bob = await office.member(), await office.member("bob")
     # A member says which rules it has when it next asks.
@@ -62,10 +62,10 @@ async def test_what_members_have_said_outlasts_a_restart(office: Office) -> None
     (office.folder / "other").mkdir()
     report = MemberReport("1.2", 5, 7)
     async with aclosing(build(Settings(home=office.folder / "other", offline=True))) as first:
-        first.features.team.members.wanted_from("alice, laptop")
-        first.features.team.members.note("alice, laptop", 3, report)
-        first.features.team.members.note("alice, laptop", 4, None)
-    [contact] = office.node("other").features.team.members.contacts().values()
+        first.features.team.as_server.members.wanted_from("alice, laptop")
+        first.features.team.as_server.members.note("alice, laptop", 3, report)
+        first.features.team.as_server.members.note("alice, laptop", 4, None)
+    [contact] = office.node("other").features.team.as_server.members.contacts().values()
     assert (contact.serial, contact.report) == (4, report)
 
 

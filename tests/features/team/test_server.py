@@ -120,13 +120,13 @@ def test_an_exception_of_the_team_makes_no_own_name_public() -> None:
 async def test_an_idle_member_hears_of_changes_without_waiting_for_an_interval(
     office: Office,
 ) -> None:
-    alice, members = (await office.member()).node, office.server.features.team.members
-    assert alice.features.team.membership is not None
+    alice, members = (await office.member()).node, office.server.features.team.as_server.members
+    assert alice.features.team.as_member is not None
     with (
         patch("dpip.features.team.membership.INTERVAL", 3600),
         patch("dpip.features.team.members.HOLD", 3600),
     ):
-        alice.supervisor.start("rules", alice.features.team.membership.follow)
+        alice.supervisor.start("rules", alice.features.team.as_member.membership.follow)
         await until_async(lambda: members.waiting)
         await office.rule(Action.BLOCK, "demo==1.1")
         await until_async(lambda: alice.features.guard.policy.rule_entries and members.waiting)
@@ -140,7 +140,7 @@ async def test_an_idle_member_hears_of_changes_without_waiting_for_an_interval(
 
 @in_office()
 async def test_a_token_that_is_revoked_while_it_waits_gets_no_rules(office: Office) -> None:
-    invitation, members = await office.invite(), office.server.features.team.members
+    invitation, members = await office.invite(), office.server.features.team.as_server.members
     async with aclosing(
         TeamClient(invitation, Settings(home=office.folder, timeouts=patient()))
     ) as client:
@@ -157,7 +157,7 @@ async def test_a_token_that_is_revoked_while_it_waits_gets_no_rules(office: Offi
 
 @in_office()
 async def test_only_so_many_members_may_wait(office: Office) -> None:
-    invitation, members = await office.invite(), office.server.features.team.members
+    invitation, members = await office.invite(), office.server.features.team.as_server.members
     async with aclosing(
         TeamClient(invitation, Settings(home=office.folder, timeouts=patient()))
     ) as client:

@@ -1,9 +1,10 @@
 """Download archives: one transfer per file for all clients, verified by a hash.
 
 The bytes come from an ordered list of sources (`sources.py`, `file_transfer.py`). A file with a
-wrong hash is deleted, and never stored. If no client has received a byte of it, it is downloaded
-again at once; otherwise it gets a new edition (`partial_download.py`), so that no client resumes a
-wrong file.
+wrong hash (`verification.py`) is deleted, and never stored. If no client has received a byte of it,
+it is downloaded again at once; otherwise it gets a new edition (`partial_download.py`), so that no
+client resumes a wrong file. If it stays wrong, its host is asked less and less often
+(`origin_backoff.py`).
 
 On a small machine, all that the node does during an install is time that the tool lacks. So what
 the tool does not need is put off (`Waiter`):
@@ -20,34 +21,29 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import enum
-import hashlib
 import logging
 import shutil
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from cachetools import LRUCache
-
-from dpip.base.backoff import backoff
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
 from dpip.base.units import format_size
 from dpip.cache.files.file_transfer import FileTransfer
-from dpip.cache.files.partial_download import Editions, PartialDownload, delete_part
+from dpip.cache.files.origin_backoff import OriginBackoff
+from dpip.cache.files.partial_download import Editions, PartialDownload, delete_part, download_id
 from dpip.cache.files.sources import ORIGIN, FileRequest, StoredCopy
 from dpip.cache.files.traffic import MissReason, Traffic
+from dpip.cache.files.verification import verify
 from dpip.cache.postponement import Postponement
 from dpip.home import disk_errors
 from dpip.ipfs.archive import SharedArchiveStore
 from dpip.simple.client import is_retryable
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
-from dpip.store.catalog.digest_paths import blake2b_of
 from dpip.store.catalog.file_records import BY_URL, OWN_INDEX
 from dpip.store.catalog.records import ArchiveRecord
-from dpip.store.catalog.url_contents import UrlContent, note_content, url_digest
+from dpip.store.catalog.url_contents import UrlContent, note_content
 from dpip.store.catalog.writer import NotStorable
 from dpip.store.checks.rebuild import complete_hashes
-from dpip.store.checks.soundness import is_sound, wrong_hash
 from dpip.store.sqlite import DatabaseBusy, DatabaseDamaged
 
 if TYPE_CHECKING:
@@ -69,11 +65,8 @@ SPARE = 2**20
 """Bytes that a new file must leave free: the catalog has to grow with it."""
 MAX_ATTEMPTS = 3
 """Downloads of a file per request if the hash is wrong."""
-MAX_RETRY_DELAY = 600.0
-"""Longest time in seconds until a file with a wrong hash is downloaded again."""
 STORING_THREADS = 16
 """Threads that wait for the disk or a bucket. A disk commits simultaneous syncs together."""
-MAX_INVALID_FILES = 1000
 MAX_FOLLOW_UP_DELAY = 5.0
 """Longest time in seconds for which a follow-up waits for other downloads."""
 
@@ -84,30 +77,6 @@ class Waiter(enum.Enum):
     NOBODY = "no install, as when a mirror is synchronized"
     CLIENT = "any client: hashes that do not verify a large file are computed afterwards"
     COMMAND = "a tool under `dpip run`: a file with a known SHA-256 is also stored afterwards"
-
-
-@dataclass(frozen=True, slots=True)
-class _InvalidFile:
-    """A file with a wrong hash in `times` consecutive requests, last at `failed_at` (epoch).
-
-    `sent` is the SHA-256 that it had the last time, if it was complete.
-    """
-
-    times: int
-    failed_at: float
-    message: str
-    sent: str
-
-    def retry_in(self, now: float) -> float:
-        """Return the seconds until upstream is asked again: at first 0, then 4, 16, 64 …"""
-        if now < self.failed_at:
-            # The clock was set back, which must not make the back-off longer.
-            return 0.0
-        delay = 0.0
-        if self.times > 1:
-            # One failure may be an accident, and the installer's own retry should get the file.
-            delay = backoff(self.times - 1, first=4.0, longest=MAX_RETRY_DELAY, factor=4)
-        return self.failed_at + delay - now
 
 
 class Downloader:
@@ -140,17 +109,19 @@ class Downloader:
         self._follow_ups: list[Callable[[FileRecord], Awaitable[None]]] = []
         self._private_files = private_files
         self.editions = Editions(catalog)
-        self._invalid: LRUCache[str, _InvalidFile] = LRUCache(MAX_INVALID_FILES)
-        """By `_origin_id`, as is `_busy_origins`."""
-        self._busy_origins: set[str] = set()
+        self._backoff = OriginBackoff(now)
         self._running: dict[str, PartialDownload] = {}
-        """By `_download_id`."""
+        """By `download_id`."""
         self._for_commands: set[PartialDownload] = set()
+        """The running downloads for which only the tools of commands wait."""
         self._tasks: set[asyncio.Task[None]] = set()
         self._following_up: set[asyncio.Task[None]] = set()
         self._until_received = Postponement(timeouts.quiet_downloads)
+        """Puts off storing while bytes arrive."""
         self._until_none_runs = Postponement(0)
+        """Puts off follow-ups while any file arrives or is being stored."""
         self._until_quiet = Postponement(timeouts.quiet_tools)
+        """Puts off hashing for a while longer, since the tool then installs."""
         self._hashing = asyncio.Lock()
         self._storing = ThreadPoolExecutor(STORING_THREADS, "store")
 
@@ -169,7 +140,7 @@ class Downloader:
 
     def has_begun(self, record: FileRecord) -> bool:
         """Return whether clients may have the beginning of a file from a download."""
-        if _download_id(record) in self._running:
+        if download_id(record) in self._running:
             return True
         if self.editions.get(record.key) > 0:
             # A download has failed after clients got bytes of it.
@@ -179,7 +150,7 @@ class Downloader:
 
     def _part(self, record: FileRecord) -> Path:
         """Return where the bytes of an arriving file are collected, also after a restart."""
-        return self._archives.scratch / f"{_download_id(record)}.part"
+        return self._archives.scratch / f"{download_id(record)}.part"
 
     def fetch(
         self,
@@ -200,39 +171,25 @@ class Downloader:
         if self._has_bucket:
             # To read a file again would be another download, and no command waits for uploads.
             waiter = Waiter.NOBODY
-        download = self._running.get(_download_id(record))
-        if download is None:
-            if self._private_files is not None:
-                self._private_files.before_download(record)
-            error = self._origin_error(record)
-            request = FileRequest(
-                record=record,
-                path=self._part(record),
-                max_size=self._max_size,
-                origin=origin,
-                shareable=shareable,
-                origin_error=error,
-                may_hash_later=waiter is not Waiter.NOBODY,
-                reason=reason,
-            )
-            download = self._running[_download_id(record)] = PartialDownload(record.key)
-            if waiter is Waiter.COMMAND:
-                self._for_commands.add(download)
-            if error is None:
-                self._busy_origins.add(_origin_id(record))
-            self._traffic.start_download(record.key)
-            self._run_in_background(
-                asyncio.create_task(self._run(request, download), name=f"fetch {record.filename}")
-            )
-        elif waiter is not Waiter.COMMAND and not download.is_released:
-            # This client may look for the file in the store as soon as it has the end.
-            self._for_commands.discard(download)
-        return download
-
-    def _run_in_background(self, task: asyncio.Task[None]) -> None:
-        """Keep a reference to a task until it ends; `close` cancels it."""
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        download = self._running.get(download_id(record))
+        if download is not None:
+            if waiter is not Waiter.COMMAND and not download.is_released:
+                # This client may look for the file in the store as soon as it has the end.
+                self._for_commands.discard(download)
+            return download
+        if self._private_files is not None:
+            self._private_files.before_download(record)
+        request = FileRequest(
+            record=record,
+            path=self._part(record),
+            max_size=self._max_size,
+            origin=origin,
+            shareable=shareable,
+            origin_error=self._backoff.refusal(record),
+            may_hash_later=waiter is not Waiter.NOBODY,
+            reason=reason,
+        )
+        return self._start(request, waiter)
 
     async def wait_for_follow_ups(self) -> None:
         """Wait for the follow-ups and hashes of the files stored by now, not for later ones."""
@@ -264,6 +221,27 @@ class Downloader:
         self._storing.shutdown(wait=False, cancel_futures=True)
         self._storing = ThreadPoolExecutor(STORING_THREADS, "store")
 
+    # Downloading
+
+    def _start(self, request: FileRequest, waiter: Waiter) -> PartialDownload:
+        """Register a download, and run it in a task. `_run` removes it again."""
+        record = request.record
+        download = PartialDownload(record.key)
+        self._running[download_id(record)] = download
+        if waiter is Waiter.COMMAND:
+            self._for_commands.add(download)
+        if request.origin_error is None:
+            self._backoff.note_start(record)
+        self._traffic.start_download(record.key)
+        task = asyncio.create_task(self._run(request, download), name=f"fetch {record.filename}")
+        self._run_in_background(task)
+        return download
+
+    def _run_in_background(self, task: asyncio.Task[None]) -> None:
+        """Keep a reference to a task until it ends; `close` cancels it."""
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
     async def _run(self, request: FileRequest, download: PartialDownload) -> None:
         record = request.record
         try:
@@ -274,13 +252,7 @@ class Downloader:
             if self._follow_ups and record.index_url == OWN_INDEX:
                 self._start_follow_up(self._follow_up(record))
         except DpipError as error:
-            # Messages may contain a hash or a time, so equal errors are grouped by slug.
-            extra = {"cause": f"fetching {record.filename}: {error.slug}"}
-            extra["fault"] = error.context.get("fault", "")
-            log.warning("fetching %s failed: %s", record.filename, error.message, extra=extra)
-            if download.is_released or isinstance(error, _ERRORS_OF_STORE):
-                # The tool has the file, or gets it from its host. Only dpip can tell the user.
-                self.catalog.failures.note("file", error)
+            self._report_failure(record, download, error)
             download.finish(error)
         except asyncio.CancelledError:
             # The node is stopping. Clients get an error after which installers try again.
@@ -288,33 +260,21 @@ class Downloader:
             download.finish(UpstreamUnavailable(stopped, retry_after=0))
             raise
         finally:
-            del self._running[_download_id(record)]
+            del self._running[download_id(record)]
             self._for_commands.discard(download)
             if request.origin_error is None:
-                self._busy_origins.discard(_origin_id(record))
+                self._backoff.note_end(record)
 
-    def _start_follow_up(self, follow_up: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(follow_up)
-        self._run_in_background(task)
-        self._following_up.add(task)
-        task.add_done_callback(self._following_up.discard)
-
-    async def _follow_up(self, record: FileRecord) -> None:
-        """Call the follow-ups. Running downloads go first, unless a page lacks the file's hash."""
-        # Follow-ups read the wheel or fetch attestations, and would slow down the install that
-        # is downloading the other files.
-        await self._until_none_runs.wait(MAX_FOLLOW_UP_DELAY if record.sha256 else 0)
-        for follow_up in self._follow_ups:
-            await follow_up(record)
-
-    async def _hash_later(self, sha256: str) -> None:
-        """Compute the hashes that a download has left out. After a kill, the next node does."""
-        await self._until_quiet.wait(MAX_FOLLOW_UP_DELAY)
-        async with self._hashing:
-            try:
-                await complete_hashes(self.catalog, self._archives, sha256)
-            except (DpipError, OSError) as error:
-                log.warning("cannot compute the CID of the archive %s: %s", sha256, error)
+    def _report_failure(
+        self, record: FileRecord, download: PartialDownload, error: DpipError
+    ) -> None:
+        # Messages may contain a hash or a time, so equal errors are grouped by slug.
+        extra = {"cause": f"fetching {record.filename}: {error.slug}"}
+        extra["fault"] = error.context.get("fault", "")
+        log.warning("fetching %s failed: %s", record.filename, error.message, extra=extra)
+        if download.is_released or isinstance(error, _ERRORS_OF_STORE):
+            # The tool has the file, or gets it from its host. Only dpip can tell the user.
+            self.catalog.failures.note("file", error)
 
     async def _download(self, request: FileRequest, download: PartialDownload) -> StoredArchive:
         """Store a file, and count which source has sent how much of it."""
@@ -345,23 +305,27 @@ class Downloader:
             try:
                 with self._until_received.busy():
                     result = await transfer.run()
-                if not isinstance(result, StoredCopy):
-                    sent = result.sha256
-                    return await self._store(transfer, result)
-                # Another home has put the file into the shared bucket, so nothing was transferred.
-                await self._record(transfer, result.archive, result.cid)
+                if isinstance(result, StoredCopy):
+                    # Another home has put the file into the shared bucket.
+                    await self._record(transfer, result.archive, result.cid)
+                    return result.archive
+                sent = result.sha256
+                blake2b = await verify(transfer, result)
+                self._backoff.note_valid(record)
+                return await self._store(transfer, result, blake2b)
             except UpstreamInvalid as error:
                 # Decided first, because `_drop_part` forgets that the download was resumed.
-                again = attempt < MAX_ATTEMPTS and self._may_retry(transfer, error)
+                tries_again = attempt < MAX_ATTEMPTS and self._may_retry(transfer, error)
                 if not download.has_readers:
                     download.restart()
                 await self._drop_part(transfer)
-                if not again:
-                    if is_retryable(error):
-                        await self._note_invalid(record, error, sent)
-                    raise
-            else:
-                return result.archive
+                if tries_again:
+                    continue
+                if is_retryable(error):
+                    # The file may have been replaced, and its page would then have a new hash.
+                    await asyncio.wrap_future(self.catalog.expire_page_of(record))
+                    self._backoff.note_invalid(record, error, sent)
+                raise
         raise AssertionError("the last try returns or raises")
 
     def _may_retry(self, transfer: FileTransfer, error: UpstreamInvalid) -> bool:
@@ -374,7 +338,7 @@ class Downloader:
             return True
         # A wrong hash may be a flipped bit, but a file above the size limit stays too large. One
         # that was wrong for the last request too is probably wrong at its host.
-        return is_retryable(error) and _origin_id(transfer.record) not in self._invalid
+        return is_retryable(error) and not self._backoff.was_invalid(transfer.record)
 
     async def _drop_part(self, transfer: FileTransfer) -> None:
         """Delete a partial file that is wrong or unused; clients may have received bytes of it."""
@@ -384,68 +348,15 @@ class Downloader:
         download.resumed = False
         await asyncio.to_thread(delete_part, transfer.path)
 
-    async def _note_invalid(self, record: FileRecord, error: UpstreamInvalid, sent: str) -> None:
-        """Remember that upstream's file has a wrong hash, to wait longer before each retry.
+    # Storing
 
-        Its page is expired as well: the file may have been replaced.
-        """
-        await asyncio.wrap_future(self.catalog.expire_page_of(record))
-        before = self._invalid.pop(_origin_id(record), None)
-        times = before.times + 1 if before else 1
-        self._invalid[_origin_id(record)] = _InvalidFile(times, self._now(), error.message, sent)
-
-    def _origin_error(self, record: FileRecord) -> DpipError | None:
-        """Return the error for a file whose origin is not asked again yet, or None."""
-        if _origin_id(record) in self._busy_origins:
-            return UpstreamInvalid(f"{record.filename} is being downloaded with another hash")
-        previous = self._invalid.get(_origin_id(record))
-        if previous and record.index_url in BY_URL and previous.sent == record.sha256:
-            # The failures were those of callers with a wrong hash, and this one has the right one.
-            return None
-        if previous is None or (seconds := previous.retry_in(self._now())) <= 0:
-            return None
-        return UpstreamInvalid(
-            f"{previous.message}. Repeated failures: next attempt in {seconds:.0f} s"
-        )
-
-    async def _store(self, transfer: FileTransfer, result: Transferred) -> StoredArchive:
-        """Verify a complete partial file, and store it. Raises UpstreamInvalid if it is wrong."""
+    async def _store(
+        self, transfer: FileTransfer, result: Transferred, blake2b: str
+    ) -> StoredArchive:
+        """Put a verified file into the store and the catalog."""
         record, part, sha256 = transfer.record, transfer.path, result.sha256
-        detail, path, blake2b = "", record.digest_path, result.blake2b
-        if record.required_blake2b and not blake2b and not transfer.is_from_origin:
-            # It was left for later, but only the bytes of the URL itself need no such proof.
-            with disk_errors(part), part.open("rb") as file:
-                blake2b = await asyncio.to_thread(blake2b_of, file)
-        if blake2b and record.required_blake2b not in {"", blake2b}:
-            detail = "its BLAKE2b differs from the one in its URL"
-        elif record.sha256 is not None and sha256 != record.sha256:
-            detail = f"expected SHA-256 {record.sha256}, got {sha256}"
-        if detail:
-            message = f"{record.filename}: hash mismatch: {detail}; the file was not stored"
-            raise UpstreamInvalid(message, retry_after=0, fault="wrong-hash")
-        # Without a hash, the first download decides what everybody gets from now on. So at least
-        # the archive's own checksums must hold.
-        if not record.is_verifiable and not await asyncio.to_thread(is_sound, part):
-            raise UpstreamInvalid(
-                f"{record.filename} is damaged, and the index gives no hash; it was not stored",
-                retry_after=0,
-            )
-        # Some indexes give other hashes, as in a link that ends with `#md5=…`.
-        if record.other_hashes and (name := await asyncio.to_thread(wrong_hash, part, record)):
-            raise UpstreamInvalid(
-                f"{record.filename}: hash mismatch: its {name} differs from the index; the file was"
-                " not stored",
-                retry_after=0,
-                fault="wrong-hash",
-            )
-        self._invalid.pop(_origin_id(record), None)
         await self._serve_before_storing(transfer)
-        if path is not None and path.blake2b == blake2b:
-            marking = self.catalog.set_mark(path.key, sha256)
-            if record.is_known_by_digest:
-                # Rules about a SHA-256 need this before a client gets the last byte. Otherwise
-                # it is enough that `_record` waits for a later write.
-                await asyncio.wrap_future(marking)
+        await self._note_digest_path(record, sha256, blake2b)
         # Before the file is in the store, where anybody could request it by its hash.
         if self._private_files is not None:
             await self._private_files.before_storing(record, sha256)
@@ -463,6 +374,17 @@ class Downloader:
         if result.cid is None:
             self._start_follow_up(self._hash_later(sha256))
         return whole
+
+    async def _note_digest_path(self, record: FileRecord, sha256: str, blake2b: str) -> None:
+        """If the URL of a file contains its BLAKE2b, as on PyPI, note which SHA-256 that means."""
+        path = record.digest_path
+        if path is None or path.blake2b != blake2b:
+            return
+        marking = self.catalog.set_mark(path.key, sha256)
+        if record.is_known_by_digest:
+            # Rules about a SHA-256 need this before a client gets the last byte. Otherwise it is
+            # enough that `_record` waits for a later write.
+            await asyncio.wrap_future(marking)
 
     async def _serve_before_storing(self, transfer: FileTransfer) -> None:
         """If only the tools of commands wait for a verified file, let them have it first."""
@@ -498,7 +420,8 @@ class Downloader:
         )
         # A page says which file a URL has. Without one, only a lock file does, which any repository
         # may bring along. So that counts for later requests only if the URL has sent every byte.
-        is_from_url = record.index_url not in BY_URL or {origin, *+transfer.sizes} == {ORIGIN}
+        senders = {origin, *(source for source, size in transfer.sizes.items() if size > 0)}
+        is_from_url = record.index_url not in BY_URL or senders == {ORIGIN}
         if is_from_url and record.index_url in BY_URL:
             # Writes keep their order, so it is enough to wait for the next one.
             note_content(self.catalog, record, UrlContent(file.sha256, transfer.validators))
@@ -507,36 +430,42 @@ class Downloader:
             record = record._replace(key=file.sha256)
         await asyncio.wrap_future(self.catalog.put_archive(stored, record, is_from_url=is_from_url))
 
+    # What was put off
+
+    def _start_follow_up(self, follow_up: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(follow_up)
+        self._run_in_background(task)
+        self._following_up.add(task)
+        task.add_done_callback(self._following_up.discard)
+
+    async def _follow_up(self, record: FileRecord) -> None:
+        """Call the follow-ups. Running downloads go first, unless a page lacks the file's hash."""
+        # Follow-ups read the wheel or fetch attestations, and would slow down the install that
+        # is downloading the other files.
+        await self._until_none_runs.wait(MAX_FOLLOW_UP_DELAY if record.sha256 else 0)
+        for follow_up in self._follow_ups:
+            await follow_up(record)
+
+    async def _hash_later(self, sha256: str) -> None:
+        """Compute the hashes that a download has left out. After a kill, the next node does."""
+        await self._until_quiet.wait(MAX_FOLLOW_UP_DELAY)
+        async with self._hashing:
+            try:
+                await complete_hashes(self.catalog, self._archives, sha256)
+            except (DpipError, OSError) as error:
+                log.warning("cannot compute the CID of the archive %s: %s", sha256, error)
+
 
 def _log_sources(request: FileRequest, transfer: FileTransfer) -> None:
     """Log where a file has come from, and why. `file_transfer.py` explains the line."""
     parts = [f"{source} ({format_size(size)})" for source, size in transfer.sizes.items() if size]
     text = f"{request.record.filename} came from {' and '.join(parts) or transfer.source}"
     if transfer.sizes[ORIGIN]:
-        is_shared = transfer.miss_reason is not MissReason.NOT_SHARED
-        text += f": {transfer.miss_reason if is_shared else 'no peer was asked'}"
+        if transfer.miss_reason is MissReason.NOT_SHARED:
+            text += ": no peer was asked"
+        else:
+            text += f": {transfer.miss_reason}"
     if request.reason:
         log.info("%s. Plan: %s", text, request.reason)
     else:
         log.debug("%s", text)  # the sync of a mirror would fill the log
-
-
-def _origin_id(record: FileRecord) -> str:
-    """Return the key shared by downloads that ask their origin in turns and back off together.
-
-    Without a page, the caller chooses the hash. Each made-up one would be another download.
-    """
-    if record.index_url in BY_URL and record.sha256 is not None:
-        return f"{record.index_url} {url_digest(record.url)}"
-    return _download_id(record)
-
-
-def _download_id(record: FileRecord) -> str:
-    """Return what identifies a download. Any index can claim any hash, so indexes share none."""
-    if record.index_url == OWN_INDEX:
-        return record.key
-    claimant = record.index_url
-    if record.index_url in BY_URL:
-        # Likewise, any lock file can claim any hash for a URL.
-        claimant += record.url
-    return f"{record.key}-{hashlib.sha256(claimant.encode()).hexdigest()[:16]}"

@@ -34,6 +34,7 @@ from dpip.ipfs.archive import StoredArchive
 from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.repository import FileUnreadable
 from dpip.store.catalog.digest_paths import new_blake2b
+from dpip.store.catalog.file_records import BY_URL, OWN_INDEX, FileRecord
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -464,3 +465,14 @@ def delete_part(part: Path) -> None:
 
 def _sums_of(part: Path) -> Path:
     return part.with_suffix(".sums")
+
+
+def download_id(record: FileRecord) -> str:
+    """Return what identifies a download. Any index can claim any hash, so indexes share none."""
+    if record.index_url == OWN_INDEX:
+        return record.key
+    claimant = record.index_url
+    if record.index_url in BY_URL:
+        # Likewise, any lock file can claim any hash for a URL.
+        claimant += record.url
+    return f"{record.key}-{hashlib.sha256(claimant.encode()).hexdigest()[:16]}"

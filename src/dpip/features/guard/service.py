@@ -16,13 +16,16 @@ from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
 from dpip.base.system.clock import is_recent
 from dpip.base.system.processes import start_time
+from dpip.features.guard.alarm_monitor import AlarmMonitor
 from dpip.features.guard.alarms import ALARMS
 from dpip.features.guard.copies.copies import Copy
 from dpip.features.guard.copies.judge import RulesJudge
 from dpip.features.guard.copies.uv_sweeper import UvSweeper
+from dpip.features.guard.explanation import explain, pages_to_explain
 from dpip.features.guard.feeds.advisories import NoOsvData
 from dpip.features.guard.feeds.feeds import local_place
 from dpip.features.guard.feeds.overdue import MAX_FEED_AGE, restart_after_sleep
+from dpip.features.guard.inventory import Holding, Inventory
 from dpip.features.guard.policy.events import SignedRuleEvents
 from dpip.features.guard.policy.policy import ClientActivity
 from dpip.features.guard.policy.store import add_ruling
@@ -37,7 +40,6 @@ from dpip.features.guard.rules import (
     version_of,
 )
 from dpip.features.guard.team_downloads import TeamDownloads
-from dpip.features.guard.watch import Holding, Watch
 from dpip.node.for_commands.page_explanation import explain_page
 from dpip.node.interfaces.explainer import Explainer, Refusal
 from dpip.node.interfaces.service import Service
@@ -81,7 +83,8 @@ class GuardService(Service, Explainer):
         self.policy = self.guard.policy
         self.events = SignedRuleEvents(self.policy, self.is_private)
         of_team = TeamDownloads(core.stored) if core.stored.state.is_in_postgres else None
-        self.watch = Watch(self.guards, core.settings, of_team)
+        self.inventory = Inventory(self.guards, core.settings, of_team)
+        self.alarm_monitor = AlarmMonitor(self.guards, self.inventory)
         core.changes.after_reloading(self._spread_rules)
         self._sweeper = UvSweeper(self.guards, core)
         self.queries: Operations = {
@@ -131,7 +134,7 @@ class GuardService(Service, Explainer):
         """Start the background tasks."""
         supervisor = self._core.supervisor
         supervisor.start("guard: rules", self._maintain, every=INTERVAL)
-        supervisor.start("guard: alarms", self._watch, every=INTERVAL)
+        supervisor.start("guard: alarms", self._review_when_quiet, every=INTERVAL)
         # For signed rules of peers, new caches, and rules that were made without a node.
         supervisor.start("guard: caches of uv", self._sweeper.sweep_if_due, every=INTERVAL)
         # Another server of the team may add a feed later.
@@ -150,8 +153,8 @@ class GuardService(Service, Explainer):
         activity = self.guard.activity
         if activity.requests or activity.downloads:
             with contextlib.suppress(DpipError):
-                self.watch.save(activity.requests, activity.downloads)
-        self.watch.history.close()
+                self.inventory.save(activity.requests, activity.downloads)
+        self.inventory.history.close()
 
     async def _set_locked_hashes(self, pid: int, hashes: list[str]) -> None:
         """Exempt the files in the lock files of a command from the cooldown while it runs."""
@@ -200,18 +203,18 @@ class GuardService(Service, Explainer):
         async with self._reviewing:
             await self._core.pages.writes.finish_all()
             activity, self.guard.activity = self.guard.activity, ClientActivity()
-            self._downloaded |= await asyncio.to_thread(self.watch.review, activity)
+            self._downloaded |= await asyncio.to_thread(self.alarm_monitor.review, activity)
 
     async def holdings(self, subject: Subject) -> list[Holding]:
         """Return the copies that this node knows of."""
         await self.review()
-        return await asyncio.to_thread(self.watch.who_has, subject)
+        return await asyncio.to_thread(self.inventory.who_has, subject)
 
     async def status(self) -> dict[str, Any]:
         """Return the cooldown in seconds, the numbers of blocks and quarantines, and the alarms."""
         with contextlib.suppress(DpipError):
             await self.review()
-        alarms, policy = await asyncio.to_thread(self.watch.alarms), self.policy
+        alarms, policy = await asyncio.to_thread(self.alarm_monitor.alarms), self.policy
         return {
             "cooldown": policy.longest_cooldown,
             "blocks": len(policy.blocks),
@@ -230,16 +233,18 @@ class GuardService(Service, Explainer):
             index_url: await explain_page(
                 self._core, name, index_url, asks_upstream=not other_index
             )
-            for name, index_url in await asyncio.to_thread(self.watch.pages_of, wanted)
+            for name, index_url in await asyncio.to_thread(pages_to_explain, self.guards, wanted)
         }
         with contextlib.suppress(DpipError):
             await self.review()
         await self._sweeper.sweep_for_quarantines()
-        return await asyncio.to_thread(self.watch.explain, wanted, pages)
+        return await asyncio.to_thread(explain, self.guards, wanted, pages)
 
     async def _dismiss_alarms(self, subjects: list[str]) -> list[Notice]:
         """Dismiss the alarms about subjects, or all without any. Raises UsageError."""
-        return await asyncio.to_thread(self.watch.dismiss, list(map(Subject.parse, subjects)))
+        return await asyncio.to_thread(
+            self.alarm_monitor.dismiss, list(map(Subject.parse, subjects))
+        )
 
     async def _ask_is_private(self, subject: str) -> bool:
         return await asyncio.to_thread(self.is_private, Subject.parse(subject))
@@ -259,7 +264,7 @@ class GuardService(Service, Explainer):
         alarms: list[Notice] = []
         # A full disk must not keep the warnings from the user.
         with contextlib.suppress(DpipError):
-            alarms = await asyncio.to_thread(self.watch.untold_alarms)
+            alarms = await asyncio.to_thread(self.alarm_monitor.untold_alarms)
         feeds = self.policy.overdue_feeds.warnings()
         if not core.settings.offline:
             feeds = [f"{line}; to try again, run `dpip rules osv update`" for line in feeds]
@@ -323,12 +328,14 @@ class GuardService(Service, Explainer):
         text = "Alarms of the last 30 days; see `dpip status`."
         alarms = GaugeMetricFamily("dpip_guard_alarms", text, labels=["kind"])
         with contextlib.suppress(DpipError):
-            counts = Counter(alarm.kind for alarm in await asyncio.to_thread(self.watch.alarms))
+            counts = Counter(
+                alarm.kind for alarm in await asyncio.to_thread(self.alarm_monitor.alarms)
+            )
             for kind in ALARMS:
                 alarms.add_metric([kind.value], counts[kind])
         return [blocks, alarms]
 
-    async def _watch(self) -> None:
+    async def _review_when_quiet(self) -> None:
         # An install that is running gets the processor first.
         seen, timeouts = 0, self._core.settings.timeouts
         for _ in range(MAX_WAITS):

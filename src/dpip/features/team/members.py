@@ -26,7 +26,7 @@ from dpip.store.state.restores import MEMBERS_MARK
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from dpip.features.guard.watch import Holding
+    from dpip.features.guard.inventory import Holding
     from dpip.store.catalog.catalog import Catalog
 
 MAX_MACHINES = 500

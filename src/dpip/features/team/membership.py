@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from dpip.base.invitation import Invitation
-    from dpip.features.guard.watch import Holding
+    from dpip.features.guard.inventory import Holding
     from dpip.features.team.client import TeamClient
     from dpip.features.team.protocol import Answer, MemberReport
     from dpip.features.team.stored_rules import Teams

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 
+from dpip.features.guard.inventory import Holding  # noqa: TC001 - msgspec reads the type
 from dpip.features.guard.team_rules import SignedReceipt  # noqa: TC001 - msgspec reads the type
-from dpip.features.guard.watch import Holding  # noqa: TC001 - msgspec reads the type
 from dpip.simple.page import PageResponse  # noqa: TC001 - msgspec reads the type
 from koinode.signing import key_id, verifies
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.features.guard.watch import Holding
+from dpip.features.guard.inventory import Holding
 from dpip.features.team.members import MAX_AGE, PATIENCE, Contact, CopiesQuery, Members
 from dpip.features.team.protocol import MemberReport
 from dpip.store.state.notes import Note, Notes

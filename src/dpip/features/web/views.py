@@ -96,12 +96,13 @@ class Views:
         values["sign_in_url"] = await self.run(self._sign_in_url, url)
         if visitor.is_reader:
             alarms, members = [], []
-            team = self._team.membership.describe() if self._team.membership else None
+            as_member = self._team.as_member
+            team = as_member.membership.describe() if as_member else None
             # The page must also open on a damaged home: it says what is wrong.
             with suppress(DpipError):
-                alarms = await self.run(self._guard.watch.alarms)
+                alarms = await self.run(self._guard.alarm_monitor.alarms)
             with suppress(DpipError):
-                members = await self._team.listed_members()
+                members = await self._team.as_server.listed_members()
             recent = []
             with suppress(DpipError):
                 await self._update_index()

@@ -158,7 +158,9 @@ class KnownProblems:
             await asyncio.to_thread(self.forgotten_database.check)
 
     def _marker(self) -> Problem | None:
-        if self._team_database is None or not (failure := self._team_database.witness.failure):
+        if self._team_database is None or not (
+            failure := self._team_database.restore_detector.failure
+        ):
             return None
         message = "Without the bucket, a restore of the database could make private names public."
         hint = ObjectStoreUnavailable.default_hint

@@ -11,46 +11,37 @@ and somebody must have asked for this very file:
 
 Even then, a file that a rule blocks or that was in quarantine stays away.
 
-The node knows of a deletion by the tombstone that it writes when a page changes. A node that has
-never seen the file on the page writes one when a lock file names it (`note_unlisted`). For that it
-needs the name of the file, which a `--hash` does not give: peers are asked for it.
-
-Such a claim may be a stranger's, about a file of the stranger's own. So it reaches the pages of
-other commands only if the owner pins that very file, by its name or its hash.
+The node knows of a deletion by the tombstone that it writes when a page changes. For a file that
+it has never seen on the page, `unlisted_files.py` writes one.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from dataclasses import replace
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from msgspec import structs
 
 from dpip.base.errors import DpipError
 from dpip.cache.pages.clients import IndexRefusal
-from dpip.cache.pages.quarantines import last_quarantine
 from dpip.ipfs.disk import PIN, Pins
-from dpip.simple.codecs import file_keys
-from dpip.simple.filenames import is_distribution_of
+from dpip.node.index.unlisted_files import NOT_FOUND, UnlistedFiles, unlisted_hashes
 from dpip.simple.model import Project, version_in, versions_of
 from dpip.simple.page import Page, Purpose, StepReason
 from dpip.simple.repository import FileNotFound
 from dpip.simple.routing import PRIVATE, TEAM
 from dpip.store.archives.content_store import ipfs_errors
 from dpip.store.catalog import deletions
-from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED, FileRecord
+from dpip.store.catalog.file_records import OWN_INDEX, FileRecord
 from dpip.store.catalog.page_values import DecodedPage
-from dpip.store.catalog.quarantine_keys import quarantined_file
-from dpip.store.catalog.tombstones import CLAIMED, WHY_DELETED, YANK_REASON, Reason
+from dpip.store.catalog.tombstones import WHY_DELETED, YANK_REASON
 from dpip.store.state.prefetched import prefetched_names, stored_hashes
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping, Sequence
+    from collections.abc import Collection, Sequence
 
-    from dpip.cache.pages.writes import PageWrites
     from dpip.ipfs.disk import Archives
     from dpip.node.index.index import Index
     from dpip.node.interfaces.rules import ReleaseRules
@@ -61,40 +52,19 @@ if TYPE_CHECKING:
     from dpip.store.catalog.deletions import DeletedFile
     from dpip.store.stores import Stores
 
-MAX_PAGE_AGE = 600.0
-"""Seconds after which a page no longer shows that a file is gone: the file may be newer."""
 MAX_NAMED = 5
-_NOT_FOUND = frozenset({404, 410})
-
-
-class FileNames(Protocol):
-    """Others who may know which file of an index has a hash: peers."""
-
-    async def can_ask(self, index_url: str) -> bool:
-        """Return whether there is anybody who may be asked about an index of the catalog."""
-        ...
-
-    async def names(self, index_url: str, hashes: Collection[str]) -> Mapping[str, str]:
-        """Return the names of the files that they have, by SHA-256. These are only claims."""
-        ...
 
 
 class DeletedFiles:
     """The PageFilter that puts deleted files back."""
 
     def __init__(
-        self,
-        stored: Stores,
-        index: Index,
-        writes: PageWrites,
-        rules: ReleaseRules,
-        file_names: FileNames | None,
+        self, stored: Stores, index: Index, rules: ReleaseRules, unlisted: UnlistedFiles
     ) -> None:
         self._stored = stored
         self._index = index
-        self._writes = writes
         self._rules = rules
-        self._file_names = file_names
+        self._unlisted = unlisted
 
     async def apply(self, page: Page, request: PageRequest) -> Page:
         """Return a page with the deleted files that its client may have."""
@@ -103,7 +73,7 @@ class DeletedFiles:
         files: list[File] = []
         # A catalog that is damaged or full must not keep a client from the page itself.
         with contextlib.suppress(DpipError):
-            at_peers = await self._find_at_peers(page, request)
+            at_peers = await self._unlisted.find_at_peers(page, request)
             if deleted := self._deleted(page.index_url, page.name):
                 await self._rules.wait_until_loaded()
                 files = await asyncio.to_thread(self._choose, deleted, page, request, at_peers)
@@ -120,7 +90,7 @@ class DeletedFiles:
         """Return the page of a deleted project. Raises `error` if it would have no files."""
         is_stale = False
         if isinstance(error, IndexRefusal):
-            if error.status not in _NOT_FOUND:
+            if error.status not in NOT_FOUND:
                 raise error
             is_stale = error.is_stale
         empty = DecodedPage(Project(request.name), version=0)
@@ -131,21 +101,23 @@ class DeletedFiles:
 
     def require_kept(self, file: FileRecord) -> None:
         """Raise FileNotFound unless a deleted archive by URL is pinned or prefetched. Blocks."""
-        if not (
-            _is_pinned(self._stored.contents, file)
-            or file.filename in prefetched_names(self._stored.state)
-        ):
-            # By its hash, because many archives have a name such as v1.0.tar.gz.
-            raise FileNotFound(
-                f"the host has deleted {file.filename}, but the node has a copy",
-                hint=f"{WHY_DELETED}; to allow it, run `dpip store pin {file.key}`",
-            )
+        if _is_pinned(self._stored.contents, file):
+            return
+        if file.filename in prefetched_names(self._stored.state):
+            return
+        # By its hash, because many archives have a name such as v1.0.tar.gz.
+        raise FileNotFound(
+            f"the host has deleted {file.filename}, but the node has a copy",
+            hint=f"{WHY_DELETED}; to allow it, run `dpip store pin {file.key}`",
+        )
 
     def _deleted(self, index_url: str, name: str) -> list[DeletedFile]:
         """Return the deleted files of a project, unless the owner has chosen to lose them."""
         catalog, index = self._stored.catalog.for_index(index_url), self._index
         deleted = restorable_files(catalog, name, index.routes().source_of(name))
-        return [] if deleted and index_url == OWN_INDEX and index.is_closed(name) else deleted
+        if deleted and index_url == OWN_INDEX and index.is_closed(name):
+            return []
+        return deleted
 
     def _choose(
         self,
@@ -155,122 +127,38 @@ class DeletedFiles:
         at_peers: Collection[str],
     ) -> list[File]:
         """Return the entries of the files that come back. Blocks."""
-        catalog, locked = self._stored.catalog, request.locked.hashes
+        catalog = self._stored.catalog
         if request.is_anonymous:
             # The page that has listed a file may have needed the owner's credentials.
             is_private = self._index.private_files.is_private
             deleted = [each for each in deleted if not is_private(each.record.key)]
         keys = {each.record.key for each in deleted}
         stored = catalog.stored_keys(keys)
-        wanted = locked & {*stored, *at_peers}
-        if (keys & locked) - wanted and _unlisted(page, locked) == locked:
-            # The team server, a bucket or its old URL may still have such a file. That is tried
-            # only if the command would fail anyway: a tool might prefer it to one that it can get.
-            wanted = locked
-        prefetched = prefetched_names(self._stored.state) if stored - wanted else set()
+        wanted = _wanted_by_command(page, request.locked.hashes, keys, {*stored, *at_peers})
+        prefetched: Collection[str] = ()
+        if stored - wanted:
+            prefetched = prefetched_names(self._stored.state)
 
         kept = kept_files(catalog, self._stored.contents, deleted, prefetched)
         chosen = {record.filename: record for record in kept}
-        # Several files may have been claimed under one name. Then the command's own one counts.
-        chosen |= {
-            each.record.filename: each.record for each in deleted if each.record.key in wanted
-        }
-        allowed = (record for record in chosen.values() if self._rules.refusal(record) is None)
+        for each in deleted:
+            if each.record.key in wanted:
+                # Several files may have been claimed under one name. The command's own one counts.
+                chosen[each.record.filename] = each.record
+        allowed = [record for record in chosen.values() if self._rules.refusal(record) is None]
         return [yanked_entry(catalog, record) for record in allowed]
-
-    # Files that were gone before the node first saw their page
-
-    async def _find_at_peers(self, page: Page, request: PageRequest) -> set[str]:
-        """Note the locked files that only peers have, and return their hashes."""
-        locked, peers, index_url = request.locked, self._file_names, page.index_url
-        if peers is None or not (locked.hashes and locked.are_public) or page.is_stale:
-            return set()
-        if not (self._takes_claims(index_url, page.name) and await peers.can_ask(index_url)):
-            return set()
-
-        def missing() -> set[str]:
-            response = page.content.response
-            # Tools ask every extra index for every project, so there a 404 means nothing.
-            if index_url != OWN_INDEX and (response is None or response.has_credentials):
-                return set()
-            unlisted = _unlisted(page, locked.hashes)
-            return set(unlisted - self._stored.catalog.stored_keys(unlisted))
-
-        names = await peers.names(index_url, await asyncio.to_thread(missing))
-        return {
-            sha256
-            for sha256, filename in names.items()
-            if await self.note_unlisted(index_url, page.name, filename, sha256, is_locked=True)
-        }
-
-    def _takes_claims(self, index_url: str, name: str) -> bool:
-        """Return whether a file that a page lacks may be gone, and not left out on purpose."""
-        index = self._index
-        if index.is_private(name) or index.is_closed(name):
-            return False
-        return index_url != OWN_INDEX or not any(layer.hides_files for layer in index.layers)
-
-    async def note_unlisted(
-        self, index_url: str, name: str, filename: str, sha256: str, *, is_locked: bool
-    ) -> FileRecord | None:
-        """Give a file a tombstone if the page that was just fetched lacks it; return its record.
-
-        `is_locked`: a lock file says that the file is from this index. Other files on the index's
-        hosts may never have been on a page, and are noted only for a quarantine.
-        """
-        if not (self._takes_claims(index_url, name) and is_distribution_of(filename, name)):
-            return None
-        await self._writes.finish(name)
-        catalog, now = self._stored.catalog.for_index(index_url), time.time()
-        page = catalog.page_record(name)
-        if page is None or page.confirmed_at < now - MAX_PAGE_AGE:
-            return None
-        if page.absent and page.http_status not in _NOT_FOUND:
-            return None
-        quarantine = last_quarantine(catalog, page)
-        if not is_locked and quarantine is None:
-            return None
-        if await asyncio.to_thread(catalog.files_named, name, filename, listed=True):
-            return None
-        # Not the URL in the lock file: others who ask for that must not get what the lock says.
-        root = index_url.removesuffix(UNVERIFIED) or self._index.upstream.root
-        url = f"{root}{name}{CLAIMED}{sha256}/{filename}"
-        record = FileRecord(
-            key=sha256, filename=filename, project=name, url=url, sha256=sha256, index_url=index_url
-        )
-        # A lock file must not block a listed file by giving its hash another name.
-        if quarantine is not None and not catalog.lists(name, sha256):
-            # The index may have deleted it during the quarantine, even if that has ended since.
-            await asyncio.to_thread(
-                self._stored.quarantines.update,
-                {
-                    (quarantine.source, name): lambda last: (
-                        last and last.with_files([quarantined_file(record)])
-                    )
-                },
-            )
-        await asyncio.wrap_future(deletions.put_never_listed(catalog, record, now))
-        if catalog.tombstone(record)[0] not in {Reason.DELETED, Reason.QUARANTINED}:
-            # A page has listed another file under this name.
-            return None
-        # An earlier tombstone of the same file has the row with its true URL.
-        return catalog.file(sha256, filename)
 
     # Explaining a failed command
 
     def why_missing(self, name: str) -> DpipError | None:
         """Return why the stored files that an index has deleted are not on its page. Blocks."""
-        catalog = self._stored.catalog
-        files = [
-            each
-            for url in (OWN_INDEX, *catalog.indexes(name))
-            for each in self._deleted(url, name)
-            if catalog.is_stored(each.record.key)
-            and not _is_allowed_by_pin(catalog, self._stored.contents, each)
-        ]
+        files = self._stored_but_not_pinned(name)
+        if not files:
+            return None
         allowed = [each for each in files if self._rules.refusal(each.record) is None]
         if not allowed:
-            return self._rules.refusal(files[-1].record) if files else None
+            # A pin would not help.
+            return self._rules.refusal(files[-1].record)
         names = [each.record.filename for each in allowed if each.was_listed]
         if not names:
             return self._only_claimed(allowed[-1].record)
@@ -281,6 +169,17 @@ class DeletedFiles:
             hint=f"{WHY_DELETED}; to allow it, run `dpip store pin {subject}`",
         )
 
+    def _stored_but_not_pinned(self, name: str) -> list[DeletedFile]:
+        """Return such deleted files of a project, from all indexes."""
+        catalog, files = self._stored.catalog, []
+        for index_url in (OWN_INDEX, *catalog.indexes(name)):
+            for file in self._deleted(index_url, name):
+                if not catalog.is_stored(file.record.key):
+                    continue
+                if not _is_allowed_by_pin(catalog, self._stored.contents, file):
+                    files.append(file)
+        return files
+
     def _only_claimed(self, file: FileRecord) -> FileNotFound:
         is_unique = stored_hashes(self._stored.catalog, [file.filename]) == {file.key}
         return FileNotFound(
@@ -290,12 +189,16 @@ class DeletedFiles:
         )
 
 
-def _unlisted(page: Page, hashes: frozenset[str]) -> frozenset[str]:
-    """Return the hashes that are not on a page. Blocks."""
-    if (response := page.content.response) is None:
-        return hashes.difference(file_keys(page.content.project.files))
-    # Decoding takes far longer. Most locked releases are recent, and so near the end.
-    return frozenset(each for each in hashes if response.body.rfind(each.encode()) < 0)
+def _wanted_by_command(
+    page: Page, locked: frozenset[str], deleted: set[str], available: set[str]
+) -> frozenset[str]:
+    """Return the locked hashes whose files come back. `available` are stored here or at peers."""
+    unavailable = (locked & deleted) - available
+    if unavailable and unlisted_hashes(page, locked) == locked:
+        # The team server, a bucket or its old URL may still have such a file. That is tried only
+        # if the command would fail anyway: a tool might prefer it to one that it can get.
+        return locked
+    return locked & available
 
 
 # `dpip prefetch` uses these functions too, to know what a node will offer offline. They block.
@@ -306,9 +209,12 @@ def restorable_files(catalog: Catalog, name: str, source: str) -> list[DeletedFi
     deleted = deletions.deleted_files(catalog, name)
     if not deleted or catalog.index_url != OWN_INDEX:
         return deleted
+    if source in {PRIVATE, TEAM}:
+        return []  # What `dpip private delete` removes stays away.
     record = catalog.page_record(name)
-    # What `dpip private delete` removes stays away, as does all from a former source.
-    return deleted if source not in {PRIVATE, TEAM} and record and record.source == source else []
+    if record is None or record.source != source:
+        return []  # So does all from a former source.
+    return deleted
 
 
 def kept_files(
@@ -319,13 +225,15 @@ def kept_files(
 ) -> list[FileRecord]:
     """Return the deleted files that are stored, and are pinned or have a `prefetched` name."""
     stored = catalog.stored_keys({each.record.key for each in deleted})
-
-    def is_kept(file: DeletedFile) -> bool:
+    kept = []
+    for file in deleted:
+        if file.record.key not in stored:
+            continue
         # Prefetching a stranger's project must not add a release to anybody else's page.
         is_prefetched = file.was_listed and file.record.filename in prefetched
-        return is_prefetched or _is_allowed_by_pin(catalog, archives, file)
-
-    return [each.record for each in deleted if each.record.key in stored and is_kept(each)]
+        if is_prefetched or _is_allowed_by_pin(catalog, archives, file):
+            kept.append(file.record)
+    return kept
 
 
 def _is_allowed_by_pin(catalog: Catalog, archives: Archives, file: DeletedFile) -> bool:

@@ -22,6 +22,7 @@ from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.cache.pages.nearest import NearestPages
 from dpip.cache.pages.writes import PageWrites
 from dpip.node.index.deleted_files import DeletedFiles
+from dpip.node.index.unlisted_files import UnlistedFiles
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE, routed_entries
 from dpip.simple.server import RenderedPages
@@ -33,8 +34,8 @@ if TYPE_CHECKING:
     from dpip.cache.pages.nearest import PageCopies
     from dpip.cache.protocols import PageFetcher
     from dpip.node.index.bucket_pages import BucketPages
-    from dpip.node.index.deleted_files import FileNames
     from dpip.node.index.index import Index
+    from dpip.node.index.unlisted_files import FileNames
     from dpip.node.interfaces.rules import ReleaseRules
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
@@ -95,7 +96,8 @@ class Pages:
             offline=settings.offline,
         )
         self.writes = PageWrites(settings.timeouts)
-        self.deleted = DeletedFiles(stored, index, self.writes, rules, file_names)
+        self.unlisted = UnlistedFiles(stored, index, self.writes, file_names)
+        self.deleted = DeletedFiles(stored, index, rules, self.unlisted)
         self.rendered = RenderedPages()
         self._peers = peers
         self.nearest = NearestPages(

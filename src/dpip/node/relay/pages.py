@@ -278,13 +278,13 @@ class RelayedPages:
     async def note_unlisted(
         self, request: ToolRequest, address: PageAddress, *, may_share: bool
     ) -> FileRecord | None:
-        """Note that the page of a requested file lacks it; see `DeletedFiles.note_unlisted`."""
+        """Note that the page of a requested file lacks it; see `UnlistedFiles.note`."""
         locked, sha256 = request.locked, request.context.sha256
         index_url = self._index_url(request, address)
         # Upstream's files are shared. Its host may also have those of the command's secret index.
         may_be_secret = index_url == OWN_INDEX and not (may_share or locked.are_public)
         is_locked = sha256 in locked.hashes and not may_be_secret
-        return await self._pages.deleted.note_unlisted(
+        return await self._pages.unlisted.note(
             index_url, address.name, request.archive_name, sha256, is_locked=is_locked
         )
 

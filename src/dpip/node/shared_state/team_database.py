@@ -161,7 +161,7 @@ class DatabaseFollower:
         failure = self._database.failure
         if failure is None or isinstance(failure, DatabaseBehind):
             with contextlib.suppress(DatabaseUnavailable):
-                await asyncio.to_thread(self._database.witness.update)
+                await asyncio.to_thread(self._database.restore_detector.update)
 
     async def aclose(self) -> None:
         """Wait for the last watermark and the last look."""

@@ -211,8 +211,8 @@ class TeamUploadStore(UploadStore):
             state.forget_loss(file.sha256)
         # Other changes succeed without a marker, but a restore must not make this name public.
         database = state.database
-        if database is not None and not database.witness.update():
-            raise ObjectStoreUnavailable(database.witness.failure, retry_after=1)
+        if database is not None and not database.restore_detector.update():
+            raise ObjectStoreUnavailable(database.restore_detector.failure, retry_after=1)
 
     def _store(self, state: State, file: NewFile) -> None:
         with self._bucket_errors():

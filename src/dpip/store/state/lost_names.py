@@ -1,7 +1,8 @@
 """Which private names a state has lost, by what others remember of a later one. Pure.
 
 They are a team's members (`features/team/receipts.py`), and the bucket and the servers of a team
-with several (`postgres/witness.py`). The docstrings call what any of them returns a receipt.
+with several (`postgres/restore_detection.py`). The docstrings call what any of them returns a
+receipt.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
 
     from dpip.features.guard.copies.copies import Copy
-    from dpip.features.guard.policy.catalogs import Guards
+    from dpip.features.guard.policy.catalogs import GuardsByIndex
     from dpip.node.core import NodeCore
     from dpip.simple.model import File
     from dpip.simple.page import Page
@@ -44,7 +44,7 @@ _T = TypeVar("_T")
 class RulesJudge:
     """The Judge of a node, for one query. Create it in the event loop; use it in a thread."""
 
-    def __init__(self, guards: Guards, core: NodeCore) -> None:
+    def __init__(self, guards: GuardsByIndex, core: NodeCore) -> None:
         self._guards = guards
         self._guard = guards.main
         self._core = core

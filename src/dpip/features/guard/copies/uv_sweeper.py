@@ -17,7 +17,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 if TYPE_CHECKING:
     from dpip.client.command.uv_caches import KnownCache
     from dpip.features.guard.copies.copies import Judge
-    from dpip.features.guard.policy.catalogs import Guards
+    from dpip.features.guard.policy.catalogs import GuardsByIndex
     from dpip.node.core import NodeCore
 
 log = logging.getLogger(__name__)
@@ -28,7 +28,7 @@ REPEAT = 600.0
 class UvSweeper:
     """Sweeps the caches that the home knows (`client/command/uv_caches.py`)."""
 
-    def __init__(self, guards: Guards, core: NodeCore) -> None:
+    def __init__(self, guards: GuardsByIndex, core: NodeCore) -> None:
         self._guards = guards
         self._core = core
         self._sweeping = asyncio.Lock()

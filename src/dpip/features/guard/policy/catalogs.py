@@ -45,7 +45,7 @@ class ExtraIndexGuard(Guard):
         return super().about_file(key, filename, quarantine_of)
 
 
-class Guards:
+class GuardsByIndex:
     """The guards of a home. The methods block, and are thread-safe."""
 
     def __init__(self, main: Guard) -> None:

@@ -11,7 +11,7 @@ from collections import Counter, deque
 from dataclasses import dataclass, field, replace
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -34,6 +34,7 @@ from dpip.features.guard.rules import (
     PackageBlocked,
     ProjectRules,
     RuleEntry,
+    Subject,
     issuer_name,
     listed_files,
     short_line,
@@ -248,6 +249,14 @@ class ClientActivity:
     """Requests for files and their metadata, repeated ones too: they show that an install runs."""
 
 
+class KnownFile(NamedTuple):
+    """A file that a page lists or has listed. If its hash is unknown, `sha256` is its key."""
+
+    key: str
+    sha256: str
+    filename: str
+
+
 class Guard:
     """Decides about the files of a catalog. Methods that are not async are thread-safe.
 
@@ -438,11 +447,24 @@ class Guard:
         notice = known[1].get(filename)
         return notice if notice and (notice.until or inf) > time.time() else None
 
-    def known_files(self, name: str) -> list[tuple[str, str, str]]:
-        """Return (key, SHA-256 or key, file name) of all files that a project has or had."""
+    def known_files(self, name: str) -> list[KnownFile]:
+        """Return all files that a project has or had, sorted by name."""
         files = (*self.catalog.known_files(name), *self.catalog.known_files(uploads_of(name)))
-        known = ((file.key, file.sha256 or file.key, file.filename) for file in files)
-        return sorted(known, key=lambda row: row[2])
+        known = (KnownFile(file.key, file.sha256 or file.key, file.filename) for file in files)
+        return sorted(known, key=lambda file: file.filename)
+
+    def files_of(self, subject: Subject) -> tuple[str, list[KnownFile]]:
+        """Return the project of a subject, and its known files. An unknown hash has neither."""
+        name, sha256 = subject.name, subject.sha256
+        if not sha256:
+            files = self.known_files(name)
+            return name, [file for file in files if subject.covers(version_of(name, file.filename))]
+        listings = self.listings(sha256)
+        if not listings:
+            return "", []
+        name, filename = listings[0]
+        files = [file for file in self.known_files(name) if file.sha256 == sha256]
+        return name, files or [KnownFile(sha256, sha256, filename)]
 
     def listings(self, sha256: str) -> list[tuple[str, str]]:
         """Return (project, file name) wherever a page lists or listed the file with a hash."""

@@ -24,7 +24,7 @@ from dpip.store.catalog.tombstones import QUARANTINED
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Sequence
 
-    from dpip.features.guard.policy.catalogs import Guards
+    from dpip.features.guard.policy.catalogs import GuardsByIndex
     from dpip.features.guard.policy.policy import Guard
     from dpip.features.guard.rules import ListedFile, Notice, ProjectRules
     from dpip.simple.model import Project
@@ -57,7 +57,7 @@ class _Decision(NamedTuple):
 class WithheldFiles:
     """The PageFilter for blocks and the cooldown."""
 
-    def __init__(self, guards: Guards) -> None:
+    def __init__(self, guards: GuardsByIndex) -> None:
         self._guards = guards
         self._decisions: LRUCache[Hashable, _Decision] = LRUCache(MAX_NOTICES, _size)
         """By the version of a page, so that it need not be decoded for each request."""

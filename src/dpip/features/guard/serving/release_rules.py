@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.features.guard.alarms import vanished
-from dpip.features.guard.policy.catalogs import Guards
+from dpip.features.guard.policy.catalogs import GuardsByIndex
 from dpip.features.guard.policy.policy import Guard, GuardPolicy
 from dpip.features.guard.rules import WITHHELD, NoticeKind, PackageBlocked
 from dpip.features.guard.serving.files import BlockedContent, GuardedBlockstore, GuardedFiles
@@ -37,7 +37,7 @@ class GuardRules(ReleaseRules):
             lambda name: index.routes().source_of(name),
             lambda: index.upstream.url,
         )
-        self.guards = Guards(guard)
+        self.guards = GuardsByIndex(guard)
         self.page_filter = WithheldFiles(self.guards)
         self._content = BlockedContent(guard, stored.contents, index.private_files.is_private)
 

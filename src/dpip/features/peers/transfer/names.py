@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class PeerFileNames:
-    """The `FileNames` of `node/index/deleted_files.py`."""
+    """The `FileNames` of `node/index/unlisted_files.py`."""
 
     def __init__(self, network: PeerNetwork, defaults: DefaultIndexes) -> None:
         self._network = network

@@ -17,7 +17,7 @@ from dpip.base.http.urls import index_root, origin
 from dpip.base.invitation import Invitation
 from dpip.client import control
 from dpip.client.command.project_indexes import MAX_INDEXES
-from dpip.features.guard.policy.catalogs import Guards
+from dpip.features.guard.policy.catalogs import GuardsByIndex
 from dpip.features.guard.policy.policy import Guard, GuardPolicy
 from dpip.features.prefetch.stored.index import MAX_PAGES, OWN, StoredIndex, StoredUrls
 from dpip.home import Home
@@ -61,7 +61,7 @@ class StoredPackages:
         relayed: Collection[str],
         upstream: Collection[str | None],
         *,
-        guards: Guards,
+        guards: GuardsByIndex,
         prefetched: Collection[str] | None = None,
         snapshots: SnapshotFiles | None = None,
     ) -> None:
@@ -169,9 +169,9 @@ def stored_packages(
         )
 
 
-def _guards(settings: Settings, databases: Databases, routes: Routes) -> Guards:
+def _guards(settings: Settings, databases: Databases, routes: Routes) -> GuardsByIndex:
     policy = GuardPolicy(settings, databases.state)
-    return Guards(
+    return GuardsByIndex(
         Guard(policy, databases.catalog, routes.source_of, lambda: settings.index_url or "")
     )
 

@@ -168,7 +168,7 @@ class FileLookups:
         return replace(known, is_closed=is_closed, is_on_upstreams_page=is_listed)
 
     async def _is_hash_refuted(self, query: FileQuery) -> bool:
-        # For a file that is not stored yet, the download checks this (`cache/files/downloads.py`).
+        # For a file that is not stored yet, `cache/files/verification.py` checks this.
         path = DigestPath.of(query.url.partition("?")[0])
         if path is None:
             return False

@@ -17,15 +17,15 @@ and record how far they are, and the writer waits until all of them have its cha
 
 A number shows neither that a database is whole nor that it is the latest. So nothing is fetched
 from one that is still being restored, a server compares all its rows now and then, and the bucket
-witnesses how far the database had come (decision 62).
+records how far the database had come (decision 62).
 
-    connections.py   psycopg, with time limits and without the password in errors
-    schema.py        the tables and triggers, made from the migrations of SQLite
-    database.py      transactions, and the update of the cache
-    checks.py        whether the database is whole, and the cache has the same rows
-    witness.py       how a database that has gone back in time gets its private names back
-    markers.py       the objects in the bucket that show this
-    watermarks.py    which changes each server has fetched
-    servers.py       the list of servers, and which of them have missed a change
-    model.py         what other modules need even without psycopg
+    connections.py         psycopg, with time limits and without the password in errors
+    schema.py              the tables and triggers, made from the migrations of SQLite
+    database.py            transactions, and the update of the cache
+    checks.py              whether the database is whole, and the cache has the same rows
+    restore_detection.py   how a restored database gets its private names back
+    markers.py             the objects in the bucket that show this
+    watermarks.py          which changes each server has fetched
+    servers.py             the list of servers, and which of them have missed a change
+    model.py               what other modules need even without psycopg
 """

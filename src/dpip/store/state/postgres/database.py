@@ -22,7 +22,7 @@ from dpip.base.system.databases import columns, keep_copy, open_existing
 from dpip.home import disk_errors
 from dpip.store.sqlite import from_sqlite
 from dpip.store.state import lost_changes
-from dpip.store.state.postgres import checks, schema, servers, watermarks, witness
+from dpip.store.state.postgres import checks, restore_detection, schema, servers, watermarks
 from dpip.store.state.postgres.connections import Connections
 from dpip.store.state.postgres.markers import Marker, Markers
 from dpip.store.state.postgres.model import (
@@ -36,8 +36,8 @@ from dpip.store.state.postgres.model import (
     check_database,
     incomplete,
 )
+from dpip.store.state.postgres.restore_detection import RestoreDetector
 from dpip.store.state.postgres.servers import HEARTBEAT_INTERVAL, ListedServer
-from dpip.store.state.postgres.witness import Witness
 from dpip.store.state.schema import FORMAT
 from dpip.store.state.sql import insert_into
 from dpip.store.state.tables import TABLES
@@ -106,10 +106,10 @@ class TeamDatabase:
         self._writing_watermark = threading.Lock()
         self._watermark: Position | None = None
         markers = Markers(settings.archive_url, settings.timeouts.object_store)
-        self.witness = Witness(markers, self._snapshot, self._locked)
-        self._witnessed: object = None
+        self.restore_detector = RestoreDetector(markers, self._snapshot, self._locked)
+        self._compared_with_bucket: object = None
         """The instance of the database that was last compared with the bucket."""
-        self._compared: object = None
+        self._compared_with_cache: object = None
         """The same for the cache."""
         self._kept_at: Position | None = None
         """Where the database was when `_keep_later_copy` last looked into it."""
@@ -156,7 +156,7 @@ class TeamDatabase:
                 self.update_cache()
             yield transaction
             position = read_position(transaction)
-        self.witness.update_unless_down()
+        self.restore_detector.update_unless_down()
         time.sleep(LEASE)
         self._wait_for_servers(position)
 
@@ -187,7 +187,7 @@ class TeamDatabase:
             with _missing_tables_as_incomplete():
                 yield
         except DatabaseIncomplete:
-            self._witnessed = None  # Each `update_cache` now looks again, and fails too.
+            self._compared_with_bucket = None  # Each `update_cache` now looks again, and fails too.
             raise
 
     def _wait_for_servers(self, position: Position) -> None:
@@ -196,7 +196,7 @@ class TeamDatabase:
         while True:
             with self._connections.transaction(_READ) as transaction:
                 # After a failover to a lagging replica, all servers would merely seem to be slow.
-                if not witness.has_change(transaction, position):
+                if not restore_detection.has_change(transaction, position):
                     message = "the team's database has lost this change, probably in a failover"
                     raise DatabaseUnavailable(message, retry_after=1)
                 behind = watermarks.below(transaction, position.change_number)
@@ -307,7 +307,7 @@ class TeamDatabase:
         """
         self.require_response()
         self.update_cache()
-        self.witness.update(is_thorough=True)
+        self.restore_detector.update(is_thorough=True)
         differing = None
         while differing is None:
             self.update_cache()
@@ -315,7 +315,7 @@ class TeamDatabase:
             with self._snapshot() as (transaction, current):
                 differing = self._differing_tables(transaction, current)
         if differing:
-            self._compared = object()  # No instance is equal to this.
+            self._compared_with_cache = object()  # No instance is equal to this.
             self.update_cache()
         return differing
 
@@ -323,7 +323,7 @@ class TeamDatabase:
         """Check the cache without the database: raise WrongDatabase if its marker has more rows."""
         with self._cache() as cache:
             own = Marker.of(read_cached_position(cache)[0], checks.count_rows(cache))
-        if self.witness.knows_of_more_rows(own):
+        if self.restore_detector.knows_of_more_rows(own):
             raise WrongDatabase(
                 "this server's copy of the team's database is incomplete",
                 hint="run this on another server, or run `dpip node restore FILE`",
@@ -350,17 +350,17 @@ class TeamDatabase:
         if current.format != FORMAT.version:
             self._upgrade()
             return False
-        if not self._for_node and self._compared is None:
+        if not self._for_node and self._compared_with_cache is None:
             # Commands open the state often, so they rely on the checks of the servers.
-            self._compared = instance
-            self._witnessed = instance if cached == current else None
-        if self._witnessed != instance:
+            self._compared_with_cache = instance
+            self._compared_with_bucket = instance if cached == current else None
+        if self._compared_with_bucket != instance:
             # Before anything is fetched, so that no name is public even for a moment.
-            self.witness.update(is_thorough=True)
-            self._witnessed = instance
+            self.restore_detector.update(is_thorough=True)
+            self._compared_with_bucket = instance
             self._watermark = None  # A restore brings back the watermarks of its dump.
             return False
-        if cached != current or self._compared != instance:
+        if cached != current or self._compared_with_cache != instance:
             if (fetched := self._try_to_fetch(instance, cached, rules_number)) is None:
                 return False
             current = fetched
@@ -400,9 +400,9 @@ class TeamDatabase:
             ):
                 return None
         if cached == current or changed == dict.fromkeys(schema.CACHED_TABLES, 0):
-            self._compared = instance
+            self._compared_with_cache = instance
         # Rows can be compared only at the same position, so that takes another round.
-        return current if self._compared == instance else None
+        return current if self._compared_with_cache == instance else None
 
     def _differing_tables(self, database: SqlConnection, current: Position) -> list[str] | None:
         """Return `checks.differing_tables`; None if the cache is at another position."""
@@ -416,20 +416,20 @@ class TeamDatabase:
             raise from_sqlite(error, self._home.state) from None
 
     def _may_replace(self, database: SqlConnection, cached: Position, *, is_behind: bool) -> bool:
-        """Let the cache testify before it is replaced. Returns False if the database has changed.
+        """Merge what only the cache knows into the database. Returns False if that has changed.
 
         Raises DatabaseBehind until the owner has given up the changes that only the cache has.
         """
         current, confirmed_at = read_position(database), time.time()
         with suppress(OSError):
             confirmed_at = self._home.cache_mark.stat().st_mtime
-        if not witness.has_merged(database, cached):
+        if not restore_detection.has_merged(database, cached):
             with self._cache() as cache:
-                testimony = witness.testimony_of(cache, confirmed_at)
-            if self.witness.merge(current, cached, testimony, is_loss=is_behind):
-                self.witness.update_unless_down()
+                summary = restore_detection.summarize(cache, confirmed_at)
+            if self.restore_detector.merge(current, cached, summary, is_loss=is_behind):
+                self.restore_detector.update_unless_down()
                 return False
-        if is_behind and witness.is_waiting_since(database, confirmed_at):
+        if is_behind and restore_detection.is_waiting_since(database, confirmed_at):
             self._keep_later_copy(database, cached, current)
             # Such a copy is not older than the database, so even a restarted server may use it.
             self.confirmed_at = self.confirmed_at or confirmed_at
@@ -447,13 +447,13 @@ class TeamDatabase:
         """
         if self._kept_at == current:
             return
-        names = witness.testimony_of(database, time.time())
+        names = restore_detection.summarize(database, time.time())
         with tempfile.SpooledTemporaryFile(2**24, dir=str(self._home.root)) as fetched:
             for table in ("team_recovery", "lost_changes"):
                 self._fetch(database, table, 0, fetched)
             with self._changing_cache(cached) as cache:
                 if cache is not None:
-                    own = witness.testimony_of(cache, names.issued_at)
+                    own = restore_detection.summarize(cache, names.issued_at)
                     lost_changes.take_back_names(cache, names, own, "the restored database")
                     _run_statements(cache, fetched)
                     _renew_copy_id(cache)
@@ -602,9 +602,9 @@ def _is_behind(
     """
     if cached.database_id == current.database_id:
         # PostgreSQL may have been restored, or have failed over to a lagging replica.
-        return not witness.has_change(database, cached)
+        return not restore_detection.has_change(database, cached)
     # `dpip node migrate` may have run in a home that has not been used for months.
-    copied_until = witness.copied_until(database, cached.database_id)
+    copied_until = restore_detection.copied_until(database, cached.database_id)
     return copied_until is not None and copied_until < rules_number
 
 

@@ -1,4 +1,4 @@
-"""The objects in which a team's bucket witnesses its state. `witness.py` explains them."""
+"""The objects in which a team's bucket records its state; see `restore_detection.py`."""
 
 from __future__ import annotations
 

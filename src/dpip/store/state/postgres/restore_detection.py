@@ -2,12 +2,12 @@
 
 Nothing inside a database shows that it is from an earlier dump. So after each change, its writer
 leaves a *marker* in the bucket, which a restore of the database does not touch. The name of a
-marker says how far the database had come, and its content is a `Testimony`: all private names.
+marker says how far the database had come, and its content is a `StateSummary`: all private names.
 A database that has the change in that name is not behind, and nobody reads the content.
 
-Otherwise the testimony is merged into the database, as a member's receipt would be (decision 52):
+Otherwise the summary is merged into the database, as a member's receipt would be (decision 52):
 the names stay private, the loss is listed, and the team waits for `dpip team resume`. A server's
-own copy testifies in the same way, which needs no bucket.
+own copy is merged in the same way, which needs no bucket.
 
 A bucket has no locks, and a slow request may arrive after a later one. So no marker is ever
 overwritten by another. A writer adds its own, and only then deletes those which the database has
@@ -50,7 +50,7 @@ MAX_QUARANTINES = 1000
 """A mirror knows of many more, and each change writes a marker."""
 
 
-class Testimony(msgspec.Struct, frozen=True):
+class StateSummary(msgspec.Struct, frozen=True):
     """What a state had at one time. The first three fields are those of `KnownNames`."""
 
     issued_at: float
@@ -68,8 +68,8 @@ class Testimony(msgspec.Struct, frozen=True):
     """The newest of upstream's. After it has deleted such a project, nobody can ask it again."""
 
 
-class Witness:
-    """Keeps a database and its bucket in step. Thread-safe; methods block.
+class RestoreDetector:
+    """Compares a database with the markers in its bucket. Thread-safe; methods block.
 
     `snapshot` reads the complete database and gives its position, and `locked` writes to it.
     Methods raise DatabaseUnavailable.
@@ -125,13 +125,13 @@ class Witness:
                 for marker in found
                 if not (has_change(database, marker) or has_merged(database, marker))
             }
-            testimony = None if own in found else testimony_of(database, time.time())
+            summary = None if own in found else summarize(database, time.time())
         for marker, is_loss in unknown.items():
             content = self._markers.read(marker)
             if content is None or self.merge(current, marker, _decode(content), is_loss=is_loss):
                 return False
-        if testimony is not None:
-            self._markers.write(own, msgspec.json.encode(testimony))
+        if summary is not None:
+            self._markers.write(own, msgspec.json.encode(summary))
         for marker in found:
             # That of a newer database is not this one's to delete.
             if marker != own and marker.created <= own.created:
@@ -143,25 +143,25 @@ class Witness:
         self,
         current: Position,
         change: Position | Marker,
-        testimony: Testimony | None,
+        summary: StateSummary | None,
         *,
         is_loss: bool,
     ) -> bool:
         """Record that the database at `current` lacks a change; return whether it does.
 
-        Unless the change `is_loss` for certain, only a missing private name shows that. `testimony`
+        Unless the change `is_loss` for certain, only a missing private name shows that. `summary`
         is None for a damaged marker.
         """
         if not is_loss:
             with self._snapshot() as (database, _):
-                own = testimony_of(database, time.time())
-            if testimony is None or PRIVATE not in lost_routes(testimony, own).values():
+                own = summarize(database, time.time())
+            if summary is None or PRIVATE not in lost_routes(summary, own).values():
                 return False
         who = "the marker in the bucket" if isinstance(change, Marker) else "a server's copy"
         with self._locked() as database:
             # Another server may have been faster, or there was another restore.
             if has_change(database, current) and not has_merged(database, change):
-                _record_loss(database, change.change_id, testimony, who)
+                _record_loss(database, change.change_id, summary, who)
         return True
 
     def knows_of_more_rows(self, copy: Marker) -> bool:
@@ -186,7 +186,7 @@ def _proves_loss(database: SqlConnection, marker: Marker, own: Marker) -> bool:
     return marker.change_number > (copied_until(database, marker.database_id) or 0)
 
 
-def testimony_of(database: SqlConnection, at: float) -> Testimony:
+def summarize(database: SqlConnection, at: float) -> StateSummary:
     """Return what a database or a copy has. `at` is when it was last known to be current."""
 
     def rows(query: str, *values: object) -> list[tuple[str, ...]]:
@@ -207,7 +207,7 @@ def testimony_of(database: SqlConnection, at: float) -> Testimony:
     bodies = rows("SELECT body FROM quarantines WHERE source=?", DEFAULT_SOURCE)
     quarantines = (msgspec.json.decode(body, type=Quarantine) for (body,) in bodies)
     in_force = sorted((x for x in quarantines if x.blocks_anything), key=lambda x: -x.since)
-    return Testimony(
+    return StateSummary(
         issued_at=at,
         routes=routes | {page: TEAM for (page,) in pages if page == project_of(page)},
         made_public={name: float(at) for name, at in rows(made_public, *MAKING_PUBLIC)},
@@ -223,16 +223,16 @@ def testimony_of(database: SqlConnection, at: float) -> Testimony:
     )
 
 
-def _decode(content: bytes) -> Testimony | None:
+def _decode(content: bytes) -> StateSummary | None:
     """Return the content of a marker; None if it is damaged."""
     try:
-        testimony = msgspec.json.decode(content, type=Testimony)
+        summary = msgspec.json.decode(content, type=StateSummary)
         # One invalid route in the database would stop all servers.
-        routes = Routes.from_patterns(testimony.routes).patterns()
-        Routes.from_patterns(dict.fromkeys(testimony.made_public, DEFAULT_SOURCE))
+        routes = Routes.from_patterns(summary.routes).patterns()
+        Routes.from_patterns(dict.fromkeys(summary.made_public, DEFAULT_SOURCE))
     except (msgspec.DecodeError, UsageError):
         return None
-    return msgspec.structs.replace(testimony, routes=routes)
+    return msgspec.structs.replace(summary, routes=routes)
 
 
 def has_change(database: SqlConnection, change: Position | Marker) -> bool:
@@ -261,37 +261,37 @@ def is_waiting_since(database: SqlConnection, at: float) -> bool:
 
 
 def _record_loss(
-    database: SqlConnection, change_id: str, testimony: Testimony | None, who: str
+    database: SqlConnection, change_id: str, summary: StateSummary | None, who: str
 ) -> None:
     """Record in a locked database that it lacks a change, and what was known at that change."""
-    own = testimony_of(database, time.time())
-    if testimony is None:
+    own = summarize(database, time.time())
+    if summary is None:
         lost_changes.note(database, f"any private names that are newer, because {who} is damaged")
-        testimony = Testimony(own.issued_at, {}, {})
-    if lost_changes.start_waiting(database, testimony.issued_at):
+        summary = StateSummary(own.issued_at, {}, {})
+    if lost_changes.start_waiting(database, summary.issued_at):
         log.warning(
             "the team's database has gone back in time, as %s shows: see what it has lost with"
             " `dpip team`, and then run `dpip team resume`",
             who,
         )
         lost_changes.note(database, "the last changes before the restore, such as new uploads")
-    lost_changes.take_back_names(database, testimony, own, who)
-    lost_changes.take_back_quarantines(database, testimony.quarantines)
+    lost_changes.take_back_names(database, summary, own, who)
+    lost_changes.take_back_quarantines(database, summary.quarantines)
     # These are only listed. Unlike a receipt, a marker is not signed, and a block may have been
     # lifted: whoever can write to the bucket must not be able to make rules.
-    for topic, at in testimony.rules.items():
+    for topic, at in summary.rules.items():
         if at > own.rules.get(topic, 0.0):
             subject = topic.partition(" False ")[2]
             lost_changes.note(database, f"the rule about {subject} of {moment(at)}")
-    for index in set(testimony.followed) - set(own.followed):
+    for index in set(summary.followed) - set(own.followed):
         lost_changes.note(database, f"using the snapshot or index {index}")
-    for pin, at in testimony.pins.items():
+    for pin, at in summary.pins.items():
         if at > own.pins.get(pin, 0.0):
             lost_changes.note(
                 database, f"the change of the pin {pin.partition(' ')[0]} of {moment(at)}"
             )
-    for revoked_id in set(testimony.revoked) - set(own.revoked):
+    for revoked_id in set(summary.revoked) - set(own.revoked):
         if found := revocations.find(database, revoked_id):
             lost_changes.note(database, f"revoking {' '.join(found)} ({revoked_id})")
-    detail = f"changes until {moment(testimony.issued_at)} were lost"
+    detail = f"changes until {moment(summary.issued_at)} were lost"
     owner_log.add(database, Step.RESTORE, change_id, who, detail)

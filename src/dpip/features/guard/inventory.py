@@ -1,0 +1,112 @@
+"""Where the copies of a release are: the answer of `dpip who-has`, and the basis of alarms."""
+
+from __future__ import annotations
+
+import socket
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.base.http.addresses import is_loopback
+from dpip.features.guard.copies.environments import installations
+from dpip.features.guard.policy.store import GuardHistory
+from dpip.features.guard.rules import Subject, version_of
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Mapping
+
+    from dpip.features.guard.policy.catalogs import GuardsByIndex
+    from dpip.features.guard.policy.policy import Guard
+    from dpip.features.guard.team_downloads import TeamDownloads
+    from dpip.settings import Settings
+
+
+class Holding(msgspec.Struct, frozen=True):
+    """A copy of a release.
+
+    `kind` is "stored" (`where` is a file name), "installed" (a folder) or "downloaded" (the address
+    of a client, after the name of its token).
+    """
+
+    node: str
+    machine: str
+    release: str
+    kind: str
+    where: str
+    since: float
+
+    @property
+    def version(self) -> str:
+        """The version in `release`."""
+        return self.release.partition("==")[2]
+
+    @property
+    def is_own_download(self) -> bool:
+        """Whether a program on the node's own machine has downloaded it."""
+        return self.kind == "downloaded" and is_loopback(self.where)
+
+    @property
+    def place(self) -> str:
+        """Who has a copy outside the store, as in "downloaded by alice at 10.0.0.7"."""
+        if self.kind != "downloaded":
+            return f"{self.kind} in {self.where}"
+        if self.is_own_download:
+            return f"downloaded by {self.where} (this machine)"
+        return f"downloaded by {self.where}"
+
+
+class Inventory:
+    """Knows what is stored, installed and downloaded. Methods block, so call them in a thread.
+
+    `of_team` has the downloads from all servers of a team that has several.
+    """
+
+    def __init__(
+        self, guards: GuardsByIndex, settings: Settings, of_team: TeamDownloads | None
+    ) -> None:
+        self._guards = guards
+        self._settings = settings
+        self._of_team = of_team
+        self.history = GuardHistory(settings.home)
+
+    def save(self, requests: Collection[str], downloads: Mapping[tuple[str, str], float]) -> None:
+        """Store the requested projects, and the times of downloads by (file key, client)."""
+        if self._of_team is not None:
+            self._of_team.add(downloads)
+        if requests or downloads:
+            self.history.add(requests, downloads)
+
+    def who_has(self, subject: Subject) -> list[Holding]:
+        """Return the copies in this home, in its environments, and at its clients."""
+        copies: list[Holding] = []
+        for guard in self._guards.all():
+            copies += self.copies(guard, subject)
+        if self._of_team is not None:
+            known = {(copy.release, copy.where) for copy in copies}
+            for release, client, since in self._of_team.of(subject):
+                if (str(release), client) not in known:
+                    copies.append(self._holding(release, "downloaded", client, since))
+        return list(dict.fromkeys(copies))
+
+    def copies(self, guard: Guard, subject: Subject) -> Iterator[Holding]:
+        """Yield the copies that this node has seen itself, of the files of one guard's index."""
+        name, files = guard.files_of(subject)
+        releases = {file.key: Subject(name, version_of(name, file.filename)) for file in files}
+        for file in files:
+            archive = guard.catalog.archive(file.sha256)
+            if archive is not None:
+                yield self._holding(releases[file.key], "stored", file.filename, archive.stored_at)
+
+        wanted = [subject]
+        if subject.sha256:
+            # Installed packages do not record the hash of their archive.
+            wanted = list(releases.values())
+        for folder, version, since in installations(self._settings.home, name):
+            if any(each.covers(version) for each in wanted):
+                yield self._holding(Subject(name, version), "installed", folder, since)
+
+        for key, client, since in self.history.downloads(releases):
+            yield self._holding(releases[key], "downloaded", client, since)
+
+    def _holding(self, release: Subject, kind: str, where: str, since: float) -> Holding:
+        return Holding(self._settings.name, socket.gethostname(), str(release), kind, where, since)

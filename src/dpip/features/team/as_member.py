@@ -1,0 +1,181 @@
+"""A node as a member of a team: it follows the team's rules, and gets packages from its server."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.errors import DiskFull, DpipError
+from dpip.base.invitation import Invitation
+from dpip.cache.pages.freshness import FreshnessPolicy
+from dpip.features.guard.rules import Subject, short_line
+from dpip.features.identity.client.renewal import CHECK_INTERVAL
+from dpip.features.identity.protocol import is_from_sign_in
+from dpip.features.private.packages import file_row
+from dpip.features.team.client import TeamClient
+from dpip.features.team.membership import Membership
+from dpip.features.team.overview import (
+    own_report,
+)
+from dpip.features.team.sources import NoInvitation, TeamIndex
+from dpip.features.team.stored_rules import Teams, log_joining
+from dpip.node.index.index import NamedSource
+from dpip.simple.page import PageRequest
+from dpip.simple.repository import ProjectNotFound
+from dpip.simple.routing import TEAM, project_of
+from dpip.store.catalog.senders import TEAM_SENDER, forget_senders
+
+if TYPE_CHECKING:
+    from dpip.features.guard.inventory import Holding
+    from dpip.features.guard.service import GuardService
+    from dpip.node.core import NodeCore
+    from dpip.node.foundation import Foundation
+    from dpip.node.interfaces.explainer import Refusal
+    from dpip.settings import Settings
+    from dpip.store.databases import Databases
+
+PAGE_POLICY = FreshnessPolicy(max_age=1.0, max_absent_age=0, first_delay=0, max_delay=0)
+"""For the team's names. While its node is away, asking for them fails at once."""
+PARALLEL_PAGES = 8
+"""Pages that `dpip private list` requests from the team server at once."""
+
+
+def choose_team(settings: Settings, databases: Databases) -> None:
+    """Let only the team in the settings count: its stored rules, and the pages that it has sent.
+
+    Call it before the routing table is read.
+    """
+    key = ""
+    if settings.team:
+        key = Invitation.parse(settings.team).key
+    teams = Teams(databases.state)
+    if key and teams.has_left():
+        # The setting is back without `dpip join`. If it is lost later, the earlier `dpip leave`
+        # must not end the new rules.
+        with contextlib.suppress(DiskFull):
+            log_joining(databases, Invitation.parse(settings.team).url, "the setting team")
+    teams.choose(key)
+
+    def is_trusted(sender: str) -> bool:
+        return not sender.startswith(TEAM_SENDER) or sender == TEAM_SENDER + key
+
+    # A full disk must not stop the node.
+    forget_senders(databases.catalog, is_trusted).exception()
+
+
+class TeamSource:
+    """The team server as a source. On a node that is no member, `index` is None."""
+
+    def __init__(self, foundation: Foundation) -> None:
+        settings = foundation.settings
+        self.index: TeamIndex | None = None
+        if settings.team:
+            client = TeamClient(Invitation.parse(settings.team), settings)
+            self.index = index = TeamIndex(client, foundation.is_private)
+            self.named = NamedSource(
+                TEAM,
+                index,
+                PAGE_POLICY,
+                files=index,
+                url=index.url,
+                check_access=index.check_access,
+            )
+        else:
+            missing = NoInvitation()
+            self.named = NamedSource(TEAM, missing, PAGE_POLICY, files=missing)
+
+    @property
+    def copies(self) -> list[TeamIndex]:
+        """Who has copies of public pages and files."""
+        return [] if self.index is None else [self.index]
+
+
+async def apply_team_rules(core: NodeCore) -> None:
+    """Apply the team's rules as `state.db` now has them."""
+    await asyncio.to_thread(core.defaults.reload_public_hosts)
+    await core.changes.reload_rules()
+
+
+class MemberRole:
+    """What a node does and knows as a member. Only a node that has joined a team has one."""
+
+    def __init__(self, core: NodeCore, index: TeamIndex, guard: GuardService) -> None:
+        self._core = core
+        self._client = index.client
+        self._guard = guard
+        self.membership = Membership(
+            index.client,
+            Teams(core.stored.state),
+            partial(apply_team_rules, core),
+            self._holdings_for_team,
+            lambda: own_report(core.traffic.this_month(time.time())),
+        )
+
+    def start(self) -> None:
+        """Start the background tasks."""
+        supervisor = self._core.supervisor
+        supervisor.start("rules of the team", self.membership.follow)
+        if is_from_sign_in(self._client.invitation):
+            supervisor.start("renewal of access", self._renew_access, every=CHECK_INTERVAL)
+
+    async def aclose(self) -> None:
+        """Close the connection to the team server."""
+        await self.membership.aclose()
+        await self._client.aclose()
+
+    async def describe(self) -> dict[str, Any]:
+        """Return what commands say about the team (`status.py`). The team server is not asked."""
+        overridden = await asyncio.to_thread(self._core.stored.state.overridden)
+        name = short_line(self._guard.policy.team.name)
+        signed_in = await asyncio.to_thread(self._client.renewal.describe)
+        facts = {"name": name, "overridden": overridden, "signed_in": signed_in}
+        return self.membership.describe() | facts
+
+    def improve(self, refusal: Refusal) -> Refusal:
+        """Add to the refusal of one of the team's names why no other index was asked."""
+        name = refusal.project
+        if self._core.index.routes().source_of(name) != TEAM or self._client.is_connected:
+            return refusal
+        message = f"{name} comes only from the team server, but {refusal.message}"
+        return replace(refusal, message=message)
+
+    async def _renew_access(self) -> None:
+        await self._client.renewal.renew_if_due()
+        problem = self._client.renewal.problem(reaches_server=self._client.is_connected)
+        self._core.problems.note("renewal of access", problem)
+
+    async def _holdings_for_team(self, subject: Subject) -> list[Holding]:
+        """Return the copies that the team may know of: not those of this home's own names."""
+        is_of_team = subject.name and self._guard.guard.source_of(subject.name) == TEAM
+        if not is_of_team and await asyncio.to_thread(self._guard.is_private, subject):
+            return []
+        return await self._guard.holdings(subject)
+
+
+async def list_team_packages(core: NodeCore) -> dict[str, list[Any]]:
+    """Return the team's `files` as rows, and the projects whose pages are `unavailable`."""
+    sources = core.index.routes().names
+    names = sorted(name for name in sources if sources[name] == TEAM)
+    slots = asyncio.Semaphore(PARALLEL_PAGES)
+    unavailable = []
+
+    async def rows_of(name: str) -> list[dict[str, Any]]:
+        try:
+            async with slots:
+                page = await core.pages.of_source(TEAM).get(PageRequest(name))
+                project = await page.decode()
+        except ProjectNotFound:
+            return []  # The name is only reserved.
+        except DpipError:
+            unavailable.append(project_of(name))
+            return []
+        return [file_row(name, file, "the team") for file in project.files]
+
+    files = []
+    for rows in await asyncio.gather(*map(rows_of, names)):
+        files += rows
+    return {"files": files, "unavailable": sorted(unavailable)}
