@@ -25,24 +25,16 @@ from dpip.base.system.locks import is_held
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-# The formats of the databases that have had an older one. They are here, and not beside their
-# tables, so that a home can be refused before any of them is opened.
-OLDEST_STATE_FORMAT = 3
+# These formats are here, and not beside their tables, so that a home can be refused before any
+# database is opened.
+OLDEST_STATE_FORMAT = 7
 CATALOG_FORMAT = 11
-OLDEST_CATALOG_FORMAT = 10
-PEER_DATABASE_FORMAT = 2
-PUBLISHED_INDEX_FORMAT = 2
 
 OLDEST_SQLITE = (3, 34)
 """That of RHEL 9 and Debian 11. It lacks RETURNING, DROP COLUMN, STRICT tables and `->>`."""
 
-_FILES_OF_OLDER_LAYOUTS = {
-    "catalog.sqlite3": "from before cache.db",
-    "private.sqlite3": "from before state.db",
-    "guard/rulings.sqlite3": "from before state.db",
-    "extra-indexes/*/url": "in which each extra index had a store of its own",
-}
-"""Patterns of files that no current home has. Ignoring them would make private names public."""
+_BEFORE_STATE_DB = ("catalog.sqlite3", "private.sqlite3", "guard/rulings.sqlite3")
+"""Files of the very first homes. To take such a home for empty would make private names public."""
 
 
 class _Entry:
@@ -273,16 +265,13 @@ def check_format(home: Path) -> None:
     Raises SqliteTooOld, and HomeTooOld if the home has a file that is too old to migrate.
     """
     _check_sqlite()
-    for pattern, layout in _FILES_OF_OLDER_LAYOUTS.items():
-        if path := next(home.glob(pattern), None):
-            raise HomeTooOld(f"{path} has the format {layout}, which this release does not read")
-    paths = Home(home)
-    formats = {
-        paths.state: OLDEST_STATE_FORMAT,
-        paths.catalog: OLDEST_CATALOG_FORMAT,
-        paths.peer_database: PEER_DATABASE_FORMAT,
-        **{paths.published_index(name): PUBLISHED_INDEX_FORMAT for name in paths.published_names()},
-    }
+    for name in _BEFORE_STATE_DB:
+        if os.path.exists(home / name):  # noqa: PTH110 - this one raises no error
+            raise HomeTooOld(
+                f"{home / name} has a format from before state.db, which cannot be upgraded",
+                hint="move the data directory away, or choose another with --home or DPIP_HOME",
+            )
+    formats = {Home(home).state: OLDEST_STATE_FORMAT, Home(home).catalog: CATALOG_FORMAT}
     for path, oldest in formats.items():
         if 0 < (version := _format_of(path)) < oldest:
             raise HomeTooOld(

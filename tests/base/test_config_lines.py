@@ -6,7 +6,7 @@ import tomllib
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from dpip.base.config_lines import add, is_changed, restore
+from dpip.base.config_lines import add, restore
 
 NODE = {"index-url": "http://127.0.0.1:24747/simple/"}
 PIP = """\
@@ -32,8 +32,6 @@ def test_a_value_is_replaced_in_its_section_only() -> None:
     assert value(changed) == NODE["index-url"]
     assert value(changed, key="extra-index-url") == "https://more.example/"
     assert value(changed, "install") == "https://other.example/"
-    assert is_changed(changed)
-    assert not is_changed(PIP)
     assert add(changed, "global", NODE) == changed
     assert restore(changed) == PIP
 

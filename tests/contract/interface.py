@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.contract.make_home import HERE
+from tests.contract.make_home import HERE, OLDEST_BACKUP
 from tests.features.peers.processes import rid
 from tests.node.nodes import node
 
@@ -108,7 +108,7 @@ def metrics(url: str) -> dict[str, str]:
 def current() -> dict[str, dict[str, Any]]:
     """Return the interface of this tree."""
     with tempfile.TemporaryDirectory() as made:
-        restore(HERE / "home-2.tar.gz", Path(made, "home"))
+        restore(OLDEST_BACKUP, Path(made, "home"))
         with node(Path(made, "home"), "--offline") as running:
             rid(running.url)  # /koi-net answers only when the node has joined the network
             urls = answers(running.url)

@@ -24,6 +24,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, noise, wheel
 from tests.waiting import until
 
 HERE = Path(__file__).parent
+OLDEST_BACKUP = HERE / "format-7" / "backup.tar.gz"
 OTHER_INDEX = "http://127.0.0.1:9/simple/"
 BOUNDARY = "b0und4ry"
 TEXT = b"".join(b"Line %d of a text that compresses well.\n" % line for line in range(3000))
@@ -33,6 +34,7 @@ RECIPE = wheel(
 WHOLE = wheel("warm", "2.0", requires=["cold"])
 MALWARE = wheel("worm", "1.0")
 PRIVATE = wheel("acme-tool", "1.0")
+NEWER_PRIVATE = wheel("acme-tool", "2.0")
 
 
 def upload(url: str, token: str, archive: Archive) -> None:
@@ -127,15 +129,14 @@ def main() -> None:
             maintain(archives, hot_size=0)
             archives.store.clock = lambda: time.time() + 3600
             maintain(archives, hot_size=0)
-        newer = wheel("acme-tool", "2.0")
         with node(home, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as running:
-            upload(running.url, facts["token"], newer)
+            upload(running.url, facts["token"], NEWER_PRIVATE)
             index.add("worm", MALWARE)
             fetch(running.url, "worm")
             index.status["worm"] = ("quarantined", "malware")
             assert "quarantine" in dpip("rules", "explain", "worm", DPIP_HOME=str(home)).stdout
         assert dpip("store", "pin", "warm==2.0", DPIP_HOME=str(home)).returncode == 0
-        facts["newer_private"] = newer.sha256
+        facts["newer_private"] = NEWER_PRIVATE.sha256
 
         with closing(State(home)) as state:
             into = HERE / f"format-{state.read('PRAGMA user_version')[0][0]}"

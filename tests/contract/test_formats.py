@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.contract.make_home import HERE, WHOLE, fetch
+from tests.contract.make_home import OLDEST_BACKUP, WHOLE, fetch
 from tests.node.nodes import dpip, node
 from tests.waiting import until
 
@@ -21,7 +21,7 @@ NEEDED = ("cache.db", "state.db", "blocks/index.sqlite", "koi/ledger.sqlite3")
 
 @pytest.fixture
 def home(tmp_path: Path) -> Path:
-    restore(HERE / "home-2.tar.gz", tmp_path / "home")
+    restore(OLDEST_BACKUP, tmp_path / "home")
     return tmp_path / "home"
 
 

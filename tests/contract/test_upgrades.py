@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import shutil
 import sqlite3
 import tarfile
@@ -17,18 +18,23 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.contract.make_home import HERE, MALWARE, WHOLE, fetch, upload
-from tests.contract.test_old_homes import check_state
+from tests.contract.make_home import HERE, MALWARE, OLDEST_BACKUP, OTHER_INDEX, WHOLE, fetch, upload
 from tests.faults.test_damaged_files import answer
-from tests.features.peers.processes import rid
+from tests.features.peers.processes import page, rid
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import wheel
 
 from dpip.base.unpack import unpack_tar
+from dpip.features.guard.policy.store import RuleLog
+from dpip.features.peers.blocked_nodes import BlockedNodes
+from dpip.features.private.packages import PrivatePackages
 from dpip.home import OLDEST_STATE_FORMAT
+from dpip.simple.upload import token_digest
 from dpip.store.backup import backup, restore
+from dpip.store.databases import Databases
 from dpip.store.state.schema import FORMAT, MIGRATIONS
 from dpip.store.state.state import State
+from koinode import KoiNetNode
 
 FORMATS = range(OLDEST_STATE_FORMAT, FORMAT.version + 1)
 
@@ -48,9 +54,43 @@ def new_backup_of_old_home(number: int, home: Path) -> None:
     restore(home.with_name("backup.tar"), home)
 
 
+def check_state(home: Path, facts: dict[str, str]) -> None:
+    with Databases(home) as databases:
+        assert databases.state.routing_table() == {
+            "acme-tool": "private",
+            "secret-*": "private",
+            "their-tool": "private",
+            "torch": OTHER_INDEX,
+        }
+        assert KoiNetNode("peer", facts["blocked_node"]) in BlockedNodes(databases.state)
+        assert [str(one.subject) for one in RuleLog(databases.state).entries()] == ["evil==1.0"]
+        assert PrivatePackages(databases.state).permissions(token_digest(facts["token"]))
+        assert facts["private"] in databases.state.listed_upload_hashes()
+        assert databases.catalog.archive(facts["whole"])
+
+
 def dump(path: Path) -> list[str]:
     with closing(sqlite3.connect(path)) as database:
         return [str(database.execute("PRAGMA user_version").fetchone()), *database.iterdump()]
+
+
+@pytest.mark.process
+def test_the_oldest_supported_home_opens(tmp_path: Path) -> None:
+    restore(OLDEST_BACKUP, home := tmp_path / "home")
+    facts = json.loads((OLDEST_BACKUP.with_name("facts.json")).read_text())
+    with node(home, "--offline") as running:
+        for name, fact in {"cold": "recipe", "warm": "whole", "acme-tool": "newer_private"}.items():
+            assert hashlib.sha256(fetch(running.url, name)).hexdigest() == facts[fact], name
+        upload(running.url, facts["token"], wheel("acme-tool", "3.0"))
+        assert page(running.url, "secret-thing") is None
+        assert rid(running.url) == facts["rid"]
+    assert json.loads((home / "koi" / "identity.json").read_text())["rid"] == facts["rid"]
+    check_state(home, facts)
+    known = {"DPIP_HOME": str(home)}
+    assert facts["ipns"] in dpip("index", "list", **known).stdout
+    assert dpip("index", "publish", **known).returncode == 0
+    assert dpip("config", "get", "page_max_age", **known).stdout.strip() == "10m"
+    assert dpip("store", "verify", **known).stdout.endswith(": no errors\n")
 
 
 @pytest.mark.process
@@ -61,7 +101,6 @@ def test_nothing_is_lost(tmp_path: Path, number: int, make: Callable[[int, Path]
     make(number, home)
     facts = json.loads((HERE / f"format-{number}" / "facts.json").read_text())
     check_state(home, facts)
-    # Before any node of this release has run, the uploads may still be in the cache.
     assert dpip("store", "gc", "--cache", "--grace", "0", "--home", str(home)).returncode == 0
     with node(home, "--offline") as running:
         running.run_tasks("check of the home")
@@ -96,7 +135,9 @@ def test_an_upgraded_home_has_the_tables_of_a_new_one(tmp_path: Path, number: in
     schemas = []
     for home in (old_home(number, tmp_path / "old"), tmp_path / "new"):
         with closing(State(home)) as state:
-            schemas.append(state.read("SELECT sql FROM sqlite_master ORDER BY name"))
+            rows = state.read("SELECT sql FROM sqlite_master WHERE sql NOT NULL ORDER BY name")
+        # Without the white space, which ALTER TABLE places in its own way.
+        schemas.append([re.findall(r"\w+|\S", sql) for (sql,) in rows])
     assert schemas[0] == schemas[1]
 
 

@@ -26,11 +26,8 @@ from tests.node.test_deleted_files import (
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.base.system.databases import mark_damaged
-from dpip.simple.model import File, Project
 from dpip.store.archives.content_store import Limit
-from dpip.store.catalog.records import PageRecord
 from dpip.store.databases import Databases
-from dpip.store.state.schema import _OLDEST_TABLES
 
 # ruff: noqa: F811 - the fixtures above
 pytestmark = pytest.mark.process
@@ -142,22 +139,13 @@ def test_no_page_is_made_from_file_names_but_blocks_find_them(
         assert ask(f"{running.url}/ipfs/f01551220{GONE.sha256}?format=raw")[0] == 410
 
 
-@pytest.mark.parametrize("guessed", ["never", "by an earlier dpip", "and then replaced"])
-def test_a_planted_file_does_not_become_a_release(
-    index: FixtureIndex, home: Path, guessed: str
-) -> None:
+def test_a_planted_file_does_not_become_a_release(index: FixtureIndex, home: Path) -> None:
     planted = wheel("demo", "99.0")
     with FixtureIndex() as forge, node(home, DPIP_PUBLIC_HOSTS=forge.origin) as running:
         forge.add("demo", planted)
         host = forge.origin.removeprefix("http://")
         assert ask(f"{running.url}/upstream/{host}/packages/{planted.filename}")[0] == 200
     lose_cache(home)
-    with Databases(home) as databases:
-        if guessed != "never":
-            file = File(planted.filename, url="", hashes={"sha256": planted.sha256})
-            databases.catalog.put_page(PageRecord("demo", 0.0), Project("demo", (file,))).result()
-        if guessed == "and then replaced":
-            databases.catalog.put_page(PageRecord("demo", 1.0), Project("demo")).result()
     index.switches.status = 503
     with node(home) as running:
         command(home, "store", "pin", "demo")
@@ -189,34 +177,3 @@ def test_a_release_without_an_upload_time_stays_in_cooldown(
     index.add("demo", wheel("demo", "4.0"))
     with node(home, DPIP_COOLDOWN="7d") as running:
         assert filenames(running.url, "demo") == old
-
-
-@pytest.mark.parametrize("cache", ["sound", "damaged", "missing"])
-def test_an_upgrade_takes_decisions_out_of_the_cache(
-    index: FixtureIndex, home: Path, cache: str
-) -> None:
-    index.add("bad", bad := wheel("bad", "1.0"))
-    with node(home) as running:
-        download(running)
-        command(home, "store", "pin", "demo==2.0")
-        for archive in (OLD, bad):
-            assert ask(running.url + path_of(archive))[0] == 200
-        index.status["bad"] = ("quarantined", "steals keys")
-        assert not filenames(running.url, "bad")
-    index.projects.clear()
-    (home / "state.db").unlink()
-    with closing(sqlite3.connect(home / "state.db")) as database:
-        database.executescript(f"{_OLDEST_TABLES} PRAGMA user_version=3")
-    with closing(sqlite3.connect(home / "cache.db")) as database, database:
-        marks = {"prefetched x": f'[".", ["{OLD.filename}"]]', "quarantined bad ": "steals keys"}
-        database.executemany("INSERT INTO marks VALUES (?,?)", marks.items())
-    if cache != "sound":
-        lose_cache(home)
-    if cache == "damaged":
-        (home / "cache.db").write_bytes(b"rubbish" * 1000)
-    assert ("steals keys" in command(home, "rules")) == (cache == "sound")
-    if cache == "sound":
-        lose_cache(home)
-        with node(home) as running:
-            assert yanked(running) == [OLD.filename, GONE.filename]
-            assert ask(running.url + path_of(bad))[0] == 403

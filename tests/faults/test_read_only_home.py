@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from tests.contract.make_home import HERE, PRIVATE, RECIPE, WHOLE, fetch
+from tests.contract.make_home import NEWER_PRIVATE, OLDEST_BACKUP, RECIPE, WHOLE, fetch
 from tests.faults.disks import in_own_mounts, turn_read_only
 from tests.node.nodes import dpip_process, node_process
 
@@ -19,7 +19,7 @@ def test_a_read_only_home(request: pytest.FixtureRequest, tmp_path: Path) -> Non
     if not in_own_mounts(request):
         return
     home, copy = tmp_path / "home", tmp_path / "copy"
-    restore(HERE / "home-2.tar.gz", home)
+    restore(OLDEST_BACKUP, home)
     with node_process(home, "--offline") as running:
         fetch(running.url, "warm")
         running.kill()
@@ -33,6 +33,6 @@ def test_a_read_only_home(request: pytest.FixtureRequest, tmp_path: Path) -> Non
     assert "node:    cannot start, because the data directory is not writable" in examined.stdout
     shutil.copytree(home, copy)
     with node_process(copy, "--offline") as running:
-        for archive in (RECIPE, WHOLE, PRIVATE):
+        for archive in (RECIPE, WHOLE, NEWER_PRIVATE):
             name = archive.filename.split("-")[0].replace("_", "-")
             assert fetch(running.url, name) == archive.content

@@ -48,12 +48,15 @@ def test_every_guide_is_on_the_first_page_and_in_the_menu() -> None:
     assert [name for name in guides if f"](how-to/{name}.md)" not in page] == []
 
 
-def test_decisions_have_consecutive_numbers_a_date_a_status_and_a_subject() -> None:
+def test_decisions_have_a_number_of_their_own_a_date_a_status_and_a_subject() -> None:
     head = r"\*\*Date:\*\* \d{4}-\d\d-\d\d\. \*\*Status:\*\* (accepted|superseded)"
     index = (ROOT / "docs" / "decisions" / "index.md").read_text("utf-8")
-    for number, path in enumerate(sorted((ROOT / "docs" / "decisions").glob("0*.md")), 1):
+    numbers = set()
+    for path in (ROOT / "docs" / "decisions").glob("0*.md"):
+        number = int(path.name.partition("-")[0])
+        assert number not in numbers, path.name
+        numbers.add(number)
         assert f"]({path.name})" in index
-        assert path.name.startswith(f"{number:04}-")
         assert re.match(rf"# {number}\. .+\n\n{head}", path.read_text("utf-8")), path.name
 
 

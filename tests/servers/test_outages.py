@@ -121,7 +121,9 @@ def test_without_the_bucket_no_upload_is_acknowledged(team: Team, s3: S3Server) 
     until(lambda: download(server, ACME) == (200, ACME.content))
 
 
-@pytest.mark.parametrize("accident", ["gone back in time", "has no team", "has format 999"])
+@pytest.mark.parametrize(
+    "accident", ["gone back in time", "has no team", "has format 999", "has format 6"]
+)
 def test_a_running_server_follows_no_database_that_would_lose_its_rules(
     team: Team, postgres: Postgres, accident: str
 ) -> None:
@@ -129,7 +131,7 @@ def test_a_running_server_follows_no_database_that_would_lose_its_rules(
     server = team.start("one")
     secret = team.publish(server)
     if "format" in accident:
-        sql(team.database_url, "UPDATE dpip_team SET format=999")
+        sql(team.database_url, f"UPDATE dpip_team SET format={accident.split()[-1]}")
     elif "no team" in accident:
         postgres.replace(team.database_url, postgres.database())
     else:

@@ -1,4 +1,4 @@
-"""Two servers that run the code of format 5 are upgraded as the guide says, and lose nothing."""
+"""Two servers that run the code of format 7 are upgraded as the guide says, and lose nothing."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.timeouts import expiring
 from tests.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(900)]
-EARLIER_COMMIT = "fd941a4b"
+EARLIER_COMMIT = "f013f475"
 DESK, CHAIR = wheel("desk", "1.0"), wheel("chair", "1.0")
 
 

@@ -102,11 +102,6 @@ def restore(text: str) -> str:
     return "".join(kept)
 
 
-def is_changed(text: str) -> bool:
-    """Return whether `dpip setup` has changed this text."""
-    return any(line.startswith((ADDED, REPLACED)) for line in re.findall(_LINE, text))
-
-
 def _marked(lines: list[str]) -> str:
     return "\n".join([ADDED + " ".join(map(_digest, lines)), *lines, ""])
 

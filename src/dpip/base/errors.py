@@ -92,14 +92,18 @@ class HomeNotWritable(DpipError):
     default_hint = "choose another directory with --home or DPIP_HOME, or fix its permissions"
 
 
+UPGRADING_COMMIT = "f013f475"
+"""The commit of dpip that can upgrade the formats from before the first release."""
+
+
 class HomeTooOld(DpipError):
     """The data directory has a format that is too old to be migrated. dpip changes nothing."""
 
     slug = "home-too-old"
     exit_code = 3
     default_hint = (
-        "move the data directory away, or choose another directory with --home or DPIP_HOME;"
-        " the dpip that made this one can still use it"
+        f"to upgrade it, run `dpip node start` and `dpip node stop` with dpip from commit"
+        f" {UPGRADING_COMMIT}; or choose another data directory with --home or DPIP_HOME"
     )
 
 

@@ -13,7 +13,7 @@ from dpip.store.archives.content_store import open_blocks, open_uploads
 from dpip.store.archives.owner_files import OwnerFiles
 from dpip.store.archives.shared_packages import copy_pages
 from dpip.store.catalog.schema import IS_NEW
-from dpip.store.checks.rebuild import delete_guessed_pages, record_archives
+from dpip.store.checks.rebuild import record_archives
 from dpip.store.databases import Databases
 from dpip.store.sqlite import DAMAGED
 
@@ -56,7 +56,6 @@ class Stores(Databases):
         if remade:
             text = "%s could not be read and was rebuilt"
             log.warning(text, self.home.blocks / INDEX, extra=DAMAGED)
-        delete_guessed_pages(self.catalog)
         if self.catalog.get_mark(IS_NEW) is not None:
             if lacked := record_archives(self.catalog, self.contents, time.time()):
                 log.warning(

@@ -10,14 +10,11 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import json
-import logging
 from typing import TYPE_CHECKING, Any
 
-from dpip.base import output, toml_files
-from dpip.base.errors import DpipError, UsageError
+from dpip.base.errors import UsageError
 from dpip.home import Home
 from dpip.settings import OF_THE_TEAM, Settings, coerce, has_database
-from dpip.settings import saved as saved_in_file
 from dpip.store.state.postgres.model import WrongDatabase
 from dpip.store.state.sql import upsert_into
 from dpip.store.state.state import State
@@ -27,8 +24,6 @@ if TYPE_CHECKING:
 
     from dpip.store.databases import Databases
     from dpip.store.state.sql import SqlConnection
-
-log = logging.getLogger(__name__)
 
 
 def saved_settings(state: State) -> dict[str, Any]:
@@ -65,23 +60,6 @@ def is_server_of_team(home: Path) -> bool:
         with contextlib.suppress(WrongDatabase, UsageError):
             State(home).close()
     return Home(home).cache_mark.exists()
-
-
-def move_followed_indexes(home: Home, state: State) -> None:
-    """Add those in a server's `config.toml` to the team's. Earlier releases kept them there."""
-    document = toml_files.read(home.config)
-    if "followed_indexes" not in document:
-        return
-    own = saved_in_file(home.root).followed_indexes
-    # An empty list counts too: it keeps away the default index of a distribution.
-    with state.transaction() as database:
-        of_team = saved_settings(state).get("followed_indexes", [])
-        write_setting(database, "followed_indexes", list(dict.fromkeys([*of_team, *own])))
-    del document["followed_indexes"]
-    try:
-        output.write(home.config, toml_files.encode(document), private=True)
-    except (OSError, DpipError) as error:
-        log.warning("remove followed_indexes from %s, as the team has it: %s", home.config, error)
 
 
 def write_setting(database: SqlConnection, name: str, value: Any) -> None:

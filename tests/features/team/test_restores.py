@@ -32,7 +32,6 @@ from dpip.features.team.protocol import (
     Query,
     ReceiptWanted,
     ReturnReceipt,
-    RulesAnswer,
 )
 from dpip.features.team.receipts import Receipt
 from dpip.home import Home
@@ -420,18 +419,3 @@ def test_the_owner_sees_what_was_lost_and_a_revoked_token_stays_revoked(tmp_path
         rules = team_rules(databases.state)
     assert rules.cooldown == 3 * 86400
     assert {str(entry.subject) for entry in rules.rule_entries} == {"six==1.16.0", "idna"}
-
-
-@in_office()
-async def test_an_old_member_gets_rules_after_an_old_node_ran_on_the_migrated_state(
-    office: Office,
-) -> None:
-    alice = await office.member()
-    assert await alice.problem() is None
-    serial = alice.node.features.guard.policy.team_serial
-    # The migration has seen only an earlier serial, and the old node does not know this table.
-    office.server.stored.state.write("DELETE FROM known_serials")
-    office.server.stored.state.write("INSERT INTO known_serials VALUES (1, 0)")
-    await go_back(office, save(office), is_noted=False)
-    await office.rule(Action.BLOCK, "later")
-    assert isinstance(await ask(office, alice, AskRules(serial)), RulesAnswer)

@@ -2,12 +2,12 @@ from __future__ import annotations
 
 import hashlib
 import os
-import tarfile
 import threading
 from pathlib import Path
 
 import pytest
 from tests.ipfs.stores import multihashes
+from tests.store.backup.packing import pack_with_manifest
 from tests.store.homes import ACME, add_uploads
 from tests.systems import needs_symlinks
 
@@ -99,10 +99,7 @@ def test_restore_refuses_full_homes_and_invalid_files(tmp_path: Path) -> None:
 
 
 def test_restore_rejects_path_traversal(tmp_path: Path) -> None:
-    with tarfile.open(tmp_path / "evil.tar", "w") as archive:
-        (tmp_path / "payload").write_bytes(b"x")
-        archive.add(tmp_path / "payload", "../../escaped")
-        archive.add(tmp_path / "payload", "config.toml")
+    pack_with_manifest(tmp_path / "evil.tar", {"../../escaped": b"x", "config.toml": b""})
     with pytest.raises(BackupFailed, match="leads outside"):
         restore(tmp_path / "evil.tar", tmp_path / "deep" / "home")
     assert not (tmp_path / "escaped").exists()

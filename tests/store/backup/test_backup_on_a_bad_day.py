@@ -11,11 +11,9 @@ import subprocess
 import sys
 import tarfile
 from collections.abc import Callable
-from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from tests.contract.make_home import HERE
 from tests.faults.disks import in_own_mounts, small_disk
 from tests.node.nodes import dpip
 from tests.simple.fixture_index import wheel
@@ -48,13 +46,6 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def nightly(home: Path) -> Path:
     backup(home, home.parent / "nightly.tar")
     return home.parent / "nightly.tar"
-
-
-@pytest.fixture(params=["with a manifest", "older"])
-def any_backup(request: pytest.FixtureRequest, nightly: Path) -> Path:
-    if request.param == "older":
-        nightly.write_bytes(gzip.decompress((HERE / "home-2.tar.gz").read_bytes()))
-    return nightly
 
 
 def members(path: Path) -> list[tarfile.TarInfo]:
@@ -251,32 +242,31 @@ def test_a_terminated_backup_leaves_no_temporary_file(home: Path, nightly: Path)
 # Restoring
 
 
-def test_a_damaged_header_or_a_missing_end_is_refused(any_backup: Path) -> None:
-    good = any_backup.read_bytes()
-    for member in members(any_backup):
+def test_a_damaged_header_or_a_missing_end_is_refused(nightly: Path) -> None:
+    good = nightly.read_bytes()
+    for member in members(nightly):
         before, after = good[: member.offset], good[member.offset :]
         damaged = [before, before + b"?" + after[1:], before + bytes(1024) + after[1024:]]
         if member.name != "manifest.json":
             damaged.append(before + bytes(len(after)))
         for content in damaged:
-            any_backup.write_bytes(content)
-            assert_refused(any_backup)
+            nightly.write_bytes(content)
+            assert_refused(nightly)
 
 
-@pytest.mark.parametrize("name", ["acme", "state.db"])
-def test_a_backup_that_lacks_an_upload_or_the_state_is_refused(any_backup: Path, name: str) -> None:
-    repack(any_backup, without=name)
-    repack(any_backup, without="blocks/")  # The older one has the upload as chunks too.
-    assert_refused(any_backup)
+@pytest.mark.parametrize("name", ["acme", "state.db", "manifest.json"])
+def test_a_backup_that_lacks_a_file_is_refused(nightly: Path, name: str) -> None:
+    repack(nightly, without=name)
+    assert_refused(nightly)
 
 
-def test_a_changed_package_or_state_is_refused(any_backup: Path) -> None:
-    good = any_backup.read_bytes()
-    for member in members(any_backup):
+def test_a_changed_package_or_state_is_refused(nightly: Path) -> None:
+    good = nightly.read_bytes()
+    for member in members(nightly):
         if member.name.endswith((".whl", "state.db")):
-            any_backup.write_bytes(good)
-            flip_a_bit(any_backup, member.offset_data)
-            assert_refused(any_backup)
+            nightly.write_bytes(good)
+            flip_a_bit(nightly, member.offset_data)
+            assert_refused(nightly)
 
 
 def test_a_changed_date_in_the_manifest_is_refused(nightly: Path) -> None:
@@ -298,11 +288,6 @@ def test_restore_prints_the_date_and_the_tokens(tmp_path: Path, home: Path, nigh
     backup(home, tmp_path / "packages.tar", packages_only=True)
     assert restore(tmp_path / "packages.tar", tmp_path / "three").tokens == []
     assert file_of(tmp_path / "three", ACME).read_bytes() == ACME.content
-
-
-def test_an_older_backup_has_a_date_too(tmp_path: Path) -> None:
-    created = restore(HERE / "home-2.tar.gz", tmp_path / "home").manifest.created
-    assert datetime(2026, 1, 1, tzinfo=UTC) < created < datetime(2026, 12, 30, tzinfo=UTC)
 
 
 @pytest.mark.process

@@ -11,7 +11,7 @@ from tests.node.nodes import dpip, dpip_process
 
 from dpip.base.errors import DpipError, HomeTooOld
 from dpip.features.peers.events.database import PeerDatabase
-from dpip.home import CATALOG_FORMAT, OLDEST_CATALOG_FORMAT
+from dpip.home import CATALOG_FORMAT
 from dpip.simple.model import Project
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
@@ -20,7 +20,7 @@ from dpip.store.sqlite import DatabaseTooNew
 
 @pytest.mark.parametrize(
     ("version", "error"),
-    [(CATALOG_FORMAT + 1, DatabaseTooNew), (OLDEST_CATALOG_FORMAT - 1, HomeTooOld)],
+    [(CATALOG_FORMAT + 1, DatabaseTooNew), (CATALOG_FORMAT - 1, HomeTooOld)],
 )
 def test_a_catalog_of_another_format_is_refused_unchanged(
     tmp_path: Path, version: int, error: type[DpipError]
@@ -32,23 +32,6 @@ def test_a_catalog_of_another_format_is_refused_unchanged(
     with pytest.raises(error, match=f"catalog has format {version},"):
         Catalog(path)
     assert path.read_bytes() == before
-
-
-def test_pages_whose_sender_is_unknown_stay_but_are_not_confirmed(tmp_path: Path) -> None:
-    with closing(Catalog(path := tmp_path / "catalog")) as catalog:
-        catalog.put_page(PageRecord("a", 1.0, etag='"x"'), Project("a")).result()
-    with closing(sqlite3.connect(path)) as database:
-        for table in ("projects", "files"):
-            database.execute(f"DROP INDEX {table}_by_sender")
-        # SQLite 3.34 has no DROP COLUMN. It is the last column, so the rows stay readable.
-        database.execute("PRAGMA writable_schema=ON")
-        with database:
-            column = "sender TEXT NOT NULL DEFAULT '',"
-            database.execute("UPDATE sqlite_master SET sql=replace(sql, ?, '')", (column,))
-        database.execute(f"PRAGMA user_version={OLDEST_CATALOG_FORMAT}")
-    with closing(Catalog(path)) as catalog:
-        assert catalog.project("a") == Project("a")
-        assert catalog.page_record("a") == PageRecord("a", 1.0)
 
 
 def test_totals_are_updated(tmp_path: Path) -> None:

@@ -96,7 +96,7 @@ def test_a_secondary_keeps_its_prefetched_files_beside_those_of_the_primary(prim
 
 
 def test_a_secondary_opens_no_database_of_a_primary_with_an_older_format(tmp_path: Path) -> None:
-    primary = old_home(3, tmp_path / "primary")
+    primary = old_home(7, tmp_path / "primary")
     with patch("sqlite3.connect", wraps=sqlite3.connect) as connect:
         assert routes(secondary_of(primary, "secondary"))["acme-tool"] == "private"
     opened = [str(call.args[0]) for call in connect.call_args_list]

@@ -60,7 +60,7 @@ class DatabaseFormat:
     `schema` returns the SQL statements that fill a new file. `tables` are rescued when the file is
     damaged. `journal_mode` and `synchronous` are the values of those pragmas of SQLite.
     `migrations` are keyed by the version that they lead to. With `keeps_copy`, a file is copied
-    before it is migrated, for example from `state.db` to `state.format-3.db`.
+    before it is migrated, for example from `state.db` to `state.format-7.db`.
     """
 
     version: int

@@ -150,9 +150,7 @@ class Traffic:
         """Return the counters in that JSON; invalid data counts as zero."""
         traffic = cls()
         try:
-            traffic._month, monthly, total, *optional, unserved = json.loads(text)
-            # Some earlier versions saved no counters by hour.
-            hours = optional[0] if optional else {}
+            traffic._month, monthly, total, hours, unserved = json.loads(text)
             traffic._monthly, traffic.total = _counters(monthly), _counters(total)
             traffic.hours = {int(hour): _counters(table) for hour, table in hours.items()}
             traffic._unserved = dict.fromkeys(unserved)

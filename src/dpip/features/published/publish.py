@@ -25,7 +25,6 @@ from dpip.base.system.databases import DatabaseFormat
 from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
 from dpip.features.published import tree
 from dpip.features.published.tree import PAGE, PublishedFile, RootPage, write_project
-from dpip.home import PUBLISHED_INDEX_FORMAT
 from dpip.ipfs import CID, RAW, BufferedBlockstore, ipns, unixfs
 from dpip.ipfs.unixfs import Directory, named_links
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -65,7 +64,7 @@ CREATE TABLE IF NOT EXISTS lifetime (
   one INTEGER PRIMARY KEY CHECK (one = 1), seconds REAL NOT NULL
 );
 """
-FORMAT = DatabaseFormat(PUBLISHED_INDEX_FORMAT, lambda: _DDL + tree.DDL)
+FORMAT = DatabaseFormat(2, lambda: _DDL + tree.DDL)
 
 
 _BY_SLOTS = """

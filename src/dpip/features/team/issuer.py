@@ -51,7 +51,6 @@ class RulesIssuer:
         self._guard = guard
         self._state = core.stored.state
         self._teams = Teams(self._state)
-        self._state.even_if_full(self._teams.adopt_serials_of_earlier_dpip)
         self._lock = asyncio.Lock()
         """No rules are built while a receipt is only partly merged."""
         self._catching_up = asyncio.Lock()

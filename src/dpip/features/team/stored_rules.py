@@ -152,12 +152,6 @@ class Teams:
         query = "SELECT lowest FROM known_serials WHERE highest>=? ORDER BY highest LIMIT 1"
         return any(lowest <= serial for (lowest,) in self._state.read(query, serial))
 
-    def adopt_serials_of_earlier_dpip(self) -> None:
-        """Count as known what an old node has issued after a newer command migrated the state."""
-        query = "SELECT serial FROM own_rules WHERE serial>(SELECT MAX(highest) FROM known_serials)"
-        for (serial,) in self._state.read(query):
-            self._state.write("UPDATE known_serials SET highest=? WHERE lowest=0", serial)
-
     def add_known_serial(self, serial: int) -> None:
         """Store that this node has taken back the rules with a serial."""
         self._state.write(_ADD_SERIAL, serial, serial)

@@ -19,7 +19,7 @@ from dpip.base.errors import DpipError
 from dpip.settings import OF_THE_TEAM, Settings
 from dpip.store.checks.problems import Problem
 from dpip.store.state.postgres.model import LEASE, DatabaseBehind, DatabaseUnavailable, Position
-from dpip.store.team_config import move_followed_indexes, with_team_settings
+from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -70,7 +70,6 @@ class DatabaseFollower:
         self._applied: object = None
         self._applied_position = Position()
         self._applying = asyncio.Lock()
-        self._has_moved_indexes = False
         from dpip.node.shared_state.pin_follower import PinFollower  # noqa: PLC0415 - obstore is optional
 
         self.pins = PinFollower(core, database)
@@ -209,9 +208,6 @@ class DatabaseFollower:
     def _catch_up(self) -> object:
         with contextlib.suppress(DatabaseUnavailable):  # `KnownProblems` reports it
             self._state.catch_up()
-            if not self._has_moved_indexes:
-                move_followed_indexes(self._core.stored.home, self._state)
-                self._has_moved_indexes = True
         return self._state.version
 
     def _warn_of_ignored_settings(self) -> None:

@@ -322,7 +322,7 @@ class Limit:
         home, catalog = self.databases.home, self.databases.catalog
         prefetched = stored_hashes(catalog, prefetched_names(self.databases.state))
         # Nothing here could delete the file of an upload. Sparing it keeps its CID and its record,
-        # and the uploads of an older home until its first check has taken them out of the cache.
+        # and any copy in the cache, from which a lost upload can be repaired.
         hashes = self.databases.state.listed_upload_hashes() | prefetched
         if home.mirror_config.is_file():
             # A mirror must stay complete. What the owner's tools have got from other indexes is

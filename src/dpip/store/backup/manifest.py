@@ -4,8 +4,7 @@ A backup is a tar file with the files of a home under their own paths, so `tar` 
 single package. Its last member is `manifest.json`, with the size and SHA-256 of all others.
 
 tar has checksums only for its headers, and Python's tarfile takes a damaged header for the end of
-the archive. So `verify` also looks at what follows the last member. That protects the backups of
-older releases too, which have no manifest.
+the archive. So `verify` also looks at what follows the last member.
 """
 
 from __future__ import annotations
@@ -14,14 +13,14 @@ import hashlib
 import io
 import tarfile
 from contextlib import contextmanager
-from datetime import UTC, datetime
+from datetime import datetime  # noqa: TC003 - msgspec reads the type
 from pathlib import Path, PurePosixPath
 from typing import IO, TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.errors import DpipError
-from dpip.home import ENTRIES, Home
+from dpip.base.errors import UPGRADING_COMMIT, DpipError
+from dpip.home import Home
 from dpip.ipfs.archive import is_sha256
 from dpip.store.state.state import LostUpload  # noqa: TC001 - msgspec reads the type
 
@@ -151,10 +150,7 @@ def files_in(archive: tarfile.TarFile) -> Iterator[tuple[str, tarfile.TarInfo]]:
 
 
 def verify(path: Path, progress: ShowProgress = lambda *_: None) -> Manifest:
-    """Read a whole backup, and return its manifest. An older backup gets one from its contents.
-
-    Raises BackupDamaged.
-    """
+    """Read a whole backup, and return its manifest. Raises BackupDamaged."""
     try:
         with open_backup(path, progress) as archive:
             return _verify(archive)
@@ -167,7 +163,6 @@ def verify(path: Path, progress: ShowProgress = lambda *_: None) -> Manifest:
 def _verify(archive: tarfile.TarFile) -> Manifest:
     files: dict[str, FileDigest] = {}
     manifest = None
-    newest = 0.0
     for name, member in files_in(archive):
         content = archive.extractfile(member)
         assert content is not None, "regular files have content"
@@ -175,12 +170,12 @@ def _verify(archive: tarfile.TarFile) -> Manifest:
             manifest = Manifest.decode(content.read())
         else:
             files[name] = digest_of(content)
-            newest = max(newest, member.mtime)
     _check_end(archive)
     if manifest is None:
-        _check_without_manifest(files)
-        # The databases were copied just before they were packed, so they have the backup's date.
-        return Manifest(datetime.fromtimestamp(int(newest), UTC), files)
+        raise ValueError(
+            f"it has no {MANIFEST} (if it is from before the first release, dpip from commit"
+            f" {UPGRADING_COMMIT} can restore it)"
+        )
     for name, expected in manifest.files.items():
         if files.get(name) != expected:
             raise ValueError(f"{name} has changed" if name in files else f"{name} is missing")
@@ -203,20 +198,3 @@ def _check_end(archive: tarfile.TarFile) -> None:
         zeros += len(piece)
     if zeros < _END_OF_ARCHIVE:
         raise ValueError(f"it is cut off after {last.name}")
-
-
-def _check_without_manifest(files: Mapping[str, FileDigest]) -> None:
-    """Raise ValueError if the files of an older backup cannot be those of a whole home."""
-    for name, digest in files.items():
-        if hash_in_path(name) not in {None, digest.sha256}:
-            raise ValueError(f"{name} has changed")
-    # The databases come first. Without any other file, the rest was overwritten with zeros.
-    others = (Path(name).parts[0] for name in files if not name.endswith(DATABASES))
-    if not any(Path(name).stem in ENTRIES for name in others):
-        raise ValueError("it lacks the files of a data directory")
-    # `state.created` comes almost last, and a catalog is never made before the state.
-    state = [Home.state.as_posix(), Home.state_mark.as_posix()]
-    if files.keys() & {*state, Home.catalog.as_posix()}:
-        for name in state:
-            if name not in files:
-                raise ValueError(f"{name} is missing")

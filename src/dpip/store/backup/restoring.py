@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.base.errors import DpipError, HomeTooOld
+from dpip.base.errors import UPGRADING_COMMIT, DpipError, HomeTooOld
 from dpip.base.system.files import make_private, sync, sync_folder
 from dpip.base.system.locks import try_lock
 from dpip.base.units import counted
@@ -67,8 +67,8 @@ def restore(source: Path, home: Path, progress: ShowProgress = lambda *_: None) 
 
     If a variable sets `database_url`, the state goes to that database, which must be empty too.
 
-    Raises HomeNotEmpty, BackupDamaged, BackupFailed, DatabaseTooNew, DiskFull, HomeNotWritable and
-    the errors of `migrate`. Nothing has changed then.
+    Raises HomeNotEmpty, BackupDamaged, BackupFailed, DatabaseTooNew, HomeTooOld, DiskFull,
+    HomeNotWritable and the errors of `migrate`. Nothing has changed then.
     """
     if not source.exists():
         raise BackupFailed(f"file not found: {source}")
@@ -195,8 +195,10 @@ def _check(source: Path, manifest: Manifest, staging: Home) -> Restored:
             team_waits = note_restore(state, manifest.created)
             return Restored(manifest, state.valid_tokens(), team_waits, state.trust_rule_names())
     except HomeTooOld:
-        # This release cannot look into it, but the one that made it can still use it.
-        return Restored(manifest)
+        raise HomeTooOld(
+            f"{source} has a format from before the first release",
+            hint=f"restore it with dpip from commit {UPGRADING_COMMIT}, which upgrades it",
+        ) from None
     except StateLost as error:
         reason = error.message.replace(str(staging.state), str(Home.state))
         raise BackupDamaged(f"{source} is damaged: {reason}") from None
@@ -204,13 +206,7 @@ def _check(source: Path, manifest: Manifest, staging: Home) -> Restored:
 
 def _check_uploads(source: Path, manifest: Manifest, staging: Home, state: State) -> None:
     named = {loss.sha256 for loss in manifest.lost_uploads}
-    # Older backups leave uploads in their bucket, which need not be within reach of this command.
-    in_bucket = {path.name for path in staging.bucket_lists.glob("*/??/*")}
-    unexpected = []
-    for loss in check_home(state, open_local_uploads(staging)).lost:
-        if loss.sha256 in in_bucket:
-            state.forget_loss(loss.sha256)
-        elif loss.sha256 not in named:
-            unexpected.append(loss)
+    lost = check_home(state, open_local_uploads(staging)).lost
+    unexpected = [loss for loss in lost if loss.sha256 not in named]
     if unexpected:
         raise BackupDamaged(f"{source} lacks {counted(len(unexpected), 'upload')}: {unexpected[0]}")

@@ -11,7 +11,7 @@ import secrets
 import sqlite3
 from typing import TYPE_CHECKING
 
-from dpip.base.system.databases import DatabaseFormat, Migration
+from dpip.base.system.databases import DatabaseFormat
 from dpip.home import CATALOG_FORMAT
 from dpip.store.sqlite import from_sqlite, open_database
 
@@ -48,6 +48,8 @@ CREATE TABLE IF NOT EXISTS files (
 );
 CREATE INDEX IF NOT EXISTS files_by_key ON files (key, index_url);
 CREATE INDEX IF NOT EXISTS files_by_hash ON files (sha256, index_url) WHERE key!=sha256;
+CREATE INDEX IF NOT EXISTS projects_by_sender ON projects (sender) WHERE sender!='';
+CREATE INDEX IF NOT EXISTS files_by_sender ON files (sender) WHERE sender!='';
 CREATE TABLE IF NOT EXISTS archives (
   sha256 TEXT PRIMARY KEY, filename TEXT NOT NULL, size INTEGER NOT NULL, cid TEXT,
   origin TEXT NOT NULL, stored_at REAL NOT NULL
@@ -103,17 +105,6 @@ CREATE TRIGGER IF NOT EXISTS archive_went AFTER DELETE ON archives BEGIN
   UPDATE totals SET value=value-old.size WHERE key='archive_bytes';
 END;
 """
-_BY_SENDER = """
-CREATE INDEX IF NOT EXISTS projects_by_sender ON projects (sender) WHERE sender!='';
-CREATE INDEX IF NOT EXISTS files_by_sender ON files (sender) WHERE sender!='';
-"""
-# The format before did not say who had sent a page. Without its validators, each is fetched anew.
-_UPGRADE = f"""
-ALTER TABLE projects ADD COLUMN sender TEXT NOT NULL DEFAULT '';
-ALTER TABLE files ADD COLUMN sender TEXT NOT NULL DEFAULT '';
-UPDATE projects SET etag=NULL, last_modified=NULL;
-{_BY_SENDER}
-"""
 # Each table of a damaged catalog is rescued as far as it is readable. Only its record says whether
 # a page is public, so neither counts without the other. All pages are sent again.
 _AFTER_RESCUE = """
@@ -144,11 +135,9 @@ def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
 def _schema() -> str:
     """Return the SQL that creates a catalog, with a random number that tells it from others."""
     return (
-        f"{_DDL} {_BY_SENDER} {_TOTALS} INSERT INTO marks VALUES ('{IS_NEW}', '');"
+        f"{_DDL} {_TOTALS} INSERT INTO marks VALUES ('{IS_NEW}', '');"
         f" PRAGMA application_id={secrets.randbelow(2**31)};"
     )
 
 
-FORMAT = DatabaseFormat(
-    CATALOG_FORMAT, _schema, TABLES, synchronous="NORMAL", migrations={11: Migration(_UPGRADE)}
-)
+FORMAT = DatabaseFormat(CATALOG_FORMAT, _schema, TABLES, synchronous="NORMAL")

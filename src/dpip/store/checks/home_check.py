@@ -6,8 +6,7 @@
 back or its upload is deleted.
 
 An upload is lost only if the home has no other copy. If the cache has one, the check puts it among
-the uploads. That is also how the uploads of an older home get there: before format 4 of `state.db`,
-they were kept in the cache.
+the uploads.
 """
 
 from __future__ import annotations

@@ -3,21 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import DpipError
 from dpip.store.catalog.digest_paths import DigestPath, blake2b_of
 from dpip.store.catalog.file_records import record_on_disk
-from dpip.store.catalog.page_values import project_in
 from dpip.store.catalog.records import ArchiveRecord
-from dpip.store.catalog.schema import IS_NEW
 from dpip.store.checks.soundness import hash_archive
 
 if TYPE_CHECKING:
-    import sqlite3
     from collections.abc import Iterable
 
     from dpip.ipfs.archive import ArchiveStore, StoredArchive
@@ -26,40 +21,6 @@ if TYPE_CHECKING:
 
 
 log = logging.getLogger(__name__)
-_WITHOUT_GUESSES = "guessed pages deleted"
-
-
-def delete_guessed_pages(catalog: Catalog) -> None:
-    """Delete the pages that an earlier dpip has made from file names, once for each catalog.
-
-    Their files have no URL. The catalog counts as new afterwards, so that they are recorded again.
-    """
-
-    def write(connection: sqlite3.Connection) -> None:
-        changes = connection.total_changes
-        unconfirmed = connection.execute(
-            "SELECT name, value FROM projects JOIN pages USING (index_url, name)"
-            " WHERE index_url='' AND confirmed_at=0 AND origin=''"
-        )
-        pages = ((name, project_in(value, name)) for name, value in unconfirmed)
-        guessed = [name for name, page in pages if page and not all(f.url for f in page.files)]
-        for name in guessed:
-            catalog.delete_page(connection, name)
-        # Where the index has sent its page since, a guessed file looks like one that it deleted.
-        columns = "index_url, project, filename, key"
-        files = "FROM files WHERE index_url='' AND url=''"
-        connection.execute(
-            f"DELETE FROM tombstones WHERE ({columns}) IN (SELECT {columns} {files})"
-        )
-        connection.execute(f"DELETE {files}")
-        if connection.total_changes != changes:
-            connection.execute("REPLACE INTO marks VALUES (?, '')", (IS_NEW,))
-        connection.execute("REPLACE INTO marks VALUES (?, '')", (_WITHOUT_GUESSES,))
-
-    if catalog.get_mark(_WITHOUT_GUESSES) is None:
-        # A node starts even on a full disk, and tries again at its next start.
-        with contextlib.suppress(DpipError):
-            catalog.write(write).result()
 
 
 def record_archives(catalog: Catalog, archives: Archives, now: float) -> int:

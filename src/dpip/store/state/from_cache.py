@@ -1,13 +1,11 @@
-"""The step of the migration to format 4 that moves decisions from `cache.db` to `state.db`.
+"""Finds the quarantines of a lost `state.db` in `cache.db`, for `dpip node recover`.
 
-`dpip node recover` uses a part of it. The cache is read with plain SQL, because opening a `Catalog`
-may create or repair it, and a migration must change nothing but `state.db`.
+The cache is read with plain SQL, because opening a `Catalog` may create or repair it.
 """
 
 from __future__ import annotations
 
 import contextlib
-import json
 import logging
 import sqlite3
 import time
@@ -16,9 +14,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from dpip.base.system.databases import open_existing
-from dpip.home import Home
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store.catalog.excerpts import all_indexes, by_project, read_excerpts
 from dpip.store.catalog.page_rows import OF_PAGE, OF_PROJECT
 from dpip.store.catalog.quarantine_keys import location_digest, source_key
 from dpip.store.catalog.tombstones import QUARANTINED
@@ -28,37 +24,15 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+    from dpip.home import Home
     from dpip.store.catalog.excerpts import Read
 
 log = logging.getLogger(__name__)
 _TRANSIENT_ERRORS = ("SQLITE_BUSY", "SQLITE_FULL", "SQLITE_IOERR_SHM")
-_PINNED = "SELECT filename FROM pins JOIN archives ON root = cid WHERE name <> 'archive'"
-
-
-def carry_over(state: sqlite3.Connection, folder: Path) -> None:
-    """Copy quarantines, prefetched projects, and the pages of pinned and prefetched files."""
-    home = Home(folder)
-    copy_quarantines(state, home)
-    with _reading(home.blocks / "index.sqlite") as read:
-        filenames = {filename for (filename,) in read(_PINNED)}
-    with _reading(home.catalog) as read:
-        for install, value in _marks(read, "prefetched ").items():
-            with contextlib.suppress(ValueError):
-                path, names = json.loads(value)
-                filenames.update(names)
-                statement = "INSERT INTO prefetches (install, path, filenames) VALUES (?,?,?)"
-                state.execute(statement, (install, json.dumps(path), json.dumps(names)))
-        for digest, value in _marks(read, "trial-").items():
-            statement = "INSERT INTO prefetch_trials (install, result) VALUES (?,?)"
-            state.execute(statement, (f"trial-{digest}", value))
-        indexes = all_indexes(read)
-        for name, files in by_project(filenames).items():
-            statement = "INSERT INTO kept_pages (project, excerpts) VALUES (?,?)"
-            state.execute(statement, (name, read_excerpts(read, indexes, name, files)))
 
 
 def copy_quarantines(state: sqlite3.Connection, home: Home) -> None:
-    """Add the quarantines that the catalog shows. That also helps to recover a lost state."""
+    """Add the quarantines that the catalog shows."""
     with _reading(home.catalog) as read:
         for each in _quarantines(read):
             state.execute(
@@ -74,7 +48,7 @@ def _quarantines(read: Read) -> Iterator[Quarantine]:
         " UNION ALL SELECT project, index_url, detail FROM tombstones WHERE reason='quarantined'"
     )
     reasons = {f"{name} {index_url}": detail for name, index_url, detail in read(query)}
-    for key, reason in (reasons | _marks(read, "quarantined ")).items():
+    for key, reason in reasons.items():
         name, _, index_url = key.partition(" ")
         page, now = (index_url, name), time.time()
         answers = read(f"SELECT source, origin, absent, status FROM projects {OF_PAGE}", *page)
@@ -96,11 +70,6 @@ def _quarantines(read: Read) -> Iterator[Quarantine]:
         )
 
 
-def _marks(read: Read, prefix: str) -> dict[str, str]:
-    rows = read("SELECT key, value FROM marks WHERE key>? AND key<?", prefix, f"{prefix}~")
-    return {key.removeprefix(prefix): value for key, value in rows}
-
-
 @contextlib.contextmanager
 def _reading(path: Path) -> Iterator[Read]:
     """Yield a function for queries. A database that is missing or damaged has no rows."""
@@ -115,7 +84,7 @@ def _reading(path: Path) -> Iterator[Read]:
         try:
             return database.execute(query, values).fetchall()
         except sqlite3.DatabaseError as error:
-            # After a lock or a full disk, the migration is tried again instead.
+            # After a lock or a full disk, the owner can try again and lose nothing.
             if getattr(error, "sqlite_errorname", "").startswith(_TRANSIENT_ERRORS):
                 raise
             errors.add(str(error))

@@ -13,106 +13,31 @@ PostgreSQL runs the same SQL (`postgres/schema.py`), but not the functions in `t
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
 
 from dpip.base.system.databases import DatabaseFormat, Migration
+from dpip.home import OLDEST_STATE_FORMAT
 
-if TYPE_CHECKING:
-    import sqlite3
-    from pathlib import Path
-
+# PostgreSQL can publish the changes of a table only if it has a primary key, so each needs one.
 _OLDEST_TABLES = """
-CREATE TABLE tokens (
-  id TEXT PRIMARY KEY, name TEXT NOT NULL, digest TEXT NOT NULL UNIQUE, projects TEXT,
-  created TEXT NOT NULL, expires TEXT
-) WITHOUT ROWID;
 CREATE TABLE uploads (
   filename TEXT PRIMARY KEY, project TEXT NOT NULL, version TEXT NOT NULL,
   sha256 TEXT NOT NULL, size INTEGER NOT NULL, requires_python TEXT, metadata BLOB NOT NULL,
   is_wheel INTEGER NOT NULL, uploaded TEXT NOT NULL, owner TEXT NOT NULL, yanked TEXT,
-  attestations TEXT, deleted INTEGER NOT NULL DEFAULT 0
+  attestations TEXT, deleted INTEGER NOT NULL DEFAULT 0,
+  is_yanked_by_token INTEGER NOT NULL DEFAULT 0
 ) WITHOUT ROWID;
 CREATE INDEX uploads_by_project ON uploads (project, filename);
-CREATE TABLE routes (pattern TEXT PRIMARY KEY, source TEXT NOT NULL) WITHOUT ROWID;
-CREATE TABLE rulings (
-  topic TEXT NOT NULL, at REAL NOT NULL, body BLOB NOT NULL, PRIMARY KEY (topic, at)
-);
-CREATE TABLE blocked_nodes (node TEXT PRIMARY KEY) WITHOUT ROWID;
-CREATE TABLE teams (
-  key TEXT PRIMARY KEY, is_joined INTEGER NOT NULL, serial INTEGER NOT NULL,
-  confirmed_at REAL NOT NULL, routes TEXT NOT NULL, rules BLOB NOT NULL
-);
-CREATE TABLE own_rules (digest TEXT NOT NULL, serial INTEGER NOT NULL);
-CREATE TABLE upload_log (
-  filename TEXT NOT NULL, at TEXT NOT NULL, action TEXT NOT NULL, user TEXT NOT NULL,
-  reason TEXT NOT NULL
-);
-CREATE INDEX upload_log_by_file ON upload_log (filename);
-"""
-
-_FORMAT_4 = """
 CREATE INDEX uploads_by_hash ON uploads (sha256);
-CREATE TABLE lost_uploads (sha256 TEXT PRIMARY KEY, problem TEXT NOT NULL);
-CREATE TABLE team_recovery (
-  id INTEGER PRIMARY KEY, is_waiting INTEGER NOT NULL, backup_created DOUBLE PRECISION,
-  resumed_at DOUBLE PRECISION NOT NULL, lost_cooldown DOUBLE PRECISION NOT NULL
-);
-INSERT INTO team_recovery (id, is_waiting, resumed_at, lost_cooldown) VALUES (1, 0, 0, 0);
-CREATE TABLE lost_changes (description TEXT PRIMARY KEY, is_taken_back INTEGER NOT NULL);
-CREATE TABLE known_serials (highest BIGINT PRIMARY KEY, lowest BIGINT NOT NULL);
-INSERT INTO known_serials (highest, lowest) SELECT serial, 0 FROM own_rules;
-CREATE TABLE owner_log (
-  at DOUBLE PRECISION NOT NULL, step TEXT NOT NULL, subject TEXT NOT NULL, author TEXT NOT NULL,
-  detail TEXT NOT NULL, PRIMARY KEY (step, subject, at)
-);
-CREATE TABLE quarantines (
-  source TEXT NOT NULL, project TEXT NOT NULL, body TEXT NOT NULL, PRIMARY KEY (source, project)
-);
-CREATE TABLE prefetches (install TEXT PRIMARY KEY, path TEXT NOT NULL, filenames TEXT NOT NULL);
-CREATE TABLE prefetch_trials (install TEXT PRIMARY KEY, result TEXT NOT NULL);
-CREATE TABLE kept_pages (project TEXT PRIMARY KEY, excerpts BLOB NOT NULL);
-"""
-
-_FORMAT_5 = """
-CREATE TABLE notes (
-  kind TEXT NOT NULL, subject TEXT NOT NULL, at DOUBLE PRECISION NOT NULL, body TEXT NOT NULL,
-  PRIMARY KEY (kind, subject)
-);
-CREATE TABLE team_settings (name TEXT PRIMARY KEY, value TEXT NOT NULL);
-CREATE TABLE team_files (path TEXT PRIMARY KEY, sha256 TEXT NOT NULL, content BLOB NOT NULL);
-CREATE TABLE cached_database (
-  database_id TEXT PRIMARY KEY, team_id TEXT NOT NULL, created DOUBLE PRECISION NOT NULL,
-  format INTEGER NOT NULL, bucket TEXT NOT NULL, change_number BIGINT NOT NULL,
-  change_id TEXT NOT NULL, rules_number BIGINT NOT NULL
-);
-"""
-
-# PostgreSQL cannot publish the changes of a table without a primary key, and SQLite cannot add one.
-_FORMAT_6 = """
-ALTER TABLE own_rules RENAME TO earlier_own_rules;
-CREATE TABLE own_rules (digest TEXT NOT NULL, serial INTEGER PRIMARY KEY, body BLOB);
-INSERT INTO own_rules (digest, serial)
-  SELECT max(digest), serial FROM earlier_own_rules GROUP BY serial;
-DROP TABLE earlier_own_rules;
-ALTER TABLE upload_log RENAME TO earlier_upload_log;
 CREATE TABLE upload_log (
   filename TEXT NOT NULL, at TEXT NOT NULL, action TEXT NOT NULL, user TEXT NOT NULL,
   reason TEXT NOT NULL, number INTEGER NOT NULL, PRIMARY KEY (filename, number)
 );
-INSERT INTO upload_log (filename, at, action, user, reason, number)
-  SELECT filename, at, action, user, reason, row_number() OVER () FROM earlier_upload_log;
-DROP TABLE earlier_upload_log;
-CREATE TABLE team_pins (
-  cid TEXT NOT NULL, name TEXT NOT NULL, at DOUBLE PRECISION NOT NULL,
-  is_withdrawn INTEGER NOT NULL, body BLOB, PRIMARY KEY (cid, name)
-);
-CREATE TABLE findings (
-  kind TEXT NOT NULL, name TEXT NOT NULL, sha256 TEXT NOT NULL, detail TEXT NOT NULL,
-  fingerprint TEXT NOT NULL, at DOUBLE PRECISION NOT NULL, PRIMARY KEY (kind, name, sha256)
-);
-"""
+CREATE TABLE lost_uploads (sha256 TEXT PRIMARY KEY, problem TEXT NOT NULL);
 
-_FORMAT_7 = """
+CREATE TABLE tokens (
+  id TEXT PRIMARY KEY, name TEXT NOT NULL, digest TEXT NOT NULL UNIQUE, projects TEXT,
+  created TEXT NOT NULL, expires TEXT
+) WITHOUT ROWID;
 CREATE TABLE trust_rules (
   id TEXT PRIMARY KEY, name TEXT NOT NULL, issuer TEXT NOT NULL, client_id TEXT NOT NULL,
   claims TEXT NOT NULL, projects TEXT NOT NULL
@@ -120,18 +45,61 @@ CREATE TABLE trust_rules (
 CREATE TABLE identity_tokens (
   digest TEXT PRIMARY KEY, holder TEXT NOT NULL, expires BIGINT NOT NULL, body TEXT NOT NULL
 );
-ALTER TABLE uploads ADD COLUMN is_yanked_by_token INTEGER NOT NULL DEFAULT 0;
+
+CREATE TABLE routes (pattern TEXT PRIMARY KEY, source TEXT NOT NULL) WITHOUT ROWID;
+CREATE TABLE rulings (
+  topic TEXT NOT NULL, at REAL NOT NULL, body BLOB NOT NULL, PRIMARY KEY (topic, at)
+);
+CREATE TABLE quarantines (
+  source TEXT NOT NULL, project TEXT NOT NULL, body TEXT NOT NULL, PRIMARY KEY (source, project)
+);
+CREATE TABLE blocked_nodes (node TEXT PRIMARY KEY) WITHOUT ROWID;
+CREATE TABLE owner_log (
+  at DOUBLE PRECISION NOT NULL, step TEXT NOT NULL, subject TEXT NOT NULL, author TEXT NOT NULL,
+  detail TEXT NOT NULL, PRIMARY KEY (step, subject, at)
+);
+
+CREATE TABLE teams (
+  key TEXT PRIMARY KEY, is_joined INTEGER NOT NULL, serial INTEGER NOT NULL,
+  confirmed_at REAL NOT NULL, routes TEXT NOT NULL, rules BLOB NOT NULL
+);
+CREATE TABLE own_rules (digest TEXT NOT NULL, serial INTEGER PRIMARY KEY, body BLOB);
+CREATE TABLE known_serials (highest BIGINT PRIMARY KEY, lowest BIGINT NOT NULL);
+CREATE TABLE team_recovery (
+  id INTEGER PRIMARY KEY, is_waiting INTEGER NOT NULL, backup_created DOUBLE PRECISION,
+  resumed_at DOUBLE PRECISION NOT NULL, lost_cooldown DOUBLE PRECISION NOT NULL
+);
+INSERT INTO team_recovery (id, is_waiting, resumed_at, lost_cooldown) VALUES (1, 0, 0, 0);
+CREATE TABLE lost_changes (description TEXT PRIMARY KEY, is_taken_back INTEGER NOT NULL);
+
+CREATE TABLE team_settings (name TEXT PRIMARY KEY, value TEXT NOT NULL);
+CREATE TABLE team_files (path TEXT PRIMARY KEY, sha256 TEXT NOT NULL, content BLOB NOT NULL);
+CREATE TABLE team_pins (
+  cid TEXT NOT NULL, name TEXT NOT NULL, at DOUBLE PRECISION NOT NULL,
+  is_withdrawn INTEGER NOT NULL, body BLOB, PRIMARY KEY (cid, name)
+);
+CREATE TABLE cached_database (
+  database_id TEXT PRIMARY KEY, team_id TEXT NOT NULL, created DOUBLE PRECISION NOT NULL,
+  format INTEGER NOT NULL, bucket TEXT NOT NULL, change_number BIGINT NOT NULL,
+  change_id TEXT NOT NULL, rules_number BIGINT NOT NULL
+);
+
+CREATE TABLE prefetches (install TEXT PRIMARY KEY, path TEXT NOT NULL, filenames TEXT NOT NULL);
+CREATE TABLE prefetch_trials (install TEXT PRIMARY KEY, result TEXT NOT NULL);
+CREATE TABLE kept_pages (project TEXT PRIMARY KEY, excerpts BLOB NOT NULL);
+CREATE TABLE findings (
+  kind TEXT NOT NULL, name TEXT NOT NULL, sha256 TEXT NOT NULL, detail TEXT NOT NULL,
+  fingerprint TEXT NOT NULL, at DOUBLE PRECISION NOT NULL, PRIMARY KEY (kind, name, sha256)
+);
+CREATE TABLE notes (
+  kind TEXT NOT NULL, subject TEXT NOT NULL, at DOUBLE PRECISION NOT NULL, body TEXT NOT NULL,
+  PRIMARY KEY (kind, subject)
+);
 """
 
 _FORMAT_8 = """
 ALTER TABLE trust_rules ADD COLUMN callback_port INTEGER NOT NULL DEFAULT 0;
 """
-
-
-def _carry_over_from_cache(state: sqlite3.Connection, folder: Path) -> None:
-    from dpip.store.state.from_cache import carry_over  # noqa: PLC0415 - slow, rarely needed
-
-    carry_over(state, folder)
 
 
 def tables_of(format_: int) -> tuple[str, ...]:
@@ -142,15 +110,12 @@ def tables_of(format_: int) -> tuple[str, ...]:
 
 
 MIGRATIONS = {
-    4: Migration(_FORMAT_4, then=(_carry_over_from_cache,)),
-    5: Migration(_FORMAT_5),
-    6: Migration(_FORMAT_6),
-    7: Migration(_FORMAT_7),
     8: Migration(_FORMAT_8),
 }
 """By the format that each leads to."""
 
-SQL_BY_FORMAT = {3: _OLDEST_TABLES} | {number: each.sql for number, each in MIGRATIONS.items()}
+SQL_BY_FORMAT = {OLDEST_STATE_FORMAT: _OLDEST_TABLES}
+SQL_BY_FORMAT |= {number: each.sql for number, each in MIGRATIONS.items()}
 _SCHEMA = "".join(SQL_BY_FORMAT.values())
 FORMAT = DatabaseFormat(
     version=max(MIGRATIONS),

@@ -92,8 +92,7 @@ TABLES = (
         key=("id",),
         needed_in_backup=NeededRows(
             "the token",
-            # Before format 4, a token or a route was removed without an entry in the log.
-            in_backup="SELECT id, name FROM tokens, pragma_user_version WHERE user_version>3",
+            in_backup="SELECT id, name FROM tokens",
             in_home="SELECT id FROM tokens UNION SELECT subject FROM owner_log WHERE step='revoke'",
         ),
         has_secrets=True,
@@ -138,9 +137,9 @@ TABLES = (
         on_secondaries=OnSecondaries.PASSED_ON,
         needed_in_backup=NeededRows(
             "the route for",
-            in_backup="SELECT pattern, pattern FROM routes, pragma_user_version"
+            in_backup="SELECT pattern, pattern FROM routes"
             # The marks of extended projects are no names, and the log does not have them.
-            " WHERE user_version>3 AND pattern NOT GLOB '*[^a-z0-9*-]*'",
+            " WHERE pattern NOT GLOB '*[^a-z0-9*-]*'",
             in_home="SELECT pattern FROM routes UNION SELECT subject FROM owner_log"
             " UNION SELECT project FROM uploads",
         ),

@@ -11,7 +11,6 @@ import threading
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.system.databases import DatabaseFormat
-from dpip.home import PEER_DATABASE_FORMAT
 from dpip.store.sqlite import handle_sqlite_error, open_database
 
 if TYPE_CHECKING:
@@ -22,9 +21,7 @@ _DDL = """
 CREATE TABLE IF NOT EXISTS pending (name TEXT PRIMARY KEY, stamp INTEGER NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 """
-FORMAT = DatabaseFormat(
-    PEER_DATABASE_FORMAT, lambda: _DDL, ("pending", "meta"), synchronous="NORMAL"
-)
+FORMAT = DatabaseFormat(2, lambda: _DDL, ("pending", "meta"), synchronous="NORMAL")
 _CURSOR = "cursor"
 
 

@@ -18,8 +18,9 @@ from msgspec.structs import replace
 from psycopg.errors import UndefinedTable
 
 from dpip import __version__
+from dpip.base.errors import UPGRADING_COMMIT
 from dpip.base.system.databases import columns, keep_copy, open_existing
-from dpip.home import disk_errors
+from dpip.home import OLDEST_STATE_FORMAT, disk_errors
 from dpip.store.sqlite import from_sqlite
 from dpip.store.state import lost_changes
 from dpip.store.state.postgres import checks, restore_detection, schema, servers, watermarks
@@ -551,6 +552,12 @@ def read_position(database: SqlConnection) -> Position:
     if row is None:
         raise incomplete("the table dpip_team or dpip_changes is empty")
     position = Position(*row)
+    if position.format < OLDEST_STATE_FORMAT:
+        raise WrongDatabase(
+            f"the database has format {position.format}, but this release reads none before"
+            f" {OLDEST_STATE_FORMAT}",
+            hint=f"first upgrade all servers to dpip from commit {UPGRADING_COMMIT}",
+        )
     if position.format > FORMAT.version:
         raise WrongDatabase(
             f"the database has format {position.format}, but this release reads formats up to"
