@@ -131,7 +131,7 @@ def test_a_running_server_follows_no_database_that_would_lose_its_rules(
     server = team.start("one")
     secret = team.publish(server)
     if "format" in accident:
-        sql(team.database_url, f"UPDATE dpip_team SET format={accident.split()[-1]}")
+        sql(team.database_url, f"UPDATE dpip_team SET format={accident.rpartition(' ')[2]}")
     elif "no team" in accident:
         postgres.replace(team.database_url, postgres.database())
     else:

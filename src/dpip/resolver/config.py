@@ -64,6 +64,8 @@ class IndexConfig(msgspec.Struct, frozen=True):
 
     `@*` stands for any branch or tag."""
     whole_up_to: int = 0
-    """Wheels up to this many bytes that have no metadata file are read whole, and kept."""
+    """Wheels up to this many bytes that have no metadata file are read whole, and kept.
+
+    Unless it is 0, so are those whose page gives no size."""
     rule: IndexRule = IndexRule()
     """Decides about a project that several of the `indexes` have."""

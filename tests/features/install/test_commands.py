@@ -17,12 +17,13 @@ from tests.attacks.uploading import upload
 from tests.features.install.oracle import TARGETS
 from tests.features.install.sides import mounted, whole_python
 from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.simple.fixture_index import FixtureIndex, Switches, noise, wheel
 
 from dpip.features.install import known_pips
 from dpip.features.install.decision import check_options
 from dpip.features.install.environment import PipFacts
 from dpip.features.install.options import FallbackToPip, parse_arguments, with_settings
+from dpip.settings import find_home
 from dpip.store.catalog.tombstones import WHY_DELETED
 
 OWN_PIP = Path(sysconfig.get_path("purelib"), "pip")
@@ -291,3 +292,18 @@ def test_both_ways_go_through_the_node_and_obey_its_rules(tmp_path: Path) -> Non
         assert ("Successfully installed lamp-1.0" in output, installer) == (True, "dpip\n")
         output, installer = install("lamp==2.0")
         assert ("steals" in output, installer) == (True, "")
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("has_hashes", [True, False])
+def test_a_plain_index_is_asked_for_a_wheel_once(tmp_path: Path, has_hashes: bool) -> None:
+    """No sizes, metadata files or ranges, as when `python -m http.server` serves a folder."""
+    with FixtureIndex() as index, node(find_home(), "--index-url", index.url):
+        index.switches = Switches(json=False, metadata=False, ranges=False, hashes=has_hashes)
+        index.add("lamp", wheel("lamp", "1.0", files={"lamp/data": noise(200_000)}))
+        installs = Installs(tmp_path, index)
+        installs.without_pip("lamp")
+        assert index.count("/packages/") == 1
+        installs.without_pip("lamp")
+        # Without a hash, only the index knows whether the file is still the same.
+        assert index.count("/packages/") == (1 if has_hashes else 2)

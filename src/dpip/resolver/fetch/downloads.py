@@ -43,6 +43,8 @@ class Downloads:
         self._directory = directory
         self._transport = transport
         self._offline = offline
+        self._hash_by_url: dict[str, str] = {}
+        """Of this run's downloads whose hash was not known, so that each is made only once."""
 
     def cached(self, digest: str | None, filename: str) -> Path | None:
         """Return the path of a cached file, or None."""
@@ -85,12 +87,14 @@ class Downloads:
         """
         if url.startswith("file:"):
             return self._local(url, digest)
+        digest = digest or self._hash_by_url.get(url)
         if digest is None:
             part = self._fetch_unknown(url, filename)
             digest = hash_of(part)
             target = self.path(digest, filename)
             target.parent.mkdir(parents=True, exist_ok=True)
             replace(part, target)
+            self._hash_by_url[url] = digest
         elif not (target := self.path(digest, filename)).is_file():
             self._check_online(filename)
             fetch(self._transport, url, target, digest)
@@ -101,7 +105,7 @@ class Downloads:
 
         Raises the errors of `get`.
         """
-        is_kept = keep or file.url.startswith("file:")
+        is_kept = keep or file.url in self._hash_by_url or file.url.startswith("file:")
         if is_kept:
             path, digest = self.get(file.url, file.filename, None)
         else:

@@ -153,12 +153,9 @@ class MetadataReader:
             except BadMetadata:
                 # It is no metadata, or that of another release. The wheel itself may be fine.
                 self._balance[host_of(file.url)] = DISTRUSTED
-        # Without a hash, the download would not be found again.
-        if file.sha256 and file.size and file.size <= self._config.whole_up_to:
-            path = self._downloads.path_of(file)
-            metadata = identified(wheel_metadata(path, file.filename), file)
-            self._on_wheel(file, path)
-            return metadata
+        # Pages in HTML give no sizes. Few wheels are large, and such an index often has no ranges.
+        if self._config.whole_up_to and (file.size or 0) <= self._config.whole_up_to:
+            return self._from_whole_wheel(file)
         return identified(self._by_ranges(file), file)
 
     # -- the metadata file
@@ -188,6 +185,15 @@ class MetadataReader:
         return text
 
     # -- the wheel itself
+
+    def _from_whole_wheel(self, file: CandidateFile) -> CoreMetadata:
+        url = file.url.partition("#")[0]
+        if file.sha256 is None:
+            file = self._downloads.hashed(msgspec.structs.replace(file, url=url), keep=True)
+        path = self._downloads.path_of(file)
+        metadata = identified(wheel_metadata(path, file.filename), file)
+        self._on_wheel(file, path)
+        return metadata
 
     def _by_ranges(self, file: CandidateFile) -> bytes:
         """Read METADATA by range requests, or from a download, which is kept for the install."""
