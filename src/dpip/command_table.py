@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
     from pathlib import Path
     from types import ModuleType
-    from typing import Any
 
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.protocols import PageFetcher
-    from dpip.cli.additions import DoctorReport
+    from dpip.cli.additions import DoctorReport, StatusReport
     from dpip.client.run.tool_additions import ToolRun
     from dpip.features.prefetch.stored.index import SnapshotFiles
     from dpip.ipc.admin import Admin
+    from dpip.ipc.answers import Health
     from dpip.ipc.process import RunningNode
     from dpip.ipfs import CID
     from dpip.ipfs.disk import Archives
@@ -239,25 +239,17 @@ def run_install(command: Sequence[str], environ: Mapping[str, str], *, use_pip: 
 # `dpip status`
 
 
-def status_queries() -> list[Callable[[Admin], dict[str, Any]]]:
-    """Return the functions that ask the node for more facts. `--json` prints them as they are."""
-    from dpip.features.guard.status_lines import guard_facts
-    from dpip.features.team.status import team_facts
+def status_queries() -> list[Callable[[Admin], StatusReport]]:
+    """Return the functions that ask the node for more facts. The last one has the first lines."""
+    from dpip.features.guard.status_lines import guard_status
+    from dpip.features.team.status import team_status
 
     # The team comes first: its query makes a member fetch the rules, whose blocks then count.
-    return [team_facts, guard_facts]
+    return [team_status, guard_status]
 
 
-def status_of_rules() -> list[Callable[[dict[str, Any]], list[str]]]:
-    """Return the functions that turn facts into the lines at the top, below any problems."""
-    from dpip.features.guard.status_lines import guard_lines
-    from dpip.features.team.status import status_lines
-
-    return [guard_lines, status_lines]
-
-
-def status_of_transfers() -> list[Callable[[dict[str, Any], Settings], list[str]]]:
-    """Return the functions that turn facts into the lines below those about the store."""
+def status_of_transfers() -> list[Callable[[Health, Settings], list[str]]]:
+    """Return the functions that turn `/healthz` into the lines below those about the store."""
     from dpip.features.peers.status_lines import peer_lines
 
     return [peer_lines]

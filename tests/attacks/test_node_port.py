@@ -25,7 +25,7 @@ from dpip.client import control
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.proxy.process import in_threads
 from dpip.client.proxy.proxy import NodeAccess, Proxy
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import NODE_SETTINGS, Admin
 from dpip.ipc.certificates import ProxyCertificates
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import RunningNode
@@ -84,7 +84,7 @@ def by_upload(home: Path, url: str) -> bool:
 
 def by_admin(home: Path, url: str) -> bool:
     real = control.running(home)
-    return bool(Admin(home, RunningNode(real.pid, real.started, url)).get("settings"))
+    return bool(Admin(home, RunningNode(real.pid, real.started, url)).get(NODE_SETTINGS))
 
 
 def by_control(home: Path, url: str) -> bool:

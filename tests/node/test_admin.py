@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 import os
 from collections.abc import Iterator
@@ -26,8 +27,10 @@ from dpip.client import changes, control
 from dpip.features.private.changes import add_token
 from dpip.home import Home
 from dpip.ipc import admin as client
+from dpip.ipc.admin import AdminCommand
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import home_lock
+from dpip.node.admin.application import answer_admin
 from dpip.store.databases import Databases
 from dpip.store.route_changes import set_route
 from dpip.store.state.routing_table import routes_at
@@ -122,9 +125,9 @@ def test_errors_are_the_same_with_and_without_a_node(running: AnyNode, tmp_path:
 
     assert failure(running.home) == failure(tmp_path / "other")
     with pytest.raises(DpipError, match="invalid arguments"):
-        control.admin(running.home).post("set_route", name="demo")
+        control.admin(running.home).post(AdminCommand[object]("set_route"), name="demo")
     with pytest.raises(NotRunning, match="nothing at"):
-        control.admin(running.home).post("nothing")
+        control.admin(running.home).post(AdminCommand[object]("nothing"))
 
 
 @patch.dict(os.environ, expiring(node_start=0.1))
@@ -142,3 +145,14 @@ def test_nothing_is_changed_behind_a_node_that_does_not_listen(tmp_path: Path) -
         with pytest.raises(client.NodeUnreachable, match="cannot be reached"):
             changes.change(tmp_path, set_route, pattern="demo", source="private")
     assert routes_at(tmp_path).source_of("demo") == "upstream"
+
+
+def test_no_handler_answers_with_any(tmp_path: Path, index: FixtureIndex) -> None:
+    """mypy would accept such a handler for every operation, and pass a change's `Any` on."""
+    with (
+        patch("dpip.node.application.answer_admin", wraps=answer_admin) as spy,
+        node(tmp_path, "--index-url", index.url),
+    ):
+        control.admin(tmp_path).get(client.NODE_SETTINGS)
+    for name, handler in spy.call_args.args[0].items():
+        assert "Any" not in str(inspect.signature(handler.function).return_annotation), name

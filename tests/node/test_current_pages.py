@@ -24,6 +24,7 @@ from tests.waiting import until
 from dpip.base.timeouts import Timeouts
 from dpip.client import control
 from dpip.home import Home
+from dpip.ipc.admin import REFUSAL
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.store.catalog.catalog import Catalog
@@ -230,7 +231,8 @@ def test_unavailable_file_is_refused_without_retries(tmp_path: Path, index: Fixt
         assert refusal(url) == refusal(f"{url}.metadata") == (404, expected)
         refusal(f"{running.simple}other/")
         refusal(url)
-        reason = control.admin(tmp_path).get("refusal", since=0)["refusal"]
+        reason = control.admin(tmp_path).get(REFUSAL, since=0)["refusal"]
+        assert reason is not None
         assert "demo" in reason["message"]
 
 

@@ -32,6 +32,7 @@ from dpip.base.timeouts import VARIABLE
 from dpip.cache.pages.writes import PageWrites
 from dpip.client import control
 from dpip.client.command.locked_hashes import LockedHashes
+from dpip.features.guard.copies.tool_runs import WARNINGS
 from dpip.store.catalog.deletions import put_never_listed
 from dpip.store.catalog.file_records import FileRecord
 from dpip.store.catalog.tombstones import CLAIMED, WHY_DELETED, YANK_REASON
@@ -288,7 +289,7 @@ def test_the_next_command_reports_malware_that_was_served(index: FixtureIndex, h
         running.run_tasks("guard: alarms")
         line = said(*uv_install("other"))
         assert line.startswith("dpip: alarm: demo==2.0 is blocked by upstream's quarantine")
-        assert control.admin(home).get("warnings", since=0)["alarms"] == []
+        assert control.admin(home).get(WARNINGS, since=0)["alarms"] == []
 
 
 # Pages of upstream
@@ -501,5 +502,5 @@ def test_a_locked_file_in_cooldown_is_served_with_its_warning(network: Network, 
     with node(home, port=0, DPIP_COOLDOWN="7d", **PUBLIC) as running:
         with locked(network, running, has_url=True) as tool:
             assert tool.get(COMPANY, FILE) == (200, LAMP.content)
-        [warning] = control.admin(home).get("warnings", since=0)["warnings"]
+        [warning] = control.admin(home).get(WARNINGS, since=0)["warnings"]
         assert warning["kind"] == "cooldown"

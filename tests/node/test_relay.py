@@ -26,6 +26,7 @@ from dpip.client.command.named_files import NamedFiles
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.proxy.process import in_threads
 from dpip.client.proxy.proxy import NodeAccess, Proxy
+from dpip.ipc.admin import END_COMMAND
 from dpip.ipc.certificates import ProxyCertificates, trusted
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import plan_headers
@@ -102,7 +103,7 @@ class World:
             yield Command(proxy, context)
         # As at the end of `dpip run`. The test may have killed the node.
         with contextlib.suppress(NotRunning):
-            control.admin(self.node.home).post("end_command", since=0)
+            control.admin(self.node.home).post(END_COMMAND, since=0)
 
 
 @pytest.fixture
@@ -206,7 +207,7 @@ def test_the_next_command_learns_where_an_index_has_its_files(world: World) -> N
     with world.command() as command:
         command.get(COMPANY, PAGE)
         assert command.get(STORE, FILE) == (200, LAMP.content)
-    found = control.indexes(world.node.home, world.node.url, plan_headers([INDEX]))
+    found = control.proxy_plan(world.node.home, world.node.url, plan_headers([INDEX]))
     assert found["file_origins"] == {INDEX: [f"https://{STORE}"]}
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import os
 from pathlib import Path
 from types import SimpleNamespace
@@ -140,7 +139,7 @@ def test_the_limit_is_that_of_the_disk_with_the_archives(
     use = StoreMaintenance(
         Settings(home=tmp_path), catalog_with({"archives": 0, "archive_bytes": 0})
     ).use()
-    assert use.limit == 100 * GB
+    assert use["limit"] == 100 * GB
 
 
 @pytest.mark.process
@@ -148,9 +147,9 @@ def test_bytecode_counts_the_same_before_and_after_a_round(tmp_path: Path) -> No
     settings = Settings(home=tmp_path, timeouts=patient(quiet_store=0))
     maintenance = StoreMaintenance(settings, catalog_with({"archives": 0, "archive_bytes": 0}))
     InstallCache(tmp_path).put_bytecode("a" * 64, "3.11", {"lamp.py": os.urandom(10**6)})
-    assert maintenance.use().size == pytest.approx(10**6, rel=0.1)
+    assert maintenance.use()["size"] == pytest.approx(10**6, rel=0.1)
     asyncio.run(maintenance.run_if_due())
-    assert maintenance.use().size == pytest.approx(10**6, rel=0.1)
+    assert maintenance.use()["size"] == pytest.approx(10**6, rel=0.1)
 
 
 def test_a_node_that_is_never_quiet_keeps_its_limit_or_says_why_not(
@@ -166,11 +165,11 @@ def test_a_node_that_is_never_quiet_keeps_its_limit_or_says_why_not(
 
     monkeypatch.setattr(maintenance, "_round", run_round)
     for count in (1, 2, 3):
-        assert (rounds, maintenance.use().protected) == ([], 0)
+        assert (rounds, maintenance.use()["protected"]) == ([], 0)
         totals.update(archives=count, archive_bytes=count * GB)
         asyncio.run(maintenance.run_if_due())
     assert rounds == [2 * GB]
-    first, warning, _ = _store_lines(dataclasses.asdict(maintenance.use()))
+    first, warning, _ = _store_lines(maintenance.use())
     assert first.startswith("store: 3 GB of at most 2 GB; ")
     assert "3 GB are never removed" in warning
 

@@ -7,7 +7,7 @@ answers with slug, message and hint.
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Literal, Self
+from typing import Any, ClassVar, Literal, Self, TypedDict
 
 Side = Literal["ours", "theirs"]
 
@@ -16,6 +16,16 @@ FAULT_NOTICE = (
     " source code."
 )
 """The line after a traceback."""
+
+
+class ErrorJson(TypedDict):
+    """A `DpipError` in JSON. `error` is its slug."""
+
+    error: str
+    message: str
+    hint: str
+    side: Side
+    context: dict[str, str]
 
 
 class DpipError(Exception):
@@ -59,7 +69,7 @@ class DpipError(Exception):
         vars(copy).update(vars(self), headers=self.headers | headers)
         return copy
 
-    def as_dict(self) -> dict[str, Any]:
+    def as_dict(self) -> ErrorJson:
         """Return the JSON form printed under `--json`."""
         return {
             "error": self.slug,

@@ -8,7 +8,7 @@ packages of the same names in place of those.
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from dpip.base.http.connection_settings import ConnectionSettings, Identity
 from dpip.base.http.pip_config import (
@@ -23,9 +23,20 @@ from dpip.base.http.pip_config import (
 from dpip.base.http.urls import index_root, split_credentials
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Sequence
 
     from dpip.settings import Settings
+
+
+class NodeUpstream(TypedDict):
+    """A node's settings `offline` and `index_url`, and what it takes from pip."""
+
+    offline: bool
+    index_url: str | None
+    url: str
+    """With its credentials; empty if the node has found none."""
+    connection: Sequence[Any]
+    """The fields of `ConnectionSettings`, in order."""
 
 
 def upstream_of(settings: Settings) -> PipIndexes:
@@ -40,7 +51,7 @@ def is_of_one_command(own_url: str) -> bool:
     return pip_index(own_url, os.environ) != pip_index(own_url, user_environment(os.environ))
 
 
-def is_upstream(settings: Settings, node_url: str, node: Mapping[str, Any]) -> bool:
+def is_upstream(settings: Settings, node_url: str, node: NodeUpstream) -> bool:
     """Return whether a node's upstream is the index of a command that names none.
 
     That is `upstream_of`, or an index that the user has put in its place. `node` is the answer of
@@ -65,7 +76,7 @@ def is_upstream(settings: Settings, node_url: str, node: Mapping[str, Any]) -> b
     return index_root(ours) == index_root(theirs) and has_same_credentials
 
 
-def lacks_connection(node: Mapping[str, Any], url: str) -> bool:
+def lacks_connection(node: NodeUpstream, url: str) -> bool:
     """Return whether this command reaches an index by settings of its own, which a node lacks.
 
     `node` is its answer to the admin query "upstream".

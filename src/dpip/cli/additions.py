@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.protocols import PageFetcher
     from dpip.ipc.admin import Admin
+    from dpip.ipc.answers import Health
     from dpip.ipfs import CID
     from dpip.ipfs.disk import Archives
     from dpip.node.admin.settings import Launch
@@ -32,6 +33,18 @@ class DoctorReport(NamedTuple):
     lines: list[str]
     failed: bool = False
     """Whether the command exits with 1."""
+
+
+class StatusReport(NamedTuple):
+    """What a feature has learned from the node for `dpip status`."""
+
+    facts: Mapping[str, object]
+    """Added to the output of `--json`."""
+    lines: list[str]
+    status: str = ""
+    """Replaces the status of the node, unless it is empty."""
+    has_team: bool = False
+    """Whether the node is a member of a team, and so saves more than its own cache does."""
 
 
 class CommandTable(ToolAdditions, Protocol):
@@ -55,9 +68,8 @@ class CommandTable(ToolAdditions, Protocol):
     def run_install(
         self, command: Sequence[str], environ: Mapping[str, str], *, use_pip: bool
     ) -> int: ...
-    def status_queries(self) -> list[Callable[[Admin], dict[str, Any]]]: ...
-    def status_of_rules(self) -> list[Callable[[dict[str, Any]], list[str]]]: ...
-    def status_of_transfers(self) -> list[Callable[[dict[str, Any], Settings], list[str]]]: ...
+    def status_queries(self) -> list[Callable[[Admin], StatusReport]]: ...
+    def status_of_transfers(self) -> list[Callable[[Health, Settings], list[str]]]: ...
     def doctor_of_home(self) -> list[Callable[[Settings], DoctorReport]]: ...
     def doctor_gaps(self) -> DoctorReport: ...
     def doctor_of_folder(self) -> list[Callable[[Settings], DoctorReport]]: ...

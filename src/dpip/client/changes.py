@@ -12,20 +12,23 @@ from __future__ import annotations
 import getpass
 import os
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypeVar
 
 from dpip.client.control import restart_if_outdated
 from dpip.client.servers import warn_of_missed_servers
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import CATCH_UP, RELOAD, Admin, AdminCommand
 from dpip.store.databases import Databases
 from dpip.store.state.roles import Role, role_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping, Sequence
     from pathlib import Path
 
+T = TypeVar("T", bound="Mapping[str, object] | Sequence[object] | float | None")
+"""A JSON value: an instance of a class would arrive from a node as a dictionary."""
 
-def change(home: Path, function: Callable[..., Any], /, **arguments: object) -> Any:
+
+def change(home: Path, function: Callable[..., T], /, **arguments: object) -> T:
     """Make a change and return its result. A node has applied it when this returns.
 
     Raises the errors of the function, of `Admin` and of `Databases`.
@@ -39,13 +42,11 @@ def change(home: Path, function: Callable[..., Any], /, **arguments: object) -> 
     return result
 
 
-def _make(
-    home: Path, role: Role, function: Callable[..., Any], arguments: dict[str, object]
-) -> Any:
+def _make(home: Path, role: Role, function: Callable[..., T], arguments: dict[str, object]) -> T:
     # In a home that machines share, the nodes of the others have to find the change there.
     is_shared = role in {Role.PRIMARY, Role.SECONDARY}
     if not is_shared and (admin := Admin.find(home)) is not None:
-        return admin.post(function.__name__, **arguments)
+        return admin.post(AdminCommand[T](function.__name__), **arguments)
     with (
         Databases(home) as databases,
         databases.state.passing_on() if role is Role.SECONDARY else nullcontext(),
@@ -53,9 +54,9 @@ def _make(
         result = databases.state.run_command(lambda: function(databases, **arguments))
     if (admin := Admin.find(home)) is not None:
         if is_shared:
-            admin.post("catch_up", with_pages=False)
+            admin.post(CATCH_UP, with_pages=False)
         else:
-            admin.post("reload")  # it has started meanwhile
+            admin.post(RELOAD)  # it has started meanwhile
     return result
 
 

@@ -63,7 +63,16 @@ from dpip.base.system.processes import (
 )
 from dpip.base.timeouts import Timeouts
 from dpip.home import Home, prepare
-from dpip.ipc.admin import RESTART_HINT, Admin, connect, connect_without_proof
+from dpip.ipc.admin import (
+    CATCH_UP,
+    LAUNCH,
+    NODE_SETTINGS,
+    RESTART_HINT,
+    STOP,
+    Admin,
+    connect,
+    connect_without_proof,
+)
 from dpip.ipc.messages import read_json, request
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import (
@@ -92,6 +101,8 @@ from dpip.settings import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
     from pathlib import Path
+
+    from dpip.ipc.answers import Health, NodeIndexes, ProxyPlan, Readiness
 
 _KNOWN: dict[str, type[DpipError]] = {
     kind.slug: kind
@@ -218,7 +229,7 @@ def _caught_up(home: Path, node: RunningNode, *, with_pages: bool) -> RunningNod
     before = state(record)
     # A node that does not answer may have begun to restart by itself.
     with contextlib.suppress(NotRunning):
-        if not Admin(home, node).post("catch_up", with_pages=with_pages):
+        if not Admin(home, node).post(CATCH_UP, with_pages=with_pages):
             return node
     # It keeps its process and its lock, but writes a new record.
     timeouts = Timeouts.from_environment()
@@ -296,7 +307,7 @@ def _require_same(settings: Settings, node: RunningNode | None) -> None:
         return  # the usual case, which needs no request to the node
     ours = comparable(settings)
     home = settings.home
-    theirs = Admin(home, node).get("settings") if node else comparable(saved(home))
+    theirs = Admin(home, node).get(NODE_SETTINGS) if node else comparable(saved(home))
     if differing := sorted(name for name in given if theirs.get(name) != ours[name]):
         variables = ", ".join(ENVIRONMENT_PREFIX + name.upper() for name in differing)
         raise SettingsDiffer(f"the node is shared, and {variables} would change it for everybody")
@@ -565,7 +576,7 @@ def _launch_of(home: Path, admin: Admin) -> tuple[list[str], Mapping[str, str]] 
     """Return the flags and variables of a node; None if `start` has not started it."""
     node = admin.node
     with contextlib.suppress(NotRunning):
-        if (launch := admin.get("launch")) is None:
+        if (launch := admin.get(LAUNCH)) is None:
             return None
         # Commands that are running know the node by its port.
         port = {"port": urlsplit(node.url).port} if launch["any_port"] else {}
@@ -594,7 +605,7 @@ def stop(home: Path) -> RunningNode:
         request_stop(node.pid)
     else:
         # The ID may be that of another process. On a connection, the node proves who it is.
-        Admin(home, node).post("stop")
+        Admin(home, node).post(STOP)
     # `node_stop` includes the default time for downloads.
     extra_time = max(0.0, (node.stop_timeout or 0.0) - Settings(home).stop_timeout)
     if _ends_within(timeouts.node_stop + extra_time, home, node):
@@ -619,7 +630,7 @@ def _ends_within(seconds: float, home: Path, node: RunningNode) -> bool:
     return any(not is_locked(home) for _ in attempts(seconds, 0.02))
 
 
-def health_of(home: Path, node: RunningNode) -> dict[str, Any]:
+def health_of(home: Path, node: RunningNode) -> Health:
     """Return `health` for the owner, and leave a suspended node as it is. Raises NotRunning."""
     if is_alive(node) and is_suspended(node.pid):
         hint = f"the next install lets it go on; or {RESTART_HINT}"
@@ -627,27 +638,44 @@ def health_of(home: Path, node: RunningNode) -> dict[str, Any]:
     return health(node.url, home)
 
 
-def health(url: str, home: Path | None = None, timeout: float = HEALTH_TIMEOUT) -> dict[str, Any]:
+def health(url: str, home: Path | None = None, timeout: float = HEALTH_TIMEOUT) -> Health:
     """Return the JSON of `/healthz`, as the owner sees it if `home` is given. Raises NotRunning."""
-    return _get(url, "/healthz", timeout, home)
+    answer: Health = _get(url, "/healthz", timeout, home)
+    return answer
 
 
-def readiness(home: Path, url: str) -> dict[str, Any]:
+def is_offline(url: str) -> bool:
+    """Return whether a node works offline. Raises NotRunning."""
+    return health(url).get("offline", False)
+
+
+def readiness(home: Path, url: str) -> Readiness:
     """Return the JSON of `/readyz` as the owner sees it: `status`, and any `problems`."""
-    return _get(url, "/readyz", HEALTH_TIMEOUT, home)
+    answer: Readiness = _get(url, "/readyz", HEALTH_TIMEOUT, home)
+    return answer
 
 
-def indexes(home: Path, url: str, headers: Mapping[str, str] | None = None) -> dict[str, Any]:
+def indexes(home: Path, url: str) -> NodeIndexes:
     """Return the JSON of `/upstream/`: for which indexes the node answers."""
-    answer = _get(url, "/upstream/", 30.0, home, headers)
-    # With the headers of `plan_headers` the node says more. An error has neither key.
-    expected_key = "has_rules" if headers else "urls"
-    if expected_key not in answer:
+    answer: NodeIndexes = _get(url, "/upstream/", 30.0, home)
+    _require_key(answer, "urls")
+    return answer
+
+
+def proxy_plan(home: Path, url: str, headers: Mapping[str, str]) -> ProxyPlan:
+    """Return the longer JSON that `/upstream/` has for the headers of `plan_headers`."""
+    answer: ProxyPlan = _get(url, "/upstream/", 30.0, home, headers)
+    _require_key(answer, "has_rules")
+    return answer
+
+
+def _require_key(answer: Mapping[str, object], key: str) -> None:
+    """Raise NotRunning if an answer of `/upstream/` lacks a key, as an error does."""
+    if key not in answer:
         hint = f"if it is of an earlier version, {RESTART_HINT}"
         raise NotRunning(
             f"the node does not know its index: {answer.get('message', 'no answer')}", hint=hint
         )
-    return answer
 
 
 def _get(
@@ -656,7 +684,7 @@ def _get(
     timeout: float,
     home: Path | None,
     headers: Mapping[str, str] | None = None,
-) -> dict[str, Any]:
+) -> Any:
     """Ask a node as the owner of `home`; anonymously without one, or if it is not that home's."""
     connection, credentials = None, {}
     try:

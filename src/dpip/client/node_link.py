@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, NotRunning
 from dpip.client import control
-from dpip.ipc.admin import Admin, connect
+from dpip.ipc.admin import NODE_SETTINGS, Admin, connect
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import read_record
 from dpip.settings import SELECT_PACKAGES, comparable
@@ -41,7 +41,7 @@ class NodeLink:
         """The settings, such as `offline`, that a shared node has and a restart would lose."""
         if node.variables is None:
             ours = comparable(settings)
-            theirs = Admin(settings.home, node).get("settings")
+            theirs = Admin(settings.home, node).get(NODE_SETTINGS)
             self._own_settings = [key for key in SELECT_PACKAGES if theirs.get(key) != ours[key]]
         self._is_given_up = False
         self._restarting = threading.Lock()

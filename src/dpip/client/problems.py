@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.client import control
 from dpip.home import Home
+from dpip.ipc.admin import LOSSES
 from dpip.store.archives.content_store import open_uploads, opened
 from dpip.store.checks import damage
 from dpip.store.checks.home_check import current_losses
@@ -19,8 +19,10 @@ from dpip.store.state import findings
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from dpip.ipc.answers import HomeProblems
 
-def known_problems(home: Path, node_url: str | None) -> dict[str, Any]:
+
+def known_problems(home: Path, node_url: str | None) -> HomeProblems:
     """Make a quick check of a home; return its `status`, `problems` and `lost_uploads` as JSON.
 
     With `node_url`, the node does that. It knows more, and may have settings and credentials for a
@@ -31,11 +33,11 @@ def known_problems(home: Path, node_url: str | None) -> dict[str, Any]:
     lost = []
     # An outdated node may not know this query.
     with contextlib.suppress(DpipError):
-        lost = control.admin(home).get("losses")["uploads"]
+        lost = control.admin(home).get(LOSSES)["uploads"]
     return {"lost_uploads": lost, **control.readiness(home, node_url)}
 
 
-def _without_node(home: Path) -> dict[str, Any]:
+def _without_node(home: Path) -> HomeProblems:
     if not Home(home).has_state():
         return {"status": "ok", "lost_uploads": []}
     with Databases(home) as databases:
@@ -48,5 +50,5 @@ def _without_node(home: Path) -> dict[str, Any]:
     return {
         "status": status_of(problems),
         "problems": [problem.as_dict(detailed=True) for problem in problems],
-        "lost_uploads": list(map(asdict, losses.uploads)),
+        "lost_uploads": [lost.as_dict() for lost in losses.uploads],
     }

@@ -6,13 +6,10 @@ import contextlib
 import sys
 from typing import TYPE_CHECKING
 
-import msgspec
-
 from dpip.base.errors import DpipError
 from dpip.base.invitation import Invitation
 from dpip.base.once import is_first
-from dpip.ipc.admin import Admin
-from dpip.store.state.postgres.servers import ListedServer
+from dpip.ipc.admin import SERVERS, Admin
 from dpip.store.state.roles import Role, role_of
 from dpip.store.state.state import State
 
@@ -20,13 +17,14 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.settings import Settings
+    from dpip.store.state.postgres.servers import ListedServer
 
 
 def listed_servers(home: Path) -> list[ListedServer]:
     """Return the servers of a home's team. Raises the errors of `Admin` and of `State`."""
     # The node is preferred, because this command may lack the password of the database.
     if (admin := Admin.find(home)) is not None:
-        return msgspec.convert(admin.get("servers"), list[ListedServer])
+        return admin.get(SERVERS)
     with contextlib.closing(State(home)) as state:
         return state.listed_servers()
 

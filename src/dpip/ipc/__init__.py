@@ -9,7 +9,7 @@ applies the result before it answers; without a node, the command runs it itself
 (`client/changes.py`). So the node polls neither `state.db` nor `config.toml`, unless other machines
 share the home (`node/shared_state/shared_home.py`).
 
-Other operations need a node. Each feature lists its own as `queries` and `commands`, as in
+Other operations need a node. Each feature lists its own as `admin_handlers`, as in
 `features/guard/service.py`. `node/admin/settings.py` applies changed settings; for those that it
 cannot apply, `cli/commands/config.py` restarts the node.
 """

@@ -1,8 +1,12 @@
-"""The client of the admin API, for commands.
+"""The admin API: its operations, and its client for commands.
 
 `GET /admin/NAME?KEY=VALUE` is a query, and `POST /admin/NAME` with a JSON object is a command. The
 answer is one JSON value, or with a status other than 200 an error. Long operations answer with
-lines of JSON instead. `node/application.py` lists the names, and each feature adds its own.
+lines of JSON instead.
+
+An operation is one constant, with its name and the type of its answer. A command passes it to
+`Admin`, and the node gives it a function with `handled_by`, so mypy checks both against that type.
+Those of the core are below, and each feature declares its own.
 """
 
 from __future__ import annotations
@@ -10,7 +14,7 @@ from __future__ import annotations
 import contextlib
 import json
 import socket
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 from urllib.parse import urlencode, urlsplit
 
 from dpip.base.errors import DpipError, NotRunning
@@ -22,15 +26,19 @@ from dpip.ipc.process import attempts, is_locked, read_record, resume_if_suspend
 from dpip.ipc.starting import started_node
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterator
+    from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator
     from http.client import HTTPResponse
     from pathlib import Path
 
+    from dpip.cache.upstream_index import NodeUpstream
+    from dpip.ipc import answers
     from dpip.ipc.process import RunningNode
+    from dpip.store.state.postgres.servers import ListedServer
 
 TIMEOUT = 60.0
 """Seconds to wait for an answer. `who-has` waits for the members of a team."""
 RESTART_HINT = "run `dpip node restart`"
+T_co = TypeVar("T_co", covariant=True)
 
 
 class NodeUnreachable(DpipError):
@@ -39,6 +47,82 @@ class NodeUnreachable(DpipError):
     slug = "node-unreachable"
     exit_code = 6
     default_hint = "if it runs in a container or on another machine, run this command there"
+
+
+class AdminHandler(NamedTuple):
+    """The function by which a node answers an operation. `handled_by` makes one."""
+
+    name: str
+    method: str
+    function: Callable[..., Any]
+
+
+class AdminOperation(Generic[T_co]):
+    """The name of an operation and, as its parameter, the type of its answer.
+
+    A `TypedDict` or another JSON value arrives as it is, and is not validated, because the node may
+    be of another version. Any other type needs `decode`, which makes it from the JSON value.
+    """
+
+    def __init__(self, name: str, decode: Callable[[Any], T_co] = lambda value: value) -> None:
+        self.name = name
+        self.decode = decode
+
+
+class AdminQuery(AdminOperation[T_co]):
+    """An operation for `Admin.get`."""
+
+    def handled_by(self, function: Callable[..., Awaitable[T_co]]) -> AdminHandler:
+        """Return the node's side of this query."""
+        return AdminHandler(self.name, "GET", function)
+
+
+class AdminCommand(AdminOperation[T_co]):
+    """An operation for `Admin.post`."""
+
+    def handled_by(self, function: Callable[..., Awaitable[T_co]]) -> AdminHandler:
+        """Return the node's side of this command."""
+        return AdminHandler(self.name, "POST", function)
+
+
+class AdminStream(AdminOperation[T_co]):
+    """A long operation for `Admin.stream`. The type is that of each report."""
+
+    def handled_by(self, function: Callable[..., AsyncIterator[T_co]]) -> AdminHandler:
+        """Return the node's side of this operation, given an asynchronous generator."""
+        return AdminHandler(self.name, "POST", function)
+
+
+def _decode_servers(value: object) -> list[ListedServer]:
+    import msgspec  # noqa: PLC0415 - slow, rarely needed
+
+    from dpip.store.state.postgres import servers  # noqa: PLC0415 - the same
+
+    return msgspec.convert(value, list[servers.ListedServer])
+
+
+LAUNCH: AdminQuery[answers.LaunchJson | None] = AdminQuery("launch")
+NODE_SETTINGS: AdminQuery[dict[str, str]] = AdminQuery("settings")
+NODE_UPSTREAM: AdminQuery[NodeUpstream] = AdminQuery("upstream")
+REPOSITORY: AdminQuery[answers.RepositoryFile | None] = AdminQuery("repository")
+PREFETCHED: AdminQuery[answers.Prefetched] = AdminQuery("prefetched")
+REFUSAL: AdminQuery[answers.LatestRefusal] = AdminQuery("refusal")
+MISSING: AdminQuery[str] = AdminQuery("missing")
+WITHHELD: AdminQuery[answers.RefusalJson | None] = AdminQuery("withheld")
+LAST_WITHHELD: AdminQuery[answers.LastWithheld | None] = AdminQuery("last_withheld")
+REFUSED_HOSTS: AdminQuery[list[answers.RefusedHost]] = AdminQuery("refused_hosts")
+STORE_USE: AdminQuery[answers.StoreUse] = AdminQuery("store")
+LOSSES: AdminQuery[answers.LossesJson] = AdminQuery("losses")
+SERVERS: AdminQuery[list[ListedServer]] = AdminQuery("servers", _decode_servers)
+
+RELOAD_SETTINGS: AdminCommand[answers.ReloadedSettings] = AdminCommand("reload_settings")
+STOP: AdminCommand[None] = AdminCommand("stop")
+RELOAD: AdminCommand[None] = AdminCommand("reload")
+CHECK_FINDINGS: AdminCommand[None] = AdminCommand("check_findings")
+CATCH_UP: AdminCommand[bool] = AdminCommand("catch_up")
+STORE_REPOSITORY: AdminCommand[None] = AdminCommand("store_repository")
+END_COMMAND: AdminCommand[list[str]] = AdminCommand("end_command")
+STORE_FROM_PIP_CACHE: AdminCommand[None] = AdminCommand("store_from_pip_cache")
 
 
 class Admin:
@@ -67,24 +151,24 @@ class Admin:
                 return None
         raise NodeUnreachable(f"a node is using {home}, but cannot be reached")
 
-    def get(self, name: str, /, **arguments: object) -> Any:
+    def get(self, query: AdminQuery[T_co], /, **arguments: object) -> T_co:
         """Send a query. Arguments are sent as strings."""
-        query = urlencode(arguments, errors="surrogateescape")
-        with self._request(f"{name}?{query}", None, TIMEOUT) as response:
-            return read_json(response)
+        encoded = urlencode(arguments, errors="surrogateescape")
+        with self._request(f"{query.name}?{encoded}", None, TIMEOUT) as response:
+            return query.decode(read_json(response))
 
-    def post(self, name: str, /, **arguments: object) -> Any:
+    def post(self, command: AdminCommand[T_co], /, **arguments: object) -> T_co:
         """Send a command, which has taken effect when this returns. Arguments are sent as JSON."""
-        with self._request(name, json.dumps(arguments), TIMEOUT) as response:
-            return read_json(response)
+        with self._request(command.name, json.dumps(arguments), TIMEOUT) as response:
+            return command.decode(read_json(response))
 
-    def stream(self, name: str, /, **arguments: object) -> Generator[Any]:
+    def stream(self, operation: AdminStream[T_co], /, **arguments: object) -> Generator[T_co]:
         """Run a long operation and yield its reports. Closing the iterator cancels it."""
-        with self._request(name, json.dumps(arguments), None) as response:
+        with self._request(operation.name, json.dumps(arguments), None) as response:
             for report in read_json_lines(response):
                 if "error" in report:
                     raise _error(report)
-                yield report
+                yield operation.decode(report)
 
     @contextlib.contextmanager
     def _request(
@@ -136,11 +220,12 @@ def _is_listening(url: str) -> bool:
     return False
 
 
-def _error(answer: dict[str, Any]) -> DpipError:
+def _error(answer: answers.ReportedError) -> DpipError:
     """Return the error that the node has reported, with its slug and exit code."""
     if "exit_code" not in answer:
         hint = f"if it is of another version, {RESTART_HINT}"
         return NotRunning(f"the node cannot answer: {answer.get('message')}", hint=hint)
-    error = DpipError(answer["message"], hint=answer["hint"], **answer["context"])
+    error = DpipError(answer["message"], hint=answer["hint"])
+    error.context.update(answer["context"])
     vars(error).update(slug=answer["error"], exit_code=answer["exit_code"], side=answer["side"])
     return error

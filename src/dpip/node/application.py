@@ -7,6 +7,28 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.handlers.requests import GET
+from dpip.ipc.admin import (
+    CATCH_UP,
+    CHECK_FINDINGS,
+    END_COMMAND,
+    LAST_WITHHELD,
+    LAUNCH,
+    LOSSES,
+    MISSING,
+    NODE_SETTINGS,
+    PREFETCHED,
+    REFUSAL,
+    REFUSED_HOSTS,
+    RELOAD,
+    RELOAD_SETTINGS,
+    REPOSITORY,
+    SERVERS,
+    STOP,
+    STORE_FROM_PIP_CACHE,
+    STORE_REPOSITORY,
+    STORE_USE,
+    WITHHELD,
+)
 from dpip.node.access.access_control import AccessControl
 from dpip.node.access.policy import Access, Policy, Route
 from dpip.node.access.sessions import answer_proof, open_page
@@ -33,7 +55,6 @@ if TYPE_CHECKING:
 
     from dpip.base.handlers.responses import Handler
     from dpip.node.access.policy import Endpoint, View
-    from dpip.node.admin.application import Operations
     from dpip.node.admin.settings import Launch
     from dpip.node.core import NodeCore
     from dpip.node.extensions import ServerExtensions
@@ -133,37 +154,34 @@ class NodeApplication:
         async def stop() -> None:
             core.stop.set()
 
-        queries: Operations = {
-            "launch": live.launch,
-            "settings": live.in_force,
-            "repository": repositories.find,
-            "prefetched": PrefetchedProjects(core).for_folder,
-            "refusal": refusals.latest,
-            "missing": refusals.missing,
-            "withheld": refusals.withheld,
-            "last_withheld": refusals.last_withheld,
-            "refused_hosts": self._stats.refused_hosts.latest,
-            "store": partial(asyncio.to_thread, core.maintenance.use),
-            "losses": core.losses.check,
-            "servers": partial(asyncio.to_thread, core.stored.state.listed_servers),
-            **extensions.queries,
-        }
-        commands: Operations = {
-            "reload_settings": live.reload_settings,
-            "stop": stop,
-            "reload": self._reload,
-            "check_findings": core.losses.check_findings,
-            "catch_up": self.shared_home.catch_up,
-            "store_repository": repositories.store,
-            "end_command": core.end_command,
-            "store_from_pip_cache": partial(store_from_pip_cache, core),
-            **core.changes.operation(set_route),
-            **core.changes.operation(remove_route),
-            **core.changes.operation(set_team_setting),
-            **core.changes.operation(change_followed_indexes),
-            **extensions.commands,
-        }
-        return partial(answer_admin, queries, commands)
+        admin_handlers = [
+            LAUNCH.handled_by(live.launch),
+            NODE_SETTINGS.handled_by(live.in_force),
+            REPOSITORY.handled_by(repositories.find),
+            PREFETCHED.handled_by(PrefetchedProjects(core).for_folder),
+            REFUSAL.handled_by(refusals.latest),
+            MISSING.handled_by(refusals.missing),
+            WITHHELD.handled_by(refusals.withheld),
+            LAST_WITHHELD.handled_by(refusals.last_withheld),
+            REFUSED_HOSTS.handled_by(self._stats.refused_hosts.latest),
+            STORE_USE.handled_by(lambda: asyncio.to_thread(core.maintenance.use)),
+            LOSSES.handled_by(core.losses.check),
+            SERVERS.handled_by(lambda: asyncio.to_thread(core.stored.state.listed_servers)),
+            RELOAD_SETTINGS.handled_by(live.reload_settings),
+            STOP.handled_by(stop),
+            RELOAD.handled_by(self._reload),
+            CHECK_FINDINGS.handled_by(core.losses.check_findings),
+            CATCH_UP.handled_by(self.shared_home.catch_up),
+            STORE_REPOSITORY.handled_by(repositories.store),
+            END_COMMAND.handled_by(core.end_command),
+            STORE_FROM_PIP_CACHE.handled_by(partial(store_from_pip_cache, core)),
+            core.changes.operation(set_route),
+            core.changes.operation(remove_route),
+            core.changes.operation(set_team_setting),
+            core.changes.operation(change_followed_indexes),
+            *extensions.admin_handlers,
+        ]
+        return partial(answer_admin, {handler.name: handler for handler in admin_handlers})
 
     def _asgi(self) -> ASGIApp:
         """Return the routes as one application, with what holds for all requests around each."""

@@ -18,10 +18,10 @@ if TYPE_CHECKING:
     from dpip.cache.files.files import MetadataPeers
     from dpip.cache.files.sources import BlobSource
     from dpip.cache.pages.nearest import PageCopies
+    from dpip.ipc.admin import AdminHandler
     from dpip.ipfs import Blockstore
     from dpip.node.access.policy import Route
     from dpip.node.access.tokens import TokenSource
-    from dpip.node.admin.application import Operations
     from dpip.node.index.deleted_files import FileNames
     from dpip.node.index.pages import Peers, RemoteFiles
     from dpip.node.interfaces.explainer import Explainer
@@ -73,8 +73,7 @@ class ServerExtensions:
     """What is awaited before any page or file is served, and may refuse that."""
 
     # The admin API
-    queries: Operations = field(default_factory=dict)
-    commands: Operations = field(default_factory=dict)
+    admin_handlers: Sequence[AdminHandler] = ()
     live_settings: LiveSettings = field(default_factory=dict)
     explainers: Sequence[Explainer] = ()
     """Who may know why a command has failed."""

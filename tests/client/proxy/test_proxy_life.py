@@ -26,6 +26,7 @@ from dpip import __version__, settings
 from dpip.base.errors import NotRunning
 from dpip.client import control
 from dpip.home import Home
+from dpip.ipc.admin import NODE_SETTINGS
 from dpip.ipc.process import RunningNode, is_locked, read_record
 
 pytestmark = pytest.mark.process
@@ -292,7 +293,7 @@ def test_a_node_whose_record_has_digests_of_settings_is_restarted(index: Fixture
     control.start(loaded, ["--offline"])
     old = change_record(code_state="earlier", code_digest="earlier", **earlier)
     assert control.ensure_running(loaded).pid != old.pid
-    assert control.admin(home()).get("settings")["offline"] == "True"
+    assert control.admin(home()).get(NODE_SETTINGS)["offline"] == "True"
     assert earlier.keys().isdisjoint(json.loads(Home(home()).node_record.read_text()))
 
 

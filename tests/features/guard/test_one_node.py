@@ -22,6 +22,7 @@ from tests.waiting import until
 
 from dpip.__main__ import main
 from dpip.client import control
+from dpip.features.guard.copies.tool_runs import WARNINGS
 
 pytestmark = pytest.mark.process
 OLD, NEW = aged(wheel("demo", "1.0"), 20), aged(wheel("demo", "2.0"), 1)
@@ -194,7 +195,7 @@ def test_no_file_vanishes_because_of_a_route(home: Path) -> None:
     command(home, "rules", "route", "remove", "demo")
     with node(home) as running:
         assert ask(running.url + path_of(OLD)) == (200, OLD.content)
-        assert control.admin(home).get("warnings", since=0)["warnings"] == []
+        assert control.admin(home).get(WARNINGS, since=0)["warnings"] == []
         assert "vanished" not in command(home, "status")
 
 

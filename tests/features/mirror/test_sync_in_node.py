@@ -22,7 +22,9 @@ from dpip.__main__ import main
 from dpip.base.errors import DpipError
 from dpip.client import control
 from dpip.features.mirror import mirror
+from dpip.features.mirror.answers import SYNC
 from dpip.features.mirror.sync.sync import SyncLimits
+from dpip.ipc.admin import AdminStream
 from dpip.ipc.process import read_record
 from dpip.node.admin.application import answer_admin
 from dpip.settings import Settings
@@ -125,7 +127,8 @@ def test_a_sync_ends_with_its_command() -> None:
 
     ended: list[bool] = []
     messages = [{"type": "http.request"}, {"type": "http.disconnect"}]
-    application = monitored(partial(answer_admin, {}, {"sync": endless}, name="sync"))
+    handlers = {"sync": AdminStream[object]("sync").handled_by(endless)}
+    application = monitored(partial(answer_admin, handlers, name="sync"))
 
     async def main() -> None:
         await application(request_for("/admin/sync", method="POST").scope, receive, send)
@@ -137,7 +140,7 @@ def test_a_sync_ends_with_its_command() -> None:
 def test_the_node_reports_the_error_that_ends_a_sync(home: Path) -> None:
     (home / "mirror.toml").unlink()
     with node(home):
-        reports = control.admin(home).stream("sync", workers=1, max_wait=0, recheck=0)
+        reports = control.admin(home).stream(SYNC, workers=1, max_wait=0, recheck=0)
         with closing(reports), pytest.raises(DpipError) as raised:
             next(reports)
     assert (raised.value.slug, raised.value.exit_code) == ("no-mirror", 2)

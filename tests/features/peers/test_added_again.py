@@ -13,6 +13,7 @@ from tests.waiting import until
 from dpip.client import control
 from dpip.features.peers.blocked_nodes import BlockedNodes
 from dpip.features.peers.events.rids import KINDS
+from dpip.ipc.admin import RELOAD
 from koinode import KoiNetEdge, KoiNetNode, NodeInterface
 
 if TYPE_CHECKING:
@@ -109,5 +110,5 @@ def test_its_pages_go_if_another_server_removes_the_peer(
     reader: LocalNode, provider: LocalNode
 ) -> None:
     BlockedNodes(reader.node.stored.state).add(koi(provider).identity.rid)
-    control.admin(reader.home).post("reload")
+    control.admin(reader.home).post(RELOAD)
     assert not filenames(reader.url, "early")

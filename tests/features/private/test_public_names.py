@@ -12,6 +12,7 @@ import pytest
 from tests.features.guard.records import command
 from tests.features.team.office import BAD, GOOD, JSON, Member, Office, dpip, in_office
 from tests.node import nodes
+from tests.node.operations import operation
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.base.errors import UsageError
@@ -37,7 +38,9 @@ async def upload(office: Office, archive: Archive) -> str:
 
 
 async def change(office: Office, name: str, **arguments: Any) -> None:
-    await office.server.features.private.commands[name](project="demo", user="root", **arguments)
+    await operation(office.server.features.private.admin_handlers, name)(
+        project="demo", user="root", **arguments
+    )
 
 
 async def files(office: Office, url: str, **headers: str) -> set[str] | int:
@@ -133,7 +136,7 @@ async def test_the_rules_know_an_upload_by_the_name_of_its_project(office: Offic
     judge = await guard.judge()
     copy = Copy("demo", "1.0+acme1", "venv", ["py3-none-any"])
     assert not await asyncio.to_thread(judge.examine, [copy], {}, are_new=True)
-    [row] = (await guard.queries["explain"]("demo==1.0+acme1"))["files"]
+    [row] = (await operation(guard.admin_handlers, "explain")("demo==1.0+acme1"))["files"]
     assert (row["filename"], row["decision"]) == (PATCH.filename, "served")
 
     await office.rule(Action.BLOCK, PATCH.sha256)
@@ -150,7 +153,7 @@ async def test_the_rules_know_an_upload_by_the_name_of_its_project(office: Offic
 async def test_a_file_of_a_snapshot_is_listed_beside_upstreams_at_once(office: Office) -> None:
     await change(office, "extend_project")
     (path := office.folder / PATCH.filename).write_bytes(PATCH.content)
-    add = office.server.features.private.commands["add_upload"]
+    add = operation(office.server.features.private.admin_handlers, "add_upload")
     await add(path=str(path), project="demo", filename=PATCH.filename, sha256=PATCH.sha256)
     assert PATCH.filename in office.server.stored.catalog.file_urls(uploads_of("demo"))
 

@@ -182,6 +182,7 @@ async def test_an_answer_has_a_size_limit(office: Office) -> None:
     for limit in ("100,000", "4,096"):
         status = await alice.node.features.team.status()
         assert status is not None
+        assert status["problem"] is not None
         assert status["problem"]["message"].endswith(f"is larger than {limit} bytes")
     await assert_still_blocked(alice, "not-the-team")
 

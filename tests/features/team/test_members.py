@@ -12,6 +12,7 @@ import pytest
 from starlette.responses import RedirectResponse
 from tests.features.guard.records import aged, command, record
 from tests.features.team.office import BAD, GOOD, Office, dpip, in_office
+from tests.node.operations import operation
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until_async
 
@@ -278,9 +279,11 @@ async def test_an_unknown_age_is_said(office: Office) -> None:
     guarding = alice.node.features.guard
     assert [notice.kind for _, _, notice in guarding.guard.warnings] == ["age-unknown"]
     alarms = (await guarding.status())["alarms"]
-    assert [(alarm.kind, alarm.project) for alarm in alarms] == [("age-unknown", "demo")]
+    assert [(alarm["kind"], alarm["project"]) for alarm in alarms] == [("age-unknown", "demo")]
     for name, reason in {"demo": "age unknown", "dated": "it is older than the cooldown"}.items():
-        assert (await guarding.queries["explain"](name))["files"][0]["reason"].startswith(reason)
+        assert (await operation(guarding.admin_handlers, "explain")(name))["files"][0][
+            "reason"
+        ].startswith(reason)
 
 
 @in_office(cooldown="7 days", cooldown_exceptions=("exempt",))
@@ -311,9 +314,9 @@ async def test_new_malware_raises_an_alarm_and_is_blocked_away_too(office: Offic
     assert await alice.problem() is None
     for node in (office.server, alice.node):
         [alarm] = (await node.features.guard.status())["alarms"]
-        assert (alarm.kind, alarm.version) == ("malware-served", "1.1")
+        assert (alarm["kind"], alarm["version"]) == ("malware-served", "1.1")
         assert re.search(
-            r"downloaded by (alice at 127.0.0.1|127.0.0.1 \(this machine\))$", alarm.message
+            r"downloaded by (alice at 127.0.0.1|127.0.0.1 \(this machine\))$", alarm["message"]
         )
     assert b'dpip_guard_alarms{kind="malware-served"} 1.0' in (await alice.get("/metrics"))[1]
     assert b"already downloaded by 127.0.0.1" in (await alice.get("/"))[1]

@@ -16,6 +16,7 @@ from tests.features.guard.records import command
 from tests.features.private.test_public_names import upload
 from tests.features.team.office import Member, Office, dpip, in_office
 from tests.node import nodes, uploading
+from tests.node.operations import operation
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.store.state.test_shared_state import secondary_of
 from tests.timeouts import patient
@@ -72,7 +73,9 @@ def pending(office: Office) -> recovery.Recovery:
 
 async def resume(office: Office) -> None:
     seen = msgspec.to_builtins(pending(office))
-    await office.server.features.team.commands["resume_team"](seen=seen, user="root")
+    await operation(office.server.features.team.admin_handlers, "resume_team")(
+        seen=seen, user="root"
+    )
 
 
 async def ask(office: Office, member: Member, query: Query) -> Answer:
@@ -269,7 +272,7 @@ async def test_old_receipts_bring_back_nothing_that_was_lifted(office: Office) -
     assert await alice.problem() == "team-restored"
     await resume(office)
     await office.rule(Action.UNBLOCK, "demo==1.1")
-    give_back = office.server.features.private.commands["give_back_project"]
+    give_back = operation(office.server.features.private.admin_handlers, "give_back_project")
     await give_back(project="acme", user="root", delete=True)
     for receipt in (old, last):
         await ask(office, alice, ReturnReceipt(receipt))

@@ -22,7 +22,7 @@ from dpip.cli.streams import print_summary
 from dpip.client import changes, control
 from dpip.client.setup import service
 from dpip.home import Home, disk_errors, prepare
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import RELOAD_SETTINGS, Admin
 from dpip.store import team_config
 
 if TYPE_CHECKING:
@@ -179,7 +179,7 @@ def apply(home: Path, name: str, before: bytes) -> None:
     try:
         if (admin := Admin.find(home)) is None:
             return
-        reloaded = admin.post("reload_settings", name=name)
+        reloaded = admin.post(RELOAD_SETTINGS, name=name)
     except DpipError as error:
         error.message = f"{name} is saved, but the running node does not use it: {error.message}"
         raise

@@ -20,7 +20,7 @@ from dpip.base.git_sources import filename_for
 from dpip.client.git.archives import add_archive, add_ref, create_repository
 from dpip.client.git.records import MAX_RECORD, read_indirect, read_ref
 from dpip.home import Home, disk_errors
-from dpip.ipc.admin import Admin, connect
+from dpip.ipc.admin import REPOSITORY, STORE_REPOSITORY, Admin, connect
 from dpip.ipc.messages import read_json, request
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ class NodeRepositories:
 
     def find(self, project: str, skip: int = 0) -> StoredFile | None:
         """Return the file of a `git-…` project if the node, its snapshots or its team have one."""
-        file = Admin(self._home, self._link.node).get("repository", project=project, skip=skip)
+        file = Admin(self._home, self._link.node).get(REPOSITORY, project=project, skip=skip)
         return StoredFile(**file) if file else None
 
     def find_valid(self, source: GitSource) -> StoredCommit:
@@ -108,7 +108,7 @@ class NodeRepositories:
             sha256 = hashlib.file_digest(file, "sha256").hexdigest()
         stored = StoredFile(filename_for(project, sha256, commits), sha256)
         admin = Admin(self._home, self._link.node)
-        admin.post("store_repository", path=str(path), is_public=is_public, **stored._asdict())
+        admin.post(STORE_REPOSITORY, path=str(path), is_public=is_public, **stored._asdict())
         return stored
 
     @contextmanager

@@ -65,7 +65,7 @@ class Redirects:
         offline: bool = False,
     ) -> None:
         self._node = NodeRepositories(home, link)
-        self._is_offline = offline or control.health(link.node.url).get("offline")
+        self._is_offline = offline or control.is_offline(link.node.url)
         self._environ = environ
         self._report = report
         self._sources: dict[GitSource, StoredCommit | None] = {}

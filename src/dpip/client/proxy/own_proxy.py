@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.public_hosts import PublicHosts
@@ -27,7 +27,7 @@ from dpip.client.proxy.process import in_threads
 from dpip.client.proxy.proxy import NodeAccess, Proxy
 from dpip.client.proxy.report import ProxyReport
 from dpip.home import Home
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import NODE_UPSTREAM, Admin
 from dpip.ipc.certificates import ProxyCertificates
 from dpip.ipc.relay_protocol import plan_headers
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 
     from dpip.client.command.locked_hashes import Pins
     from dpip.client.proxy.proxy import Origin
+    from dpip.ipc.answers import ProxyPlan
     from dpip.ipc.process import RunningNode
     from dpip.resolver.search.facts import CandidateFile
     from dpip.settings import Settings
@@ -59,8 +60,8 @@ class HomeNode:
         self.index_url = f"{self.url}/simple/"
         """The node's own index."""
         self.routes = routes_at(settings.home)
-        self._upstream: dict[str, Any] = Admin(settings.home, self.link.node).get("upstream")
-        self.upstream_url = str(self._upstream["url"])
+        self._upstream = Admin(settings.home, self.link.node).get(NODE_UPSTREAM)
+        self.upstream_url = self._upstream["url"]
         """The node's upstream, with its credentials; empty if the node has found none."""
 
     def has_default_index(self) -> bool:
@@ -153,10 +154,10 @@ class OwnProxy:
         """Wait until the relayed pages are in the catalog. The node sends them before that."""
         self._ask_for_plan(())
 
-    def _ask_for_plan(self, indexes: Iterable[str]) -> dict[str, Any]:
+    def _ask_for_plan(self, indexes: Iterable[str]) -> ProxyPlan:
         # The node may have been restarted on another port.
         url = self._node.link.node.url
-        return control.indexes(self._node.settings.home, url, plan_headers(indexes))
+        return control.proxy_plan(self._node.settings.home, url, plan_headers(indexes))
 
 
 @contextlib.contextmanager

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from dpip import settings
 from dpip.base.errors import DpipError, NotRunning
 from dpip.client import control
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import MISSING, REFUSAL, WITHHELD, Admin
 from dpip.tools import environment_managers_in, named_packages
 from dpip.tools.files import nearest
 
@@ -44,7 +44,7 @@ def missing_offline(began: float, command: ToolCommand) -> str:
         admin = control.admin(settings.load().home)
         # A command line may have secrets, and the query may end up in the node's log.
         line = admin.get(
-            "missing", since=began, named=named, program=program and "COMMAND", missing_lock=lock
+            MISSING, since=began, named=named, program=program and "COMMAND", missing_lock=lock
         )
     except DpipError:
         return ""
@@ -84,7 +84,7 @@ def no_solution_reason(explanation: str, began: float) -> str:
 def withheld_reason(home: Path, text: str) -> str:
     """Return why a node withholds files of a project in `text`, or "". Raises DpipError."""
     words = list(dict.fromkeys(re.findall(r"[a-z0-9][a-z0-9-]{0,60}", text)))[:100]
-    notice = control.admin(home).get("withheld", names=",".join(words))
+    notice = control.admin(home).get(WITHHELD, names=",".join(words))
     return f"{notice['message']}; {notice['hint']}" if notice else ""
 
 
@@ -93,9 +93,9 @@ def _reasons(began: float, *, says_offline: bool) -> Iterator[str]:
     home = settings.load().home
     try:
         node = control.running(home)
-        recent = Admin(home, node).get("refusal", since=began)
+        recent = Admin(home, node).get(REFUSAL, since=began)
         refusal = recent["refusal"]
-        is_offline = control.health(node.url).get("offline")
+        is_offline = control.is_offline(node.url)
         if is_offline and not says_offline and (not refusal or refusal["error"] in _NOT_STORED):
             return
         # That a project does not exist, the tool has said itself.
@@ -109,7 +109,8 @@ def _reasons(began: float, *, says_offline: bool) -> Iterator[str]:
         for problem in control.readiness(home, node.url).get("problems", ()):
             if problem["part"] == "store":
                 continue  # that fails no tool, and `ProxyReport` has a line for it
-            text = f"{problem['message']} {problem.get('detail', '')}".rstrip()
+            detail: str = problem.get("detail", "")
+            text = f"{problem['message']} {detail}".rstrip()
             yield f"{text}{'' if text.endswith('.') else ';'} {problem['hint']}"
     except NotRunning as error:
         yield f"{error.message}; the next command starts one"

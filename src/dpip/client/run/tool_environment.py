@@ -16,7 +16,7 @@ import sys
 import time
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import DpipError
@@ -42,7 +42,7 @@ from dpip.client.run.without_node import (
     may_go_without_node,
 )
 from dpip.home import Home
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE, Admin
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, own_index_urls, plan_headers
 from dpip.simple.names import project_from_filename
 from dpip.tools.pip import is_run_as_module
@@ -53,6 +53,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
 
     from dpip.client.proxy.report import ProxyReport
+    from dpip.ipc.answers import ProxyPlan
     from dpip.settings import Settings
     from dpip.tools import NamedIndex
 
@@ -81,7 +82,7 @@ def environment_through_node(
         link = _link_to_node(loaded, additions)
         url = link.node.url
         named = extra_indexes(command)
-        plan = control.indexes(loaded.home, url, plan_headers(index.url for index in named))
+        plan = control.proxy_plan(loaded.home, url, plan_headers(index.url for index in named))
     except DpipError as error:
         go_without_node_or_raise(loaded, additions, error, fallback)
         yield None
@@ -160,7 +161,7 @@ def _wait_until_stored(loaded: Settings, report: ProxyReport, began: float) -> N
     """Wait for the node to store what it has sent: a container may end with this command."""
     # A node that has ended, or is of an older version, has nothing left to store.
     with contextlib.suppress(DpipError):
-        report.not_stored.update(control.admin(loaded.home).post("end_command", since=began))
+        report.not_stored.update(control.admin(loaded.home).post(END_COMMAND, since=began))
 
 
 def _store_what_pip_had(command: ToolCommand, loaded: Settings, report: ProxyReport) -> None:
@@ -172,7 +173,7 @@ def _store_what_pip_had(command: ToolCommand, loaded: Settings, report: ProxyRep
             configured = settings_on(["cache-dir"], command.environ).get("cache-dir")
             if caches := [*map(str, cache_folders(command, configured))]:
                 admin = control.admin(loaded.home)
-                admin.post("store_from_pip_cache", projects=sorted(projects), caches=caches)
+                admin.post(STORE_FROM_PIP_CACHE, projects=sorted(projects), caches=caches)
 
 
 def _prefetched_for(folder: Path, loaded: Settings, link: NodeLink) -> tuple[bool, list[str]]:
@@ -182,7 +183,7 @@ def _prefetched_for(folder: Path, loaded: Settings, link: NodeLink) -> tuple[boo
     """
     # A node of an older version has no such query.
     with contextlib.suppress(DpipError):
-        answer = Admin(loaded.home, link.node).get("prefetched", folder=os.path.realpath(folder))
+        answer = Admin(loaded.home, link.node).get(PREFETCHED, folder=os.path.realpath(folder))
         return answer["has_additions"], answer["indirect_repositories"]
     return False, []
 
@@ -203,9 +204,7 @@ def _indexes_of_node(node_url: str, answered: Sequence[str], loaded: Settings) -
     return set(map(index_root, (*answered, *own_indexes)))
 
 
-def _is_relayed(
-    index: NamedIndex, loaded: Settings, plan: Mapping[str, Any], *, has_own_tls: bool
-) -> bool:
+def _is_relayed(index: NamedIndex, loaded: Settings, plan: ProxyPlan, *, has_own_tls: bool) -> bool:
     """Return whether the tool reaches an extra index through the node, rather than directly."""
     if plan["has_routes"] and index.for_all_names:
         # As with `--extra-index-url`, the tool would ask it for private names too, and a stranger

@@ -17,8 +17,26 @@ from dpip.base.errors import DpipError
 from dpip.base.system.clock import is_recent
 from dpip.base.system.processes import start_time
 from dpip.features.guard.alarms import ALARMS
-from dpip.features.guard.copies.copies import Copy
+from dpip.features.guard.answers import (
+    DISMISS_ALARMS,
+    EXPLAIN,
+    GUARD_STATUS,
+    IS_PRIVATE,
+    GuardStatus,
+    InstallWarnings,
+    NoticeJson,
+    RulesExplanation,
+    notice_json,
+)
+from dpip.features.guard.copies.copies import (
+    COOLDOWN,
+    EXAMINE_COPIES,
+    FORBIDDEN_COPIES,
+    SUSPECTS,
+    Copy,
+)
 from dpip.features.guard.copies.judge import RulesJudge
+from dpip.features.guard.copies.tool_runs import SET_LOCKED_HASHES, WARNINGS
 from dpip.features.guard.copies.uv_sweeper import UvSweeper
 from dpip.features.guard.feeds.advisories import NoOsvData
 from dpip.features.guard.feeds.feeds import local_place
@@ -52,7 +70,6 @@ if TYPE_CHECKING:
     from dpip.features.guard.rules import Notice
     from dpip.features.guard.serving.release_rules import GuardRules
     from dpip.features.peers.koi_node import KoiConnection
-    from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
 
 INTERVAL = 2.0
@@ -84,23 +101,20 @@ class GuardService(Service, Explainer):
         self.watch = Watch(self.guards, core.settings, of_team)
         core.changes.after_reloading(self._spread_rules)
         self._sweeper = UvSweeper(self.guards, core)
-        self.queries: Operations = {
-            "guard_status": self.status,
-            "cooldown": self._cooldown,
-            "explain": self._explain,
-            "is_private": self._ask_is_private,
-            "warnings": self._warnings,
-        }
-        self.commands: Operations = {
-            # These three are too long for a GET.
-            "suspects": self._suspects,
-            "forbidden_copies": self._forbidden_copies,
-            "examine_copies": self._examine_copies,
-            "dismiss_alarms": self._dismiss_alarms,
-            "set_locked_hashes": self._set_locked_hashes,
+        self.admin_handlers = [
+            GUARD_STATUS.handled_by(self.status),
+            COOLDOWN.handled_by(self._cooldown),
+            EXPLAIN.handled_by(self._explain),
+            IS_PRIVATE.handled_by(self._ask_is_private),
+            WARNINGS.handled_by(self._warnings),
+            SUSPECTS.handled_by(self._suspects),
+            FORBIDDEN_COPIES.handled_by(self._forbidden_copies),
+            EXAMINE_COPIES.handled_by(self._examine_copies),
+            DISMISS_ALARMS.handled_by(self._dismiss_alarms),
+            SET_LOCKED_HASHES.handled_by(self._set_locked_hashes),
             # Also on a member, a block holds for plain uv when `dpip block` returns.
-            **core.changes.operation(add_ruling, lambda _: self._sweeper.sweep_if_due()),
-        }
+            core.changes.operation(add_ruling, lambda _: self._sweeper.sweep_if_due()),
+        ]
 
     def is_private(self, subject: Subject) -> bool:
         """Return whether only readers may learn of a project, a release or a file. Blocks."""
@@ -207,7 +221,7 @@ class GuardService(Service, Explainer):
         await self.review()
         return await asyncio.to_thread(self.watch.who_has, subject)
 
-    async def status(self) -> dict[str, Any]:
+    async def status(self) -> GuardStatus:
         """Return the cooldown in seconds, the numbers of blocks and quarantines, and the alarms."""
         with contextlib.suppress(DpipError):
             await self.review()
@@ -216,10 +230,10 @@ class GuardService(Service, Explainer):
             "cooldown": policy.longest_cooldown,
             "blocks": len(policy.blocks),
             "quarantines": len(policy.quarantines.in_force),
-            "alarms": alarms,
+            "alarms": list(map(notice_json, alarms)),
         }
 
-    async def _explain(self, subject: str, other_index: str = "") -> dict[str, Any]:
+    async def _explain(self, subject: str, other_index: str = "") -> RulesExplanation:
         """Return the decisions and alarms about a subject, after asking its index.
 
         `other_index` is not empty if the caller's pip has another index than upstream.
@@ -237,14 +251,15 @@ class GuardService(Service, Explainer):
         await self._sweeper.sweep_for_quarantines()
         return await asyncio.to_thread(self.watch.explain, wanted, pages)
 
-    async def _dismiss_alarms(self, subjects: list[str]) -> list[Notice]:
+    async def _dismiss_alarms(self, subjects: list[str]) -> list[NoticeJson]:
         """Dismiss the alarms about subjects, or all without any. Raises UsageError."""
-        return await asyncio.to_thread(self.watch.dismiss, list(map(Subject.parse, subjects)))
+        dismissed = await asyncio.to_thread(self.watch.dismiss, list(map(Subject.parse, subjects)))
+        return list(map(notice_json, dismissed))
 
     async def _ask_is_private(self, subject: str) -> bool:
         return await asyncio.to_thread(self.is_private, Subject.parse(subject))
 
-    async def _warnings(self, since: str, client: str) -> dict[str, Any]:
+    async def _warnings(self, since: str, client: str) -> InstallWarnings:
         """Return the warnings about files that the caller got since a time of `time.time`.
 
         `alarms` are about malware that was served earlier. Each is returned to one command only.
@@ -263,7 +278,11 @@ class GuardService(Service, Explainer):
         feeds = self.policy.overdue_feeds.warnings()
         if not core.settings.offline:
             feeds = [f"{line}; to try again, run `dpip rules osv update`" for line in feeds]
-        return {"warnings": warnings, "alarms": alarms, "feeds": feeds}
+        return {
+            "warnings": list(map(notice_json, warnings)),
+            "alarms": list(map(notice_json, alarms)),
+            "feeds": feeds,
+        }
 
     # What `NodeJudge` asks. Each copy is given as the fields of `Copy`.
 

@@ -9,14 +9,21 @@ import logging
 import socket
 import time
 from dataclasses import replace
-from itertools import product
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from dpip.base.errors import UsageError
 from dpip.base.http.addresses import is_loopback
 from dpip.features.guard.alarms import age_unknown, already_served
+from dpip.features.guard.answers import (
+    ExplainedFile,
+    FileDecision,
+    HoldingJson,
+    IndexExplanation,
+    RulesExplanation,
+    notice_json,
+)
 from dpip.features.guard.copies.environments import installations
 from dpip.features.guard.policy.quarantines import describe_quarantine
 from dpip.features.guard.policy.store import GuardHistory
@@ -70,6 +77,18 @@ class Holding(msgspec.Struct, frozen=True):
         """Who has a copy outside the store, as in "downloaded by alice at 10.0.0.7"."""
         text = f"{self.kind} {'by' if self.kind == 'downloaded' else 'in'} {self.where}"
         return f"{text} (this machine)" if self.is_own_download else text
+
+    def as_dict(self, member: str) -> HoldingJson:
+        """Return the JSON form. `member` has reported the copy; it is empty for this node."""
+        return {
+            "node": self.node,
+            "machine": self.machine,
+            "release": self.release,
+            "kind": self.kind,
+            "where": self.where,
+            "since": self.since,
+            "url": member,
+        }
 
 
 class Watch:
@@ -230,7 +249,7 @@ class Watch:
                 pages.append((name, guard.catalog.index_url))
         return pages
 
-    def explain(self, subject: Subject, pages: Mapping[str, PageExplanation]) -> dict[str, Any]:
+    def explain(self, subject: Subject, pages: Mapping[str, PageExplanation]) -> RulesExplanation:
         """Return what decides about each file of a subject, and its alarms.
 
         `pages` has the explanations of `pages_of`, by index.
@@ -239,8 +258,9 @@ class Watch:
             self._explain(guard, subject, pages.get(guard.catalog.index_url))
             for guard in self._guards.all()
         )
-        for other, part in product(others, ("files", "alarms")):
-            report[part] += [row for row in other[part] if row not in report[part]]
+        for other in others:
+            report["files"] += [row for row in other["files"] if row not in report["files"]]
+            report["alarms"] += [row for row in other["alarms"] if row not in report["alarms"]]
         # A file may be known both from a page and without one.
         decided = {row["sha256"] for row in report["files"] if row["decision"] != "unlisted"}
         report["files"] = [
@@ -249,14 +269,15 @@ class Watch:
             if row["decision"] != "unlisted" or row["sha256"] not in decided
         ]
         quarantines = self._guard.policy.quarantines.of_project(subject.name)
-        return report | {
+        return {
+            **report,
             "quarantines": list(map(describe_quarantine, quarantines)),
             "sources": [{"source": page.source, "remark": page.remark} for page in pages.values()],
         }
 
     def _explain(
         self, guard: Guard, subject: Subject, page: PageExplanation | None
-    ) -> dict[str, Any]:
+    ) -> IndexExplanation:
         name, known = _files(guard, subject)
         rules, listed = guard.rules(name), listed_files(guard.catalog.project(name))
         decided = {notice.filename: notice for notice in guard.decide(rules, listed)}
@@ -273,7 +294,8 @@ class Watch:
             usual = (
                 "it is older than the cooldown" if rules.cooldown else "exempt from the cooldown"
             )
-        files, unknown = [], set(guard.of_unknown_age(name))
+        files: list[ExplainedFile] = []
+        unknown = set(guard.of_unknown_age(name))
         for key, sha256, filename in known:
             notice = guard.about_file(key, filename) or decided.get(filename)
             reason = age_unknown(name).message if filename in unknown else usual
@@ -287,9 +309,11 @@ class Watch:
         block = rules.block(subject.version, "", subject.sha256)
         return {
             "subject": str(subject),
-            "blocked": block and block.message,
+            "blocked": block.message if block else None,
             "files": list({(row["filename"], row["sha256"]): row for row in files}.values()),
-            "alarms": [alarm for alarm in guard.alarms(name) if alarm.filename in names],
+            "alarms": [
+                notice_json(alarm) for alarm in guard.alarms(name) if alarm.filename in names
+            ],
         }
 
     def _with_malware(self) -> set[str]:
@@ -359,7 +383,7 @@ class Watch:
                 yield copy, msgspec.structs.replace(block, filename="")
 
 
-def _decision(outcome: FileOutcome | None, notice: Notice | None, usual: str) -> dict[str, str]:
+def _decision(outcome: FileOutcome | None, notice: Notice | None, usual: str) -> FileDecision:
     """Return a row of `explain`. `usual` is why a file that nothing concerns is served."""
     why = outcome and outcome.why
     if why and why.step in WITHHELD:

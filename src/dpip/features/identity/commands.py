@@ -23,7 +23,7 @@ from dpip.features.identity.protocol import SignInUnavailable
 from dpip.features.identity.provider import discover
 from dpip.features.identity.rules import TrustRule
 from dpip.features.identity.server.trust import add_trust_rule, remove_trust_rule, trust_rules
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import NODE_SETTINGS, Admin
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -115,7 +115,7 @@ def _add(loaded: Settings, args: argparse.Namespace) -> None:
     _warn_of_mistakes(rule)
     # A service may have DPIP_PUBLIC_URL, which the administrator's shell lacks.
     admin = Admin.find(loaded.home)
-    url = admin.get("settings")["public_url"] if admin else loaded.public_url
+    url = admin.get(NODE_SETTINGS)["public_url"] if admin else loaded.public_url
     if not url.startswith("https://"):
         sys.stderr.write(
             "warning: signing in needs HTTPS, but the setting public_url is not an https URL\n"

@@ -21,6 +21,7 @@ from dpip.base.errors import DpipError
 from dpip.base.system.files import inherited_ownership
 from dpip.client import control
 from dpip.installer.unpacked_wheel import clone, is_like_new
+from dpip.ipc.admin import STORE_USE
 from dpip.store.archives.install_cache import InstallCache
 
 if TYPE_CHECKING:
@@ -126,8 +127,8 @@ class WheelReuse:
         own = self.cache.size()
         try:
             # Only the node knows the default limit, and the size of its archives.
-            use = control.admin(self._settings.home).get("store")
-            limit, others = int(use["limit"]), int(use["size"]) - own.unpacked
+            use = control.admin(self._settings.home).get(STORE_USE)
+            limit, others = use["limit"], use["size"] - own.unpacked
         except DpipError:
             limit, others = self._settings.store_size or 0, own.bytecode
         return limit - others if limit else math.inf

@@ -14,6 +14,7 @@ from filelock import FileLock, Timeout
 from dpip.base import toml, toml_files
 from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.base.output import OutputFile
+from dpip.features.mirror.answers import SYNC
 from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.required import MirrorInputs, read_inputs
 from dpip.features.mirror.rules.config import parse_config, requirements_files
@@ -191,9 +192,9 @@ def _sync_in_node(
     # A node may be restarted at any time. That is no reason to end `dpip mirror sync --follow`.
     with contextlib.suppress(NotRunning):
         for report in node.stream(
-            "sync", workers=limits.workers, max_wait=limits.max_wait, recheck=limits.recheck
+            SYNC, workers=limits.workers, max_wait=limits.max_wait, recheck=limits.recheck
         ):
-            progress(state := SyncRound(**report["round"]))
+            progress(state := report["round"])
             if report["done"]:
                 return state
     state.problems.append("the node stopped during the sync; the next sync continues it")

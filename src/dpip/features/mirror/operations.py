@@ -5,17 +5,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.base.http.pip_config import connection_settings
 from dpip.features.mirror import mirror
+from dpip.features.mirror.answers import SYNC, SyncReport
 from dpip.features.mirror.sync.sync import Sync, SyncLimits
+from dpip.ipc.admin import NODE_UPSTREAM
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
+    from dpip.cache.upstream_index import NodeUpstream
     from dpip.features.published.following.layer import FollowedLayer
-    from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
 
 REPORT_INTERVAL = 0.2
@@ -27,10 +29,9 @@ class NodeSync:
     def __init__(self, core: NodeCore, followed: FollowedLayer) -> None:
         self._core = core
         self._followed = followed
-        self.queries: Operations = {"upstream": self.upstream}
-        self.commands: Operations = {"sync": self.sync}
+        self.admin_handlers = [NODE_UPSTREAM.handled_by(self.upstream), SYNC.handled_by(self.sync)]
 
-    async def upstream(self) -> dict[str, Any]:
+    async def upstream(self) -> NodeUpstream:
         """Return the node's settings `offline` and `index_url`, and what it takes from pip."""
         url = await self._core.index.upstream.url_with_credentials()
         return {
@@ -40,7 +41,9 @@ class NodeSync:
             "connection": await asyncio.to_thread(connection_settings),
         }
 
-    async def sync(self, workers: int, max_wait: float, recheck: float) -> AsyncIterator[Any]:
+    async def sync(
+        self, workers: int, max_wait: float, recheck: float
+    ) -> AsyncIterator[SyncReport]:
         """Sync once. Yields the `round` so far; the last report has `done`.
 
         The command holds the lock of the sync, and has stored the dependencies of the projects.

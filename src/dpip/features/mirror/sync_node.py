@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
-from dpip.cache.upstream_index import is_of_one_command, is_upstream, lacks_connection
+from dpip.cache.upstream_index import NodeUpstream, is_of_one_command, is_upstream, lacks_connection
 from dpip.client import control
 from dpip.features.team.status import ensure_current
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import NODE_UPSTREAM, Admin
 from dpip.ipc.process import read_record
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ def node_for_sync(settings: Settings) -> Iterator[Admin]:
     home = settings.home
     with control.using(home, stop_node=read_record(home) is None):
         node = ensure_current(settings)
-        upstream = Admin(home, node).get("upstream")
+        upstream = Admin(home, node).get(NODE_UPSTREAM)
         if upstream["offline"]:
             raise UsageError(
                 "a mirror cannot be synced while its node is offline",
@@ -55,7 +55,7 @@ def node_for_sync(settings: Settings) -> Iterator[Admin]:
             yield Admin(home, node)
 
 
-def _has_same_index(settings: Settings, node: RunningNode, upstream: dict[str, Any]) -> bool:
+def _has_same_index(settings: Settings, node: RunningNode, upstream: NodeUpstream) -> bool:
     """Return whether a node would mirror the index that this command means."""
     if settings.index_url:
         if upstream["index_url"] != settings.index_url:

@@ -8,8 +8,7 @@ from __future__ import annotations
 import contextlib
 import sys
 import time
-from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import NotRunning
@@ -17,9 +16,10 @@ from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.client import control
+from dpip.features.peers.answers import ADD_PEER, REMOVE_PEER, PeerJson, peer_health, peer_json
 from dpip.features.peers.events.trust import key_hash, key_hashes
 from dpip.features.peers.peer import PeerStatus
-from dpip.features.peers.status import KoiState, NoNetworkState
+from dpip.features.peers.status import KoiState, NoNetworkState, PeerEvents
 from dpip.home import Home, check_format
 from dpip.ipc.process import read_record
 from dpip.ipc.starting import started_node
@@ -56,10 +56,10 @@ def run(args: argparse.Namespace) -> int:
     config = settings.load()
     match args.action:
         case "add":
-            rid = control.admin(config.home).post("add_peer", argument=args.argument)
+            rid = control.admin(config.home).post(ADD_PEER, argument=args.argument)
             print_result({"added": rid}, f"Added {rid}", as_json=args.json)
         case "remove":
-            rid = control.admin(config.home).post("remove_peer", argument=args.argument)
+            rid = control.admin(config.home).post(REMOVE_PEER, argument=args.argument)
             print_result({"removed": rid}, f"Removed {rid}", as_json=args.json)
         case "status":
             _status(config, _state(config), args)
@@ -109,24 +109,30 @@ def _list(config: Settings, inspection: KoiState, args: argparse.Namespace) -> N
     )
 
 
-def _peers(config: Settings, inspection: KoiState) -> list[dict[str, Any]]:
+class _PeerRow(PeerJson, PeerEvents):
+    trusted: bool
+
+
+def _peers(config: Settings, inspection: KoiState) -> list[_PeerRow]:
     """Return the nodes of the KOI network, and all others that the running node knows."""
     try:
-        listed = control.health(control.running(config.home).url, config.home).get("peer_list", ())
+        health = control.health(control.running(config.home).url, config.home)
+        listed = peer_health(health).get("peer_list", [])
     except NotRunning:
-        listed = ()
+        listed = []
     by_rid = {one["rid"]: one for one in listed}
-    rows = [by_rid.get(row["rid"], asdict(PeerStatus())) | row for row in inspection.peers()]
-    no_events = dict.fromkeys(("rid", "type", "tells_us", "we_tell")) | {"waiting": 0}
-    rows += sorted(
-        (one | no_events for one in listed if not one["rid"]), key=lambda row: row["url"]
-    )
-    for row in rows:
-        row["trusted"] = key_hash(row["rid"] or "") in key_hashes(config.trusted_nodes)
+    rows: list[_PeerRow] = []
+    for koi_peer in inspection.peers():
+        transfers = by_rid.get(koi_peer["rid"], peer_json(PeerStatus()))
+        is_trusted = key_hash(koi_peer["rid"] or "") in key_hashes(config.trusted_nodes)
+        rows.append({**transfers, **koi_peer, "trusted": is_trusted})
+    no_events: PeerEvents = {"type": None, "tells_us": None, "we_tell": None, "waiting": 0}
+    others = sorted((one for one in listed if not one["rid"]), key=lambda one: one["url"] or "")
+    rows += [{**one, "rid": None, **no_events, "trusted": False} for one in others]
     return rows
 
 
-def _peer_line(row: dict[str, Any]) -> str:
+def _peer_line(row: _PeerRow) -> str:
     files = counted(row["files"], "file")
     directions = [
         _subscription(row["tells_us"], row["we_tell"]),

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from prometheus_client.core import GaugeMetricFamily
 
 from dpip.cache.files.restricted_files import PublicBlocks
 from dpip.features.peers.access import PeerAccess
+from dpip.features.peers.answers import ADD_PEER, REMOVE_PEER, PeerHealth, peer_json
 from dpip.features.peers.configuration import check_settings
 from dpip.features.peers.koi_node import KoiNode
 from dpip.features.peers.network import PeerNetwork
@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from dpip.features.peers.events.index_heads import IndexHeads
     from dpip.features.peers.koi_node import KoiConnection
     from dpip.features.peers.peer import PeerStatus
-    from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
     from dpip.node.extensions import LiveSettings
     from dpip.node.foundation import Foundation
@@ -102,7 +101,10 @@ class PeersService(Service, Explainer):
             Route(f"/peer{AND_BELOW}", None, Access.OWN_CREDENTIALS, lambda _: server.answer),
         ]
         self.live_settings: LiveSettings = {LIVE_SETTINGS: self.port.apply}
-        self.commands: Operations = {"add_peer": self.add_peer, "remove_peer": self.remove_peer}
+        self.admin_handlers = [
+            ADD_PEER.handled_by(self.add_peer),
+            REMOVE_PEER.handled_by(self.remove_peer),
+        ]
 
     def start(self, url: str) -> None:
         """Start looking for peers, and join the KOI network."""
@@ -158,11 +160,11 @@ class PeersService(Service, Explainer):
         """Return all known peers."""
         return self.network.report(self.koi_node.delivery_problems())
 
-    def health(self, *, for_owner: bool) -> dict[str, Any]:
+    def health(self, *, for_owner: bool) -> PeerHealth:
         """Return the number of peers, and what has come from them."""
         traffic, peers = self._core.traffic, self.report()
         total = traffic.total
-        counts = {
+        counts: PeerHealth = {
             "peers": len(peers),
             "peers_failing": sum(bool(peer.problem) for peer in peers),
             "files_from_peers": total["peer_files"],
@@ -175,7 +177,9 @@ class PeersService(Service, Explainer):
             "bytes_wasted": total["peer_wasted"],
             "hash_mismatches": total["hash_mismatches"],
         }
-        return {**counts, "peer_list": list(map(asdict, peers))} if for_owner else counts
+        if for_owner:
+            counts["peer_list"] = list(map(peer_json, peers))
+        return counts
 
     async def metrics(self) -> list[Metric]:
         """Return the same as metrics."""

@@ -9,7 +9,7 @@ import json
 import sqlite3
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NotRequired, TypedDict
 
 from dpip.base.errors import DpipError
 from dpip.home import Home
@@ -29,6 +29,23 @@ class NoNetworkState(DpipError):
     slug = "no-network-state"
     exit_code = 6
     default_hint = "start a node with `dpip node start`"
+
+
+class PeerEvents(TypedDict):
+    """The subscriptions of a peer. `waiting` is the number of events that are queued for it."""
+
+    type: str | None
+    tells_us: str | None
+    we_tell: str | None
+    waiting: int
+    journal: NotRequired[bool]
+
+
+class KoiPeer(PeerEvents):
+    """Another node of the KOI network."""
+
+    rid: str | None
+    url: str | None
 
 
 class KoiState:
@@ -54,7 +71,7 @@ class KoiState:
             [last] = database.execute(LAST_CHANGE).fetchone()
         return {"rid": self.rid, "held": held, "waiting": waiting, "last": last}
 
-    def peers(self) -> list[dict[str, Any]]:
+    def peers(self) -> list[KoiPeer]:
         """Return all other nodes with URL, subscriptions in both directions, and queued events."""
         with self._database() as database:
             nodes = _bundles(database, NODE)

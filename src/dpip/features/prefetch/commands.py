@@ -46,7 +46,7 @@ from dpip.features.prefetch.records import forget_recordings, load_recordings, s
 from dpip.features.prefetch.report import OfflineAnswer
 from dpip.features.prefetch.stored.packages import offline_packages, team_snapshots
 from dpip.features.prefetch.verdict import Completeness, InstallFrom, Verdict, verdict_on
-from dpip.features.team.status import ensure_current
+from dpip.features.team.status import TEAM_STATUS, ensure_current
 from dpip.home import Home
 
 if TYPE_CHECKING:
@@ -153,7 +153,7 @@ def _prefetch(
 ) -> tuple[FetchedPlans, list[OfflineAnswer]]:
     """Fetch what tasks need. Whether that is enough is then decided as by --check."""
     _warn_if_only_here(loaded)
-    if control.health(control.ensure_running(loaded).url).get("offline"):
+    if control.is_offline(control.ensure_running(loaded).url):
         raise UsageError(
             "the node works offline, so it downloads nothing",
             hint="run `dpip node stop`, or use --check",
@@ -271,10 +271,11 @@ def _with_team(
     not_asked = "Only what is on this machine was counted, and not the snapshots of the team: {}"
     try:
         node = control.ensure_running(loaded)
-        if control.health(node.url).get("offline"):
+        if control.is_offline(node.url):
             return local, [not_asked.format("the node works offline")]
-        if problem := control.admin(loaded.home).get("team")["problem"]:
-            return local, [not_asked.format(printable(problem["message"]))]
+        team = control.admin(loaded.home).get(TEAM_STATUS)
+        if team and team["problem"]:
+            return local, [not_asked.format(printable(team["problem"]["message"]))]
         plans = plan_without_wheels(tasks, loaded, quiet=args.quiet)
     except DpipError as error:
         return local, [not_asked.format(printable(error.message))]

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
@@ -20,6 +19,7 @@ from dpip.store.archives.content_store import open_uploads
 from dpip.store.archives.owner_files import ReaderFiles
 
 if TYPE_CHECKING:
+    from dpip.features.private.answers import NewToken
     from dpip.store.databases import Databases
 
 
@@ -31,11 +31,11 @@ def add_token(
     expires: str | None,
     *,
     user: str = "",
-) -> dict[str, Any]:
+) -> NewToken:
     """Create an upload token; return its fields and its `secret`. Raises UsageError."""
     projects = projects and [normalize_route(each, PRIVATE)[0] for each in projects]
     token, secret = PrivatePackages(databases.state).add_token(name, projects, now, expires, user)
-    return {**asdict(token), "secret": secret}
+    return {**token.as_dict(), "secret": secret}
 
 
 def remove_token(databases: Databases, name_or_id: str, user: str = "") -> None:

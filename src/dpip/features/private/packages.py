@@ -40,6 +40,7 @@ from dpip.store.state.sql import SqlConnection, insert_into, upsert_into
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Sequence
 
+    from dpip.features.private.answers import PrivateFileRow, TokenJson
     from dpip.store.state.state import State
 
 TOKEN_PREFIX = "dpip-"
@@ -88,6 +89,16 @@ class Token:
     created: str
     expires: str | None
 
+    def as_dict(self) -> TokenJson:
+        """Return the JSON form."""
+        return {
+            "id": self.id,
+            "name": self.name,
+            "projects": self.projects,
+            "created": self.created,
+            "expires": self.expires,
+        }
+
 
 @dataclass(frozen=True, slots=True)
 class ImportedFile:
@@ -118,7 +129,7 @@ class LogEntry:
     reason: str
 
 
-def file_row(name: str, file: File, uploader: str) -> dict[str, Any]:
+def file_row(name: str, file: File, uploader: str) -> PrivateFileRow:
     """Return what `dpip private list --json` says about a file on the page `name`."""
     return {
         "project": project_of(name),

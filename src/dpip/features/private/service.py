@@ -13,6 +13,15 @@ from dpip.base.handlers.requests import GET, POST, header, read_json
 from dpip.base.handlers.responses import uncached_json
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.private import changes, yanks
+from dpip.features.private.answers import (
+    IMPORT_PROJECT,
+    PUBLIC_NAMES,
+    TOKEN_USES,
+    UPSTREAM_HAS,
+    ImportedProject,
+    PublicNames,
+    UpstreamHas,
+)
 from dpip.features.private.packages import ImportedFile, PrivatePackages, PrivatePages, YankRefused
 from dpip.features.private.public_names import has_project, listed_by
 from dpip.features.private.recovery import reserve_unlisted_names
@@ -34,7 +43,6 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.node.access.policy import Endpoint, View
-    from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
     from dpip.node.foundation import Foundation
 
@@ -77,21 +85,21 @@ class PrivateService(Service):
             Route(yanks.PATH, POST, Access.OWN_CREDENTIALS, lambda _: self._yank),
         ]
         operation = core.changes.operation
-        self.queries: Operations = {"token_uses": self._token_uses}
-        self.commands: Operations = {
-            "import_project": self.import_project,
-            "public_names": self.public_names,
-            "upstream_has": self.upstream_has,
-            **operation(changes.add_token),
-            **operation(changes.remove_token),
-            **operation(yanks.yank_uploads, then=lambda done: self._apply_yank(done["release"])),
-            **operation(changes.delete_uploads, then=lambda _: self.reload()),
+        self.admin_handlers = [
+            TOKEN_USES.handled_by(self._token_uses),
+            IMPORT_PROJECT.handled_by(self.import_project),
+            PUBLIC_NAMES.handled_by(self.public_names),
+            UPSTREAM_HAS.handled_by(self.upstream_has),
+            operation(changes.add_token),
+            operation(changes.remove_token),
+            operation(yanks.yank_uploads, then=self._apply_own_yank),
+            operation(changes.delete_uploads, then=lambda _: self.reload()),
             # These return the name of the page that they have changed.
-            **operation(changes.add_upload, then=self.uploads.refresh),
-            **operation(changes.extend_project, then=self.uploads.refresh),
-            **operation(changes.undo_extension, then=self.uploads.refresh),
-            **operation(changes.give_back_project, then=self.uploads.refresh),
-        }
+            operation(changes.add_upload, then=self.uploads.refresh),
+            operation(changes.extend_project, then=self.uploads.refresh),
+            operation(changes.undo_extension, then=self.uploads.refresh),
+            operation(changes.give_back_project, then=self.uploads.refresh),
+        ]
 
     def start(self, url: str) -> None:
         """Update the pages of uploads, which commands may have changed while no node ran."""
@@ -116,18 +124,18 @@ class PrivateService(Service):
                 await self.uploads.refresh(page)
                 self._page_versions[page] = version
 
-    async def public_names(self, names: list[str]) -> AsyncIterator[Any]:
+    async def public_names(self, names: list[str]) -> AsyncIterator[PublicNames]:
         """Yield once: those names that upstream lists, or None if its list cannot be had."""
         listed = await listed_by(self._core.index.upstream, names)
         yield {"names": None if listed is None else sorted(listed)}
 
-    async def upstream_has(self, name: str) -> AsyncIterator[Any]:
+    async def upstream_has(self, name: str) -> AsyncIterator[UpstreamHas]:
         """Yield once: whether upstream has a project, or None if that is not known."""
         yield {"exists": await has_project(self._core.index.upstream, self._core.stored, name)}
 
     async def import_project(
         self, name: str, files: list[dict[str, Any]], source: str, user: str, takes_name: bool
-    ) -> AsyncIterator[Any]:
+    ) -> AsyncIterator[ImportedProject]:
         """Store and list the `ImportedFile`s of a project. Yields once, when that is done."""
 
         async def accept() -> list[str]:
@@ -167,6 +175,9 @@ class PrivateService(Service):
         except YankRefused as error:
             log.warning("refused a yank by %s: %s", token.owner, error.message)
             raise
+
+    async def _apply_own_yank(self, fields: dict[str, object]) -> None:
+        await self._apply_yank(msgspec.convert(fields, yanks.YankResult).release)
 
     async def _apply_yank(self, release: str) -> None:
         project = release.partition("==")[0]

@@ -6,7 +6,7 @@ reason, after which it would count as the token's own.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 
@@ -64,7 +64,9 @@ def yank(
     return YankResult(release, changed, not_yanked)
 
 
-def yank_uploads(databases: Databases, subject: str, reason: str | None, user: str) -> Any:
-    """Do `yank` for a command on this machine. See `client/changes.py`."""
+def yank_uploads(
+    databases: Databases, subject: str, reason: str | None, user: str
+) -> dict[str, object]:
+    """Do `yank` for a command here; return the fields of its result. See `client/changes.py`."""
     result = yank(PrivatePackages(databases.state), YankRequest(subject, reason), user)
-    return msgspec.to_builtins(result)
+    return msgspec.structs.asdict(result)

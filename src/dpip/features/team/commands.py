@@ -42,6 +42,7 @@ from dpip.features.identity.client import sign_in
 from dpip.features.identity.client.stored import SignInFile
 from dpip.features.identity.protocol import is_from_sign_in
 from dpip.features.private.commands import add_token, period
+from dpip.features.team.answers import TEAM_KEY
 from dpip.features.team.client import (
     TeamClient,
     TeamError,
@@ -54,6 +55,7 @@ from dpip.features.team.protocol import AskRules, RulesAnswer, index_id
 from dpip.features.team.status import VARIABLE, overridden_lines, still_holding
 from dpip.features.team.stored_rules import Teams, leave_team, log_joining
 from dpip.home import Home
+from dpip.ipc.admin import NODE_SETTINGS
 from dpip.simple.routing import TEAM
 from dpip.store.catalog.senders import TEAM_SENDER, forget_senders
 from dpip.store.databases import Databases
@@ -106,9 +108,9 @@ def _invite(args: argparse.Namespace) -> Result:
     control.prepare_to_serve(loaded)
     admin = control.admin(loaded.home)
     # A service may have DPIP_PUBLIC_URL, which the administrator's shell lacks.
-    public_url = loaded.public_url or admin.get("settings")["public_url"]
+    public_url = loaded.public_url or admin.get(NODE_SETTINGS)["public_url"]
     url = (args.url or public_url or own_url(loaded, admin.node.url)).rstrip("/")
-    key = admin.get("key")
+    key = admin.get(TEAM_KEY)
     if not is_server_url(url):
         hint = "use --url with one such as https://packages.example"
         raise UsageError("the URL of this node is not valid", hint=hint)

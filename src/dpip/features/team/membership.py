@@ -20,7 +20,7 @@ import os
 import socket
 import time
 from hashlib import sha256
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -52,6 +52,7 @@ if TYPE_CHECKING:
 
     from dpip.base.invitation import Invitation
     from dpip.features.guard.watch import Holding
+    from dpip.features.team.answers import TeamContact
     from dpip.features.team.client import TeamClient
     from dpip.features.team.protocol import Answer, MemberReport
     from dpip.features.team.stored_rules import Teams
@@ -225,13 +226,16 @@ class Membership:
                 # The query was not held open, so the member polls.
                 await asyncio.sleep(next_time - time.monotonic())
 
-    def describe(self) -> dict[str, Any]:
+    def describe(self) -> TeamContact:
         """Return the `url`, the `age` of the rules in seconds or None, and a `problem` or None."""
         problem = self._problem or (self._client.why_not() if self._is_unresponsive else None)
+        age = None
+        if self._stored_rules:
+            age = max(0.0, time.time() - self._stored_rules.confirmed_at)
         return {
             "url": self._client.invitation.url,
-            "age": self._stored_rules and max(0.0, time.time() - self._stored_rules.confirmed_at),
-            "problem": problem and problem.as_dict(),
+            "age": age,
+            "problem": problem.as_dict() if problem else None,
         }
 
     async def aclose(self) -> None:

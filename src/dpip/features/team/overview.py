@@ -7,7 +7,7 @@ or got from a peer. What it got from the team server, that node counts: as saved
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -15,9 +15,11 @@ from dpip import __version__
 from dpip.base.units import counted, format_size
 from dpip.features.guard.policy.summary import RuleSummary  # noqa: TC001 - msgspec reads the type
 from dpip.features.identity.rules import VerifiedIdentity  # noqa: TC001 - msgspec reads the type
+from dpip.features.team.answers import TeamStatus  # noqa: TC001 - msgspec reads the type
 from dpip.features.team.members import ALL_JOBS
 from dpip.features.team.protocol import MemberReport
 from dpip.features.team.recovery import Recovery  # noqa: TC001 - msgspec reads the type
+from dpip.ipc.admin import AdminQuery
 from dpip.store.state.postgres.servers import ListedServer  # noqa: TC001 - msgspec reads the type
 
 if TYPE_CHECKING:
@@ -76,9 +78,9 @@ class TeamSavings(msgspec.Struct, frozen=True):
 
 
 class TeamOverview(msgspec.Struct, frozen=True):
-    """`member_of` is as in `Membership.describe`, or None. A node may have members as well."""
+    """`member_of` is None unless the node is a member. A member may have members as well."""
 
-    member_of: dict[str, Any] | None
+    member_of: TeamStatus | None
     members: list[Member]
     savings: TeamSavings
     rules: RuleSummary
@@ -88,6 +90,11 @@ class TeamOverview(msgspec.Struct, frozen=True):
     """Empty unless the team has its state in PostgreSQL."""
     removed: list[VerifiedIdentity] = []
     """The people who may not sign in."""
+
+
+TEAM_OVERVIEW: AdminQuery[TeamOverview] = AdminQuery(
+    "team_overview", lambda value: msgspec.convert(value, TeamOverview)
+)
 
 
 def own_report(counters: Mapping[str, int]) -> MemberReport:

@@ -24,6 +24,7 @@ from dpip.store.state.restores import RESUME_HINT, WAITING
 
 if TYPE_CHECKING:
     from dpip.features.guard.policy.policy import GuardPolicy
+    from dpip.features.team.answers import RecoveryJson, TeamAttention
     from dpip.features.team.receipts import Receipt
     from dpip.settings import Settings
     from dpip.store.databases import Databases
@@ -45,6 +46,16 @@ class Recovery(msgspec.Struct, frozen=True):
     """The lost changes that only the owner can make again."""
     lost_cooldown: float
     """The seconds of a longer cooldown that members have; 0 if there is none."""
+
+    def as_dict(self) -> RecoveryJson:
+        """Return the JSON form."""
+        return {
+            "is_waiting": self.is_waiting,
+            "backup_created": self.backup_created,
+            "taken_back": self.taken_back,
+            "to_repeat": self.to_repeat,
+            "lost_cooldown": self.lost_cooldown,
+        }
 
     def details(self) -> list[str]:
         """Return what was lost, as lines for people."""
@@ -72,10 +83,11 @@ def pending(state: State) -> Recovery | None:
     return Recovery(bool(is_waiting), backup_created, taken_back, to_repeat, cooldown)
 
 
-def attention(state: State, settings: Settings) -> dict[str, Any]:
+def attention(state: State, settings: Settings) -> TeamAttention:
     """Return what a server or a member has lost, as facts for `dpip status` and `dpip doctor`."""
+    recovery = pending(state)
     return {
-        "recovery": msgspec.to_builtins(pending(state)),
+        "recovery": recovery.as_dict() if recovery else None,
         "lacks_team_setting": not settings.team and state.has_team(),
     }
 

@@ -6,15 +6,13 @@ See `client/changes.py`.
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
-
-import msgspec
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.features.identity.rules import VerifiedIdentity, shown
 from dpip.features.identity.server.trust import People, trust_rules
 from dpip.features.private.packages import NoSuchToken, PrivatePackages
+from dpip.features.team.answers import PersonRemoval, Readmission, person_json
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -23,7 +21,7 @@ if TYPE_CHECKING:
     from dpip.store.state.state import State
 
 
-def remove_person(databases: Databases, name: str, user: str, issuer: str = "") -> dict[str, Any]:
+def remove_person(databases: Databases, name: str, user: str, issuer: str = "") -> PersonRemoval:
     """End the sign-in of `NAME`, and revoke the tokens called `NAME` or `NAME/anything`.
 
     Returns the fields of the `removed` people and the `revoked` tokens. `similar_people` and the
@@ -74,14 +72,14 @@ def remove_person(databases: Databases, name: str, user: str, issuer: str = "") 
     not_removed = Counter(at for at, _ in clients) - Counter(each.issuer for each in removed)
     return {
         "may_still_sign_in": bool(not_removed),
-        "removed": msgspec.to_builtins(removed),
-        "revoked": list(map(asdict, revoked)),
-        "similar": list(map(asdict, similar)),
-        "similar_people": msgspec.to_builtins(similar_people),
+        "removed": list(map(person_json, removed)),
+        "revoked": [token.as_dict() for token in revoked],
+        "similar": [token.as_dict() for token in similar],
+        "similar_people": list(map(person_json, similar_people)),
     }
 
 
-def readmit_person(databases: Databases, name: str, user: str, issuer: str = "") -> dict[str, Any]:
+def readmit_person(databases: Databases, name: str, user: str, issuer: str = "") -> Readmission:
     """Let `NAME` sign in again; return the fields of the `readmitted`. Raises UsageError."""
     people = People(databases.state)
     named = _people_named(databases.state, name, issuer)
@@ -93,7 +91,7 @@ def readmit_person(databases: Databases, name: str, user: str, issuer: str = "")
     # An address may have passed to somebody else, and only one of the two is meant.
     _require_at_most_one(removed, name)
     people.readmit(removed[0], user)
-    return {"readmitted": msgspec.to_builtins(removed)}
+    return {"readmitted": list(map(person_json, removed))}
 
 
 def _with_present_name(people: Sequence[VerifiedIdentity], name: str) -> list[VerifiedIdentity]:

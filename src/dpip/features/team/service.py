@@ -8,26 +8,28 @@ import time
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any
-
-import msgspec
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError
 from dpip.base.handlers.requests import POST
 from dpip.base.invitation import Invitation
 from dpip.cache.pages.freshness import FreshnessPolicy
+from dpip.features.guard.answers import WHO_HAS, TeamHoldings
 from dpip.features.guard.policy.summary import RuleSummary
 from dpip.features.guard.rules import Subject, short_line
 from dpip.features.identity.client.renewal import CHECK_INTERVAL
 from dpip.features.identity.protocol import is_from_sign_in
 from dpip.features.identity.server.trust import People
+from dpip.features.private.answers import TEAM_PACKAGES, PrivateFileRow, TeamPackages
 from dpip.features.private.packages import PrivatePackages, file_row, format_time
 from dpip.features.team import protocol, recovery, removals
+from dpip.features.team.answers import TEAM_KEY, TeamAttention, TeamStatus
 from dpip.features.team.client import TeamClient
 from dpip.features.team.issuer import RulesIssuer
 from dpip.features.team.members import SAVE_INTERVAL, Members
 from dpip.features.team.membership import Membership, adopt_rules_of_primary
 from dpip.features.team.overview import (
+    TEAM_OVERVIEW,
     Member,
     TeamOverview,
     about_members,
@@ -39,6 +41,7 @@ from dpip.features.team.overview import (
 from dpip.features.team.server import TeamServer
 from dpip.features.team.shared_members import EXCHANGE_INTERVAL, SharedMembers
 from dpip.features.team.sources import NoInvitation, TeamIndex
+from dpip.features.team.status import MEMBERS, TEAM_ATTENTION, TEAM_STATUS
 from dpip.features.team.stored_rules import Teams, forget_server, leave_team, log_joining
 from dpip.home import Home
 from dpip.node.access.policy import Access, Route
@@ -62,7 +65,6 @@ if TYPE_CHECKING:
     from dpip.features.identity.rules import VerifiedIdentity
     from dpip.features.identity.server.tokens import IdentityTokens
     from dpip.node.access.policy import Endpoint, View
-    from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
     from dpip.node.foundation import Foundation
     from dpip.node.interfaces.explainer import Refusal
@@ -161,23 +163,21 @@ class TeamService(Service, Explainer):
                 refuses_credentials=True,
             )
         ]
-        self.queries: Operations = {
-            "key": self.key_id,
-            "team": self.status,
-            "who_has": self.who_has,
-            "members": self.about_members,
-            "team_attention": self._attention,
-            "team_packages": self._packages,
-            "team_overview": self.current_overview,
-        }
-        self.commands: Operations = {
-            **core.changes.operation(recovery.resume_team),
-            **core.changes.operation(log_joining),
-            **core.changes.operation(leave_team),
-            **core.changes.operation(forget_server),
-            **core.changes.operation(removals.remove_person),
-            **core.changes.operation(removals.readmit_person),
-        }
+        self.admin_handlers = [
+            TEAM_KEY.handled_by(self.key_id),
+            TEAM_STATUS.handled_by(self.status),
+            WHO_HAS.handled_by(self.who_has),
+            MEMBERS.handled_by(self.about_members),
+            TEAM_ATTENTION.handled_by(self._attention),
+            TEAM_PACKAGES.handled_by(self._packages),
+            TEAM_OVERVIEW.handled_by(self.current_overview),
+            core.changes.operation(recovery.resume_team),
+            core.changes.operation(log_joining),
+            core.changes.operation(leave_team),
+            core.changes.operation(forget_server),
+            core.changes.operation(removals.remove_person),
+            core.changes.operation(removals.readmit_person),
+        ]
         self.index = source.index
         self.membership: Membership | None = None
         self.before_packages: list[Callable[[], Awaitable[None]]] = []
@@ -273,13 +273,13 @@ class TeamService(Service, Explainer):
         if self.index is not None:
             await self.index.client.aclose()
 
-    async def status(self) -> dict[str, Any] | None:
+    async def status(self) -> TeamStatus | None:
         """Ask the team server for the rules, and return what `_member_of` does."""
         if self.membership is not None:
             await self.membership.refresh()
         return await self._member_of()
 
-    async def _packages(self) -> dict[str, list[Any]]:
+    async def _packages(self) -> TeamPackages:
         """Return the team's `files` as rows, and the projects whose pages are `unavailable`."""
         if self.membership is not None:
             await self.membership.refresh()
@@ -288,7 +288,7 @@ class TeamService(Service, Explainer):
         slots = asyncio.Semaphore(PARALLEL_PAGES)
         unavailable = []
 
-        async def rows_of(name: str) -> list[dict[str, Any]]:
+        async def rows_of(name: str) -> list[PrivateFileRow]:
             try:
                 async with slots:
                     page = await self._core.pages.of_source(TEAM).get(PageRequest(name))
@@ -304,7 +304,7 @@ class TeamService(Service, Explainer):
         files = [row for rows in await asyncio.gather(*map(rows_of, names)) for row in rows]
         return {"files": files, "unavailable": sorted(unavailable)}
 
-    async def _attention(self) -> dict[str, Any]:
+    async def _attention(self) -> TeamAttention:
         core = self._core
         facts = await asyncio.to_thread(recovery.attention, core.stored.state, core.settings)
         if servers := await self._listed_servers():
@@ -316,15 +316,19 @@ class TeamService(Service, Explainer):
             return await asyncio.to_thread(self._state.listed_servers)
         return []
 
-    async def _member_of(self) -> dict[str, Any] | None:
+    async def _member_of(self) -> TeamStatus | None:
         """Return what commands say about the team (`status.py`); None if this is no member."""
         if self.membership is None or self.index is None:
             return None
         overridden = await asyncio.to_thread(self._core.stored.state.overridden)
         name = short_line(self._guard.policy.team.name)
         signed_in = await asyncio.to_thread(self.index.client.renewal.describe)
-        facts = {"name": name, "overridden": overridden, "signed_in": signed_in}
-        return self.membership.describe() | facts
+        return {
+            **self.membership.describe(),
+            "name": name,
+            "overridden": overridden,
+            "signed_in": signed_in,
+        }
 
     def _removed_people(self) -> list[VerifiedIdentity]:
         people = People(self._state)
@@ -377,7 +381,7 @@ class TeamService(Service, Explainer):
             return []
         return await self._guard.holdings(subject)
 
-    async def who_has(self, subject: str) -> dict[str, Any]:
+    async def who_has(self, subject: str) -> TeamHoldings:
         """Return the copies here and at the members of this node's team, and who did not answer."""
         wanted = Subject.parse(subject)
         of_members = await self.members.who_has(
@@ -387,7 +391,7 @@ class TeamService(Service, Explainer):
         unanswered = {who: answer for who, answer in answers.items() if isinstance(answer, str)}
         answers = {"": await self._guard.holdings(wanted), **dict(sorted(answers.items()))}
         copies = [
-            {**msgspec.structs.asdict(holding), "url": who}
+            holding.as_dict(who)
             for who, answer in answers.items()
             if not isinstance(answer, str)
             for holding in answer

@@ -22,13 +22,13 @@ from dpip.cli.text import printable
 from dpip.client import changes, control
 from dpip.client.servers import note_on_member
 from dpip.features.private.commands import pointing_to_server
-from dpip.features.team.overview import TeamOverview, about_members
+from dpip.features.team.overview import TEAM_OVERVIEW, about_members
 from dpip.features.team.recovery import pending, resume_team
 from dpip.features.team.removals import readmit_person, remove_person
 from dpip.features.team.status import attention_lines, team_lines
 from dpip.features.team.stored_rules import forget_server
 from dpip.home import Home
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import Admin, AdminQuery
 from dpip.store.databases import Databases
 from dpip.store.team_config import settings_in_force
 
@@ -82,15 +82,17 @@ def run(args: argparse.Namespace) -> int:
         return 0
     if Home(loaded.home).is_secondary and control.serves_others(loaded.home):
         Home(loaded.home).require_primary("the list of members")
-    answer = Admin(loaded.home, control.ensure_running(loaded)).get("team_overview")
+    admin = Admin(loaded.home, control.ensure_running(loaded))
     if args.json:
-        print_result(answer, as_json=True)
+        # Not decoded: a node of another version may have other keys.
+        print_result(admin.get(AdminQuery[object](TEAM_OVERVIEW.name)), as_json=True)
         return 0
-    team = msgspec.convert(answer, TeamOverview)
+    team = admin.get(TEAM_OVERVIEW)
     lines = team_lines(team.member_of) if team.member_of else []
     if team.recovery:
         hint = "check this list, and then run `dpip team resume`"
-        lines += [*attention_lines(answer, hint), *team.recovery.details(), ""]
+        lines += attention_lines({"recovery": team.recovery.as_dict()}, hint)
+        lines += [*team.recovery.details(), ""]
     if team.members:
         lines.append(f"members: {about_members(team.members)}")
     elif not team.member_of:

@@ -1,6 +1,6 @@
 """What commands say about the team of a home.
 
-The facts are one dictionary, which the member's node makes from `Membership.describe`. The
+The facts are a `TeamStatus`, which the member's node makes from `Membership.describe`. The
 commands `status` and `doctor` print all of it with `--json`, and else the lines of `team_lines`.
 """
 
@@ -9,20 +9,21 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.units import moment
-from dpip.cli.additions import DoctorReport
+from dpip.cli.additions import DoctorReport, StatusReport
 from dpip.client import control
 from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
 from dpip.home import Home
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import Admin, AdminQuery
 from dpip.store.state.restores import RESUME_HINT, WAITING
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from dpip.features.team.answers import TeamAttention, TeamContact, TeamFacts, TeamStatus
     from dpip.ipc.process import RunningNode
     from dpip.settings import Settings
 
@@ -30,6 +31,10 @@ VARIABLE = "DPIP_TEAM"
 MAX_NAMED = 10
 OLD_RULES = 1800.0
 """Seconds after which each install mentions that the team server cannot be reached."""
+
+TEAM_STATUS: AdminQuery[TeamStatus | None] = AdminQuery("team")
+MEMBERS: AdminQuery[str | None] = AdminQuery("members")
+TEAM_ATTENTION: AdminQuery[TeamAttention] = AdminQuery("team_attention")
 
 
 class NoTeamRules(DpipError):
@@ -54,7 +59,7 @@ def require_rules(settings: Settings, node: RunningNode) -> None:
 
     Raises NoTeamRules if it has never received any.
     """
-    team = Admin(settings.home, node).get("team") if settings.team else None
+    team = Admin(settings.home, node).get(TEAM_STATUS) if settings.team else None
     if team is None or (problem := team["problem"]) is None:
         return
     if team["age"] is None:
@@ -66,27 +71,34 @@ def require_rules(settings: Settings, node: RunningNode) -> None:
         sys.stderr.write(f"dpip: warning: {problem['message']}; {rules_age(team)}\n")
 
 
-def team_facts(admin: Admin) -> dict[str, Any]:
+def team_status(admin: Admin) -> StatusReport:
     """Ask a node about its team, for `dpip status`. `team` and `members` may be None."""
-    facts = {"team": admin.get("team"), "members": admin.get("members")}
+    facts: TeamFacts = {"team": admin.get(TEAM_STATUS), "members": admin.get(MEMBERS)}
     # A node that still runs an earlier dpip does not know this query.
     with contextlib.suppress(DpipError):
-        facts |= admin.get("team_attention")
-    if facts.get("recovery") and facts["recovery"]["is_waiting"]:
+        facts = {**facts, **admin.get(TEAM_ATTENTION)}
+    status = ""
+    if _is_waiting(facts):
         # For `/readyz` it is only degraded: a load balancer must let members return their rules.
-        facts["status"] = "waiting"
-    return facts
+        status = "waiting"
+    return StatusReport(facts, status_lines(facts), status, has_team=bool(facts["team"]))
 
 
-def status_lines(facts: dict[str, Any]) -> list[str]:
+def _is_waiting(facts: TeamAttention) -> bool:
+    recovery = facts.get("recovery")
+    return recovery is not None and recovery["is_waiting"]
+
+
+def status_lines(facts: TeamFacts) -> list[str]:
     """Return the lines of `dpip status` about the team."""
-    lines = team_lines(facts["team"]) if facts.get("team") else []
+    lines = team_lines(facts["team"]) if facts["team"] else []
     # A server that waits is among the known problems, which both commands show anyway.
-    is_waiting = facts.get("recovery") and facts["recovery"]["is_waiting"]
-    lines += attention_lines(facts | {"recovery": None} if is_waiting else facts)
-    if servers := facts.get("servers"):
+    lines += attention_lines(facts | {"recovery": None} if _is_waiting(facts) else facts)
+    servers: str | None = facts.get("servers")
+    if servers:
         lines.append(f"servers: {servers} (see `dpip team`)")
-    if members := facts.get("members"):
+    members: str | None = facts.get("members")
+    if members:
         lines.append(f"members: {members} (see `dpip team`)")
     return lines
 
@@ -98,19 +110,20 @@ def examine_team(settings: Settings) -> DoctorReport:
 
     team = None
     if settings.team:
-        team = Admin(settings.home, control.ensure_running(settings)).get("team")
-    facts = {"team": team}
+        team = Admin(settings.home, control.ensure_running(settings)).get(TEAM_STATUS)
+    facts: TeamFacts = {"team": team}
     if Home(settings.home).has_state():
         with Databases(settings.home) as databases:
-            facts |= attention(databases.state, settings)
+            facts = {**facts, **attention(databases.state, settings)}
     has_failed = bool(attention_lines(facts) or (team and team["problem"]))
-    return DoctorReport(facts, status_lines(facts), failed=has_failed)
+    return DoctorReport(dict(facts), status_lines(facts), failed=has_failed)
 
 
-def attention_lines(facts: dict[str, Any], resume_hint: str = RESUME_HINT) -> list[str]:
+def attention_lines(facts: TeamAttention, resume_hint: str = RESUME_HINT) -> list[str]:
     """Return the lines about the facts of `recovery.attention`; none if nothing was lost."""
     lines = []
-    if facts.get("lacks_team_setting"):
+    lacks_setting: bool = facts.get("lacks_team_setting", False)
+    if lacks_setting:
         lines += [f"team: {SETTING_LOST}", f"  hint: {SETTING_LOST_HINT}"]
     if recovery := facts.get("recovery"):
         message = WAITING if recovery["is_waiting"] else "a member has returned more lost rules"
@@ -118,7 +131,7 @@ def attention_lines(facts: dict[str, Any], resume_hint: str = RESUME_HINT) -> li
     return lines
 
 
-def team_lines(team: dict[str, Any]) -> list[str]:
+def team_lines(team: TeamStatus) -> list[str]:
     """Return the team server, the age of its rules and any problem, for `status` and `doctor`."""
     lines = [f"team: {team['url']} ({rules_age(team)})"]
     problem = team["problem"]
@@ -139,7 +152,7 @@ def overridden_lines(names: Sequence[str]) -> list[str]:
     return [f"{shown}: these come from the team, not from this node's own uploads or routes"]
 
 
-def rules_age(team: dict[str, Any]) -> str:
+def rules_age(team: TeamContact) -> str:
     """Return how old a member's rules are, in words."""
     if (age := team["age"]) is None:
         return "its rules are not known, so nothing is installed"

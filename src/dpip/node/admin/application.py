@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from starlette.responses import Response
     from starlette.types import Receive, Scope, Send
 
-    Operations = Mapping[str, Callable[..., Any]]
-    """Coroutine functions by name, or asynchronous generators for operations that take long."""
+    from dpip.ipc.admin import AdminHandler
+    from dpip.ipc.answers import ReportedError
 
 
 MAX_REQUEST = 2**26
@@ -33,19 +33,19 @@ MAX_REQUEST = 2**26
 
 
 async def answer_admin(
-    queries: Operations, commands: Operations, request: Request, name: str
+    handlers: Mapping[str, AdminHandler], request: Request, name: str
 ) -> Response:
-    """Run one of `queries` for GET, or of `commands` for POST.
+    """Run the operation of a name.
 
     An operation gets the address of the caller if it has the parameter `client`. Its error is its
     result: the command gets all of it, with the exit code. Raises FileNotFound and
     MethodNotAllowed.
     """
-    if (operation := commands.get(name) or queries.get(name)) is None:
+    if (handler := handlers.get(name)) is None:
         raise nothing_at(request)
-    require_method(request, POST if name in commands else GET)
+    require_method(request, POST if handler.method == "POST" else GET)
     try:
-        running = operation(**await _arguments(operation, request))
+        running = handler.function(**await _arguments(handler.function, request))
         if isinstance(running, AsyncGenerator):
             headers = {"content-type": "application/jsonl", "cache-control": "no-store"}
             return _ReportStream(_lines(running), 200, headers)
@@ -96,7 +96,7 @@ class _ReportStream(StreamedResponse):
                 await sending
 
 
-def _described(error: DpipError) -> dict[str, Any]:
+def _described(error: DpipError) -> ReportedError:
     return {**error.as_dict(), "exit_code": error.exit_code}
 
 

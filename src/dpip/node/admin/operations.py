@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial, update_wrapper
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypeVar
+
+from dpip.ipc.admin import AdminCommand, AdminHandler
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -12,6 +14,8 @@ if TYPE_CHECKING:
     from dpip.node.index.index import Index
     from dpip.node.interfaces.rules import ReleaseRules
     from dpip.store.databases import Databases
+
+T = TypeVar("T")
 
 
 class StateChanges:
@@ -31,12 +35,12 @@ class StateChanges:
         self._listeners.append(listener)
 
     def operation(
-        self, function: Callable[..., Any], then: Callable[[Any], Awaitable[None]] | None = None
-    ) -> dict[str, Callable[..., Any]]:
-        """Return the operation for a change, by its name. `then` gets the result of the change."""
+        self, function: Callable[..., T], then: Callable[[T], Awaitable[None]] | None = None
+    ) -> AdminHandler:
+        """Return the handler of a change. `then` gets the result of the change."""
         change, state = partial(function, self._databases), self._databases.state
 
-        async def operation(**arguments: Any) -> Any:
+        async def operation(**arguments: object) -> T:
             result = await asyncio.to_thread(state.run_command, partial(change, **arguments))
             await self.reload_rules()
             if then is not None:
@@ -44,7 +48,7 @@ class StateChanges:
             return result
 
         # The admin API reads the arguments from the signature.
-        return {function.__name__: update_wrapper(operation, change)}
+        return AdminCommand[T](function.__name__).handled_by(update_wrapper(operation, change))
 
     async def apply_latest(self) -> object:
         """Apply what other servers have changed, unless that is done; return `State.version`."""

@@ -11,6 +11,7 @@ from dpip import settings
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
+    from dpip.ipc.answers import LaunchJson, ReloadedSettings
     from dpip.settings import Settings
 
 
@@ -39,12 +40,8 @@ class LiveSettings:
         self._launch = launch
         self._appliers = appliers
 
-    async def reload_settings(self, name: str) -> dict[str, Any]:
-        """Read `config.toml` again after the setting `name` was changed. Raises UsageError.
-
-        Returns the settings that `need_restart`, and the option or variable that `overrides` this
-        one, or None.
-        """
+    async def reload_settings(self, name: str) -> ReloadedSettings:
+        """Read `config.toml` again after the setting `name` was changed. Raises UsageError."""
         wanted = self._load()
         of_commands = {each: getattr(wanted, each) for each in settings.OF_COMMANDS}
         self._current = self._current._replace(**of_commands)
@@ -65,7 +62,7 @@ class LiveSettings:
         """Return the settings in force, as text."""
         return settings.comparable(self._current)
 
-    async def launch(self) -> dict[str, Any] | None:
+    async def launch(self) -> LaunchJson | None:
         """Return what a restart needs; None if the node belongs to a terminal or a service."""
         if not self._launch.is_background:
             return None

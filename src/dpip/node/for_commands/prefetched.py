@@ -11,6 +11,7 @@ from dpip.simple.names import project_from_filename
 from dpip.store.state.prefetched import has_additions, names_for_folder
 
 if TYPE_CHECKING:
+    from dpip.ipc.answers import Prefetched
     from dpip.node.core import NodeCore
 
 LIST_SECONDS = 2.0
@@ -25,7 +26,7 @@ class PrefetchedProjects:
         self._listing: tuple[object, asyncio.Task[set[str]]] | None = None
         """The search in the snapshots, with the state of the node for which it holds."""
 
-    async def for_folder(self, folder: str) -> dict[str, object]:
+    async def for_folder(self, folder: str) -> Prefetched:
         """Return `has_additions`, and the projects of the records of `indirect_repositories`.
 
         A snapshot does not say which folder it is for, so its records count everywhere.

@@ -26,6 +26,7 @@ from dpip.store.catalog.file_records import PUBLIC_URLS, record_on_disk
 from dpip.store.catalog.records import ArchiveRecord
 
 if TYPE_CHECKING:
+    from dpip.ipc.answers import RepositoryFile
     from dpip.ipfs.disk import Archives
     from dpip.node.index.index import Index
     from dpip.node.index.pages import Pages
@@ -44,7 +45,7 @@ class RepositoryArchives:
     rules: ReleaseRules
     max_file_size: int
 
-    async def find(self, project: str, skip: str = "0") -> dict[str, str] | None:
+    async def find(self, project: str, skip: str = "0") -> RepositoryFile | None:
         """Return the `filename` and `sha256` by which `/files/` has a `git-…` project, or None.
 
         Any snapshot can have a file of such a name, and only the command can verify it. `skip` is

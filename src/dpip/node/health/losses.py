@@ -19,10 +19,11 @@ from dpip.simple.repository import FileUnreadable, UploadLost
 from dpip.store.archives.content_store import ipfs_errors
 from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.checks import damage
-from dpip.store.checks.home_check import REPAIR_HINT, Losses, check_uploads, current_losses
+from dpip.store.checks.home_check import REPAIR_HINT, check_uploads, current_losses
 from dpip.store.state import findings
 
 if TYPE_CHECKING:
+    from dpip.ipc.answers import LossesJson
     from dpip.ipfs.archive import StoredArchive
     from dpip.store.state.findings import Finding
     from dpip.store.state.state import LostUpload
@@ -54,7 +55,7 @@ class LossWatch:
         """What the last check has found to be wrong with `state.db`."""
         self._use(findings.recorded(self._state))
 
-    async def check(self) -> Losses:
+    async def check(self) -> LossesJson:
         """Make a quick check of the home, and return what is lost."""
         losses = await asyncio.to_thread(
             current_losses, self._state, self._uploads, self._end_if_stopping
@@ -65,7 +66,7 @@ class LossWatch:
         self._logged.intersection_update(losses.uploads)
         self._note(losses.uploads)
         await self.check_findings()
-        return losses
+        return {"state": losses.state, "uploads": [lost.as_dict() for lost in losses.uploads]}
 
     async def check_findings(self) -> None:
         """Learn what `dpip store verify` has found, and forget what has been mended since."""
@@ -91,7 +92,7 @@ class LossWatch:
 
     async def run_round(self) -> None:
         """Check the home, and finish the deletions that a crash or an outage has interrupted."""
-        if not (await self.check()).state:
+        if not (await self.check())["state"]:
             await asyncio.to_thread(self._uploads.release_deleted, self._state)
 
     async def require_intact(self, sha256: str) -> None:

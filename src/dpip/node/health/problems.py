@@ -23,7 +23,7 @@ import shutil
 import tempfile
 import time
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.units import format_duration
@@ -36,6 +36,7 @@ from dpip.store.state.postgres.model import DatabaseIncomplete
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from dpip.ipc.answers import Readiness
     from dpip.node.health.losses import LossWatch
     from dpip.node.health.supervisor import Supervisor
     from dpip.node.index.index import Index
@@ -102,10 +103,10 @@ class KnownProblems:
         """Return whether the last outcome of a step was a problem."""
         return step in self._noted
 
-    async def describe(self, *, detailed: bool, part: str = "") -> dict[str, Any]:
+    async def describe(self, *, detailed: bool, part: str = "") -> Readiness:
         """Return the JSON of `/readyz`, for all parts or one; `detailed` is for the owner."""
         problems = [one for one in await asyncio.to_thread(self.current) if part in {"", one.part}]
-        description: dict[str, Any] = {"status": status_of(problems)}
+        description: Readiness = {"status": status_of(problems)}
         if problems:
             description["problems"] = [problem.as_dict(detailed=detailed) for problem in problems]
         return description

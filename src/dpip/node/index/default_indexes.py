@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
@@ -19,6 +19,7 @@ from dpip.store.team_config import with_team_settings
 if TYPE_CHECKING:
     from dpip.base.http.pip_config import PublicIndex
     from dpip.cache.pages.cache import PageCache
+    from dpip.ipc.answers import NodeIndexes
     from dpip.node.foundation import Foundation
     from dpip.node.index.index import Index
     from dpip.store.catalog.catalog import Catalog
@@ -62,7 +63,7 @@ class DefaultIndexes:
         of_team = self._state.team_hosts() if settings.team else []
         return PublicHosts([*settings.public_hosts, *of_team])
 
-    async def describe(self, pages: PageCache) -> dict[str, Any]:
+    async def describe(self, pages: PageCache) -> NodeIndexes:
         """Return the hosts' origins, the index URLs, and whether names have routes.
 
         One of upstream's `pages` may be fetched, to see where its files are.

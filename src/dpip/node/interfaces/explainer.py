@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from dpip.simple.repository import FileNotFound, NotStored, ProjectNotFound, UpstreamUnavailable
+
+if TYPE_CHECKING:
+    from dpip.ipc.answers import RefusalJson
 
 UNKNOWN = frozenset({ProjectNotFound.slug, FileNotFound.slug})
 UNAVAILABLE = frozenset({UpstreamUnavailable.slug, NotStored.slug})
@@ -23,6 +27,15 @@ class Refusal:
     def is_missing(self) -> bool:
         """Whether the source has no such project or file, or cannot be reached."""
         return self.error in UNKNOWN | UNAVAILABLE
+
+    def as_dict(self) -> RefusalJson:
+        """Return the JSON form."""
+        return {
+            "project": self.project,
+            "error": self.error,
+            "message": self.message,
+            "hint": self.hint,
+        }
 
 
 class Explainer:

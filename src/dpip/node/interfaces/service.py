@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
+
+    from dpip.ipc.answers import ServiceHealth
 
 
 class Service:
@@ -20,7 +22,7 @@ class Service:
     async def reload(self) -> None:
         """Apply what a command has changed in the home while no node seemed to run."""
 
-    def health(self, *, for_owner: bool) -> dict[str, Any]:
+    def health(self, *, for_owner: bool) -> ServiceHealth:
         """Return more keys for `/healthz`."""
         return {}
 

@@ -9,7 +9,6 @@ import logging
 import shutil
 import sys
 import time
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
@@ -19,6 +18,7 @@ from dpip.store.archives.content_store import hot_size_of, splits_archives
 from dpip.store.archives.install_cache import InstallCache
 
 if TYPE_CHECKING:
+    from dpip.ipc.answers import StoreUse
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
 
@@ -33,20 +33,6 @@ class StoreMaintenanceFailed(DpipError):
 
     slug = "store-maintenance-failed"
     default_hint = "see `dpip node logs`"
-
-
-@dataclass(frozen=True, slots=True)
-class StoreUse:
-    """Bytes: the size of the store, its limit (0: no limit), and the free space of its disk.
-
-    `protected` is the size of the packages that are never removed if they keep the store above its
-    limit, else 0.
-    """
-
-    size: int
-    limit: int
-    free: int
-    protected: int
 
 
 class StoreMaintenance:
@@ -71,7 +57,8 @@ class StoreMaintenance:
         total, free = self._disk()
         limit = limit_in_force(self._settings, stored=size, free=free, total=total)
         is_stuck = 0 < limit < min(size, self._protected)
-        return StoreUse(size, limit, free, self._protected if is_stuck else 0)
+        protected = self._protected if is_stuck else 0
+        return {"size": size, "limit": limit, "free": free, "protected": protected}
 
     async def run_if_due(self) -> None:
         """Run a round if one is due; cancelling this ends the round. Raises DpipError."""
@@ -85,8 +72,8 @@ class StoreMaintenance:
         if not is_quiet and now - self._done_at < timeouts.store_round:
             return
         use = await asyncio.to_thread(self.use)
-        if is_quiet or 0 < use.limit < use.size:
-            result = await self._round(use.limit)
+        if is_quiet or 0 < use["limit"] < use["size"]:
+            result = await self._round(use["limit"])
             self._correction = result["size"] - self._catalog.totals()["archive_bytes"]
             self._done, self._protected = archives, result["protected"]
             await asyncio.to_thread(self._note_size)

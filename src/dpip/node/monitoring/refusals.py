@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from dpip.base.errors import DpipError
+    from dpip.ipc.answers import LastWithheld, LatestRefusal, RefusalJson, RefusedHost
     from dpip.node.core import NodeCore
 
 PATHS = ("/simple/", "/private/", "/files/", "/upstream/", "/packages/", "/pypi/")
@@ -130,7 +131,7 @@ class RefusedHosts:
         if len(self._times) > MAX_HOSTS:
             del self._times[next(iter(self._times))]
 
-    async def latest(self) -> list[dict[str, object]]:
+    async def latest(self) -> list[RefusedHost]:
         """Return each `host` of the last day with its `age` in seconds, newest first."""
         ages = {name: time.monotonic() - at for name, at in reversed(self._times.items())}
         return [{"host": name, "age": age} for name, age in ages.items() if age < MAX_HOST_AGE]
@@ -208,13 +209,15 @@ class Refusals:
         self._deleted = core.pages.deleted
         self._explainers = explainers
 
-    async def latest(self, since: str, client: str) -> dict[str, object]:
+    async def latest(self, since: str, client: str) -> LatestRefusal:
         """Return the most likely `refusal` or None, and the number of `requests` since a time.
 
         It is in seconds since the epoch: an age would be wrong by the delay of the query.
         """
         requests = self._requests(since, client)
-        return {"refusal": await self._reason(requests), "requests": len(requests)}
+        if refusal := await self._reason(requests):
+            return {"refusal": refusal.as_dict(), "requests": len(requests)}
+        return {"refusal": None, "requests": len(requests)}
 
     async def missing(
         self, since: str, client: str, named: str = "", program: str = "", missing_lock: str = ""
@@ -257,11 +260,13 @@ class Refusals:
         age = time.time() - float(since)
         return self._recent.since(time.perf_counter() - age, client)
 
-    async def withheld(self, names: str) -> Refusal | None:
+    async def withheld(self, names: str) -> RefusalJson | None:
         """Return why files of one of some projects, separated by commas, are not on its page."""
-        return await asyncio.to_thread(self._left_out, names.split(","))
+        if refusal := await asyncio.to_thread(self._left_out, names.split(",")):
+            return refusal.as_dict()
+        return None
 
-    async def last_withheld(self, client: str) -> dict[str, object] | None:
+    async def last_withheld(self, client: str) -> LastWithheld | None:
         """Return the `refusal` by a rule that a client has met last, and its `age` in seconds.
 
         This is for plain pip and uv, of whose failure the node never hears.
@@ -271,7 +276,7 @@ class Refusals:
         for name, request in islice(unserved(requests), MAX_PROJECTS):
             # The rules are asked again, so a block that was lifted is not mentioned.
             if refusal := await asyncio.to_thread(self._left_out, [name]):
-                return {"refusal": refusal, "age": now - request.began}
+                return {"refusal": refusal.as_dict(), "age": now - request.began}
         return None
 
     def _left_out(self, names: list[str]) -> Refusal | None:

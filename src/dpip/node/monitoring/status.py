@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 from dpip import __version__
@@ -17,6 +16,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
+    from dpip.ipc.answers import Health
     from dpip.node.core import NodeCore
     from dpip.node.interfaces.service import Service
 
@@ -24,16 +24,22 @@ if TYPE_CHECKING:
 async def answer_health(core: NodeCore, services: Sequence[Service], request: Request) -> Response:
     """Answer that the node runs, with statistics. Only the owner sees upstream's URL."""
     for_owner = is_owner(core.owner, request)
-    body = {
+    savings = core.traffic.summary(time.time())
+    body: Health = {
         "status": "ok",
         "name": core.settings.name,
         "version": __version__,
         "offline": core.settings.offline,
         "without_upstream": core.index.upstream.health.is_absent,
-        "savings": asdict(core.traffic.summary(time.time())),
+        "savings": {
+            "percent": savings.percent,
+            "saved_bytes": savings.saved_bytes,
+            "reason": savings.reason,
+            "text": savings.text,
+        },
     }
     for service in services:
-        body |= service.health(for_owner=for_owner)
+        body = {**body, **service.health(for_owner=for_owner)}
     if core.access.readers.is_allowed(request):
         body["readers_only"] = core.index.is_restricted()
     if for_owner:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import origin
 from dpip.ipc.certificates import keep_certificate
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.cache.files.files import Files
+    from dpip.ipc.answers import ProxyPlan
     from dpip.node.index.default_indexes import DefaultIndexes
     from dpip.node.index.index import Index
     from dpip.node.index.pages import Pages
@@ -36,7 +37,7 @@ class CommandStart:
     certificates: Path
     """The folder in which commands look for the certificate of their proxy."""
 
-    async def prepare(self, indexes: Sequence[str]) -> dict[str, Any]:
+    async def prepare(self, indexes: Sequence[str]) -> ProxyPlan:
         """Return what the proxy of a command with some extra indexes needs to know beforehand."""
         await self.pages.writes.finish_all()
         # As in `dpip run -- sh -c 'uv sync && dpip prefetch'`, whose outer command has not ended.
@@ -50,7 +51,8 @@ class CommandStart:
         # Most commands need a certificate for just these hosts. This process has the library for
         # that loaded, which a command would have to import first.
         keep_certificate({origin(url)[1] for url in hosts["origins"]}, self.certificates)
-        return hosts | {
+        return {
+            **hosts,
             "file_origins": origins,
             "has_rules": self.index.rules_in_force(self.rules).changes_pages,
             "has_snapshots": self.index.has_snapshots(),

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import time
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, NotRequired, TypedDict
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import without_urls
@@ -38,6 +38,16 @@ _KEY_HINT = (
 )
 
 
+class ProblemJson(TypedDict):
+    """A `Problem` in JSON."""
+
+    part: str
+    message: str
+    hint: str
+    tasks: NotRequired[list[str]]
+    detail: NotRequired[str]
+
+
 @dataclass(frozen=True, slots=True)
 class Problem:
     """Why a node is not ready, or with `is_degraded` limited.
@@ -53,11 +63,11 @@ class Problem:
     tasks: tuple[str, ...] = ()
     is_degraded: bool = False
 
-    def as_dict(self, *, detailed: bool) -> dict[str, Any]:
+    def as_dict(self, *, detailed: bool) -> ProblemJson:
         """Return the JSON form."""
         # The hint may be that of any error.
         hint = self.hint if detailed else without_urls(self.hint)
-        fields: dict[str, Any] = {"part": self.part, "message": self.message, "hint": hint}
+        fields: ProblemJson = {"part": self.part, "message": self.message, "hint": hint}
         if self.tasks:
             fields["tasks"] = list(self.tasks)
         if self.detail and detailed:

@@ -29,7 +29,7 @@ import time
 from dataclasses import dataclass, replace
 from functools import cache
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, TypeVar
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError, missing_extra
@@ -91,6 +91,14 @@ class UploadRecord(NamedTuple):
     """The name of its project, or `uploads_of` that name."""
 
 
+class LostUploadJson(TypedDict):
+    """A `LostUpload` in JSON."""
+
+    filename: str
+    sha256: str
+    problem: str
+
+
 @dataclass(frozen=True, slots=True)
 class LostUpload:
     """An upload whose bytes cannot be had. `problem` says why, for people."""
@@ -102,6 +110,10 @@ class LostUpload:
     def __str__(self) -> str:
         """Return the loss as one line."""
         return f"{self.filename}: {self.problem}"
+
+    def as_dict(self) -> LostUploadJson:
+        """Return the JSON form."""
+        return {"filename": self.filename, "sha256": self.sha256, "problem": self.problem}
 
 
 class State:

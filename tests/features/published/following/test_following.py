@@ -26,6 +26,7 @@ from dpip.client import control
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_environment import environment_through_node
 from dpip.features.published.following.comparison import IndexComparison
+from dpip.ipc.admin import RELOAD_SETTINGS
 from dpip.ipc.relay_protocol import RELAY
 from dpip.simple.model import File
 
@@ -131,7 +132,7 @@ def test_use_and_drop_apply_to_the_next_request(
             assert get(f"{follower.url}/files/{OLD.sha256}/{OLD.filename}") == OLD.content
             (home / "config.toml").write_text("index = [")
             with pytest.raises(DpipError, match="cannot read"):
-                control.admin(home).post("reload_settings", name="followed_indexes")
+                control.admin(home).post(RELOAD_SETTINGS, name="followed_indexes")
             assert offered(page) == [OLD, LISTED]
 
 

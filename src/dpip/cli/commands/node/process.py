@@ -18,7 +18,7 @@ from dpip.cli.output import print_result
 from dpip.client import control
 from dpip.client.setup import service
 from dpip.home import Home
-from dpip.ipc.admin import Admin, NodeUnreachable
+from dpip.ipc.admin import NODE_UPSTREAM, Admin, NodeUnreachable
 from dpip.ipc.process import RunningNode, is_locked, read_record
 from dpip.ipc.starting import locked_home
 
@@ -169,7 +169,7 @@ def _restart(config: settings.Settings) -> RunningNode:
         return _start(config, {})
     node = service.stop_for_restart(config.home, admin)()
     if not config.index_url and is_of_one_command(config.url):
-        upstream = Admin(config.home, node).get("upstream")
+        upstream = Admin(config.home, node).get(NODE_UPSTREAM)
         if not is_upstream(config, node.url, upstream):
             url = without_credentials(upstream["url"])
             sys.stderr.write(

@@ -16,6 +16,7 @@ from dpip.cli.arguments import add_json, seconds
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
 from dpip.home import Home, check_format
+from dpip.ipc.admin import STORE_USE
 from dpip.ipfs import disk
 from dpip.ipfs.disk import GRACE, PIN, collect, compact
 from dpip.store import disk_reserve
@@ -183,7 +184,7 @@ def _size_limit(config: settings.Settings) -> int:
     if config.store_size is not None:
         return config.store_size
     try:
-        return int(control.admin(config.home).get("store")["limit"])
+        return control.admin(config.home).get(STORE_USE)["limit"]
     except NotRunning:
         return 0
 

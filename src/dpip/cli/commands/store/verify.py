@@ -19,7 +19,7 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import CHECK_FINDINGS, Admin
 from dpip.simple.names import normalize
 from dpip.store.checks import verification
 from dpip.store.checks.home_check import REPAIR_HINT
@@ -87,7 +87,7 @@ def run(args: argparse.Namespace) -> int:
     # A node would look by itself in a few seconds, and serve a damaged file until then.
     with contextlib.suppress(DpipError):
         if args.index is None and (admin := Admin.find(config.home)) is not None:
-            admin.post("check_findings")
+            admin.post(CHECK_FINDINGS)
     for problem in report.problems:
         sys.stderr.write(f"warning: {problem}\n")
     if report.archives or report.blocks or report.unpacked or report.projects or report.findings:

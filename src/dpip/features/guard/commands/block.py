@@ -23,6 +23,7 @@ from dpip.base.units import moment
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import print_result
 from dpip.client import changes
+from dpip.features.guard.answers import IS_PRIVATE
 from dpip.features.guard.policy.store import RuleLog, add_ruling
 from dpip.features.guard.rules import (
     MAX_REASON,
@@ -127,7 +128,7 @@ def _add(entry: RuleEntry, home: Path, *, is_member: bool) -> list[str]:
                 if has_other_servers
                 else "No node is running: members and peers get this after `dpip node start`."
             )
-        elif action is Action.BLOCK and admin.get("is_private", subject=subject):
+        elif action is Action.BLOCK and admin.get(IS_PRIVATE, subject=subject):
             lines.append(
                 "The package is private, so only members and other token holders are told."
             )

@@ -14,7 +14,7 @@ from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
 from dpip.features.guard.feeds import feeds
 from dpip.features.guard.feeds.advisories import NoOsvData
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import RELOAD, Admin
 from dpip.store.state.roles import Role, role_of
 from dpip.store.state.state import State
 from dpip.store.team_config import with_team_settings
@@ -66,7 +66,7 @@ def _update(args: argparse.Namespace, loaded: settings.Settings, shared: State |
             results.append({"feed": shown, "records": state.records, "invalid": state.invalid})
             lines.append(f"{shown}: {counted(state.records, 'record')}, {state.invalid:,} invalid")
     if (admin := Admin.find(loaded.home)) is not None:
-        admin.post("reload")
+        admin.post(RELOAD)
     if errors:
         raise NoOsvData("; ".join(errors), hint="check osv_feeds; an earlier copy stays in use")
     print_result(results, *lines, as_json=args.json, is_prose=True)

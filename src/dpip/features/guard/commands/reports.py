@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import UsageError
@@ -19,10 +19,11 @@ from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
 from dpip.client.servers import note_on_member, note_only_here
+from dpip.features.guard.answers import DISMISS_ALARMS, EXPLAIN, WHO_HAS
 from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.rules import Subject, short_line, version_of
 from dpip.installer.places import cache as launcher_cache
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import NODE_UPSTREAM, Admin
 from dpip.simple.names import project_from_filename
 from dpip.simple.repository import FileNotFound
 from dpip.tools.uv import uv_tools
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 
     from dpip.settings import Settings
 
-Result = tuple[Any, list[str]]
+Result = tuple[object, list[str]]
 """What `--json` prints, and the lines for people."""
 _ADVISORY_ID = re.compile(r"(?i)(CVE|PYSEC|MAL|OSV|PSF)-\d{4}-\d+|GHSA(-\w{4}){3}")
 NOT_SEEN = (
@@ -68,8 +69,8 @@ def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
     subject, node = _release_or_subject(args.subject), control.ensure_running(loaded)
     admin = Admin(loaded.home, node)
     # With PIP_INDEX_URL, the name may be one that only a company's index should hear of.
-    has_other_index = not is_upstream(loaded, node.url, admin.get("upstream"))
-    explanation = admin.get("explain", subject=subject, other_index="1" if has_other_index else "")
+    has_other_index = not is_upstream(loaded, node.url, admin.get(NODE_UPSTREAM))
+    explanation = admin.get(EXPLAIN, subject=subject, other_index="1" if has_other_index else "")
     groups: dict[tuple[str, str, str], list[str]] = {}
     for file in explanation["files"]:
         decision = f"{file['decision']} ({file['step']})" if file["step"] else file["decision"]
@@ -119,7 +120,7 @@ def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
     tools = uv_tools(os.environ).glob("*/")
     remember_environments(loaded.home, [*used_environments((), os.environ), *packed, *tools])
     with Progress("asking the nodes"):
-        holdings = admin.get("who_has", subject=subject)
+        holdings = admin.get(WHO_HAS, subject=subject)
     phrases = {"stored": "stored as", "installed": "installed in", "downloaded": "downloaded by"}
     nodes: dict[str, list[str]] = {}
     for copy in holdings["copies"]:
@@ -134,7 +135,7 @@ def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
     ]
     lines.append(f"Not seen: {NOT_SEEN}.")
     note_on_member(loaded)
-    return holdings | {"not_seen": NOT_SEEN}, lines
+    return {**holdings, "not_seen": NOT_SEEN}, lines
 
 
 def _dismiss(args: argparse.Namespace, loaded: Settings) -> Result:
@@ -143,7 +144,7 @@ def _dismiss(args: argparse.Namespace, loaded: Settings) -> Result:
         raise UsageError("name packages, or use --all", hint="`dpip status` lists the alarms")
     subjects = [str(Subject.parse(text)) for text in args.subjects]
     admin = Admin(loaded.home, control.ensure_running(loaded))
-    dismissed = admin.post("dismiss_alarms", subjects=subjects)
+    dismissed = admin.post(DISMISS_ALARMS, subjects=subjects)
     note_only_here(loaded.home, "the list of alarms")
     lines = [f"Dismissed {alarm['kind']}: {alarm['message']}" for alarm in dismissed]
     return dismissed, lines or ["There are no alarms"]

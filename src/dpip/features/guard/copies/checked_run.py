@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.features.guard.copies.copies import Fault, NodeJudge
+from dpip.features.guard.copies.copies import COOLDOWN, Fault, NodeJudge
 from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.copies.installs import (
     Installs,
@@ -97,7 +97,7 @@ def _is_offline(command: Sequence[str]) -> bool:
 def _cooldown(admin: Admin) -> float:
     """Return the seconds of the longest cooldown that applies; 0 without one."""
     try:
-        return float(admin.get("cooldown"))
+        return admin.get(COOLDOWN)
     except DpipError:
         return 0.0  # The node of an earlier dpip, about which the user has been warned.
 

@@ -17,11 +17,12 @@ import json
 import os
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
 from dpip.base.http.urls import without_credentials
 from dpip.features.guard.rules import version_of
+from dpip.ipc.admin import AdminCommand, AdminQuery
 from dpip.simple.names import normalize, project_from_filename
 from dpip.tools.files import read_toml, table
 
@@ -95,6 +96,19 @@ class Judge(Protocol):
         ...
 
 
+def _decode_judgements(rows: list[list[Any]]) -> list[Judgement]:
+    return [Judgement(Copy(*copy), Fault(kind), message) for copy, kind, message in rows]
+
+
+COOLDOWN: AdminQuery[float] = AdminQuery("cooldown")
+# These three are too long for a GET.
+SUSPECTS: AdminCommand[Suspects] = AdminCommand("suspects", Suspects._make)
+FORBIDDEN_COPIES: AdminCommand[list[Judgement]] = AdminCommand(
+    "forbidden_copies", _decode_judgements
+)
+EXAMINE_COPIES: AdminCommand[list[Judgement]] = AdminCommand("examine_copies", _decode_judgements)
+
+
 class NodeJudge:
     """The Judge of a command: it asks the node."""
 
@@ -103,21 +117,24 @@ class NodeJudge:
 
     def suspects(self, names: Collection[str]) -> Suspects:
         """Return which of these projects, and what else, the rules may forbid."""
-        return Suspects(*self._admin.post("suspects", names=sorted(names)))
+        return self._admin.post(SUSPECTS, names=sorted(names))
 
     def forbidden(self, copies: Sequence[Copy]) -> list[Judgement]:
         """Return the copies that are blocked or foreign."""
-        return self._ask("forbidden_copies", copies)
+        return self._ask(FORBIDDEN_COPIES, copies)
 
     def examine(
         self, copies: Sequence[Copy], seen_at: Mapping[str, str], *, are_new: bool
     ) -> list[Judgement]:
         """Return all that is wrong with copies, or cannot be checked; see `RulesJudge.examine`."""
-        return self._ask("examine_copies", copies, seen_at=seen_at, are_new=are_new)
+        return self._ask(EXAMINE_COPIES, copies, seen_at=seen_at, are_new=are_new)
 
-    def _ask(self, name: str, copies: Sequence[Copy], **more: object) -> list[Judgement]:
-        rows = self._admin.post(name, copies=copies, **more) if copies else ()
-        return [Judgement(Copy(*copy), Fault(kind), message) for copy, kind, message in rows]
+    def _ask(
+        self, command: AdminCommand[list[Judgement]], copies: Sequence[Copy], **more: object
+    ) -> list[Judgement]:
+        if not copies:
+            return []
+        return self._admin.post(command, copies=copies, **more)
 
 
 def installed_copy(project: str, version: str, info: Path, place: Path) -> Copy:

@@ -21,14 +21,18 @@ from dpip.client import control
 from dpip.client.command.locked_hashes import hashes_in_files
 from dpip.client.command.uv_caches import caches_of_command, remember_caches
 from dpip.features.guard.copies import environments
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import Admin, AdminCommand, AdminQuery
 from dpip.store.state.rules_in_force import RulesInForce
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
     from dpip.client.run.tool_additions import ToolRun
+    from dpip.features.guard.answers import InstallWarnings, NoticeJson
     from dpip.settings import Settings
+
+WARNINGS: AdminQuery[InstallWarnings] = AdminQuery("warnings")
+SET_LOCKED_HASHES: AdminCommand[None] = AdminCommand("set_locked_hashes")
 
 
 @contextlib.contextmanager
@@ -80,7 +84,7 @@ def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
 
 def _print_warnings(admin: Admin, since: float) -> set[str]:
     """Print the node's warnings about the files that it has served; return their projects."""
-    answer = admin.get("warnings", since=since)
+    answer = admin.get(WARNINGS, since=since)
     sys.stderr.writelines(f"dpip: warning: {line}\n" for line in _described(answer["warnings"]))
     # A node of an older release sends none of these.
     for line in answer.get("feeds", ()):
@@ -90,7 +94,7 @@ def _print_warnings(admin: Admin, since: float) -> set[str]:
     return {each["project"] for each in answer["warnings"]}
 
 
-def _described(warnings: Sequence[Mapping[str, str]]) -> Iterator[str]:
+def _described(warnings: Sequence[NoticeJson]) -> Iterator[str]:
     """Yield the lines for the node's warnings about the files that it has served."""
     unknown = [each for each in warnings if each["kind"] == "age-unknown"]
     gone = [each for each in warnings if each["kind"] == "vanished"]
@@ -112,7 +116,7 @@ def _with_locked_files(run: ToolRun) -> Iterator[None]:
     home, pid = run.settings.home, os.getpid()
 
     def allow(locked: Iterable[str]) -> None:
-        control.admin(home).post("set_locked_hashes", pid=pid, hashes=list(locked))
+        control.admin(home).post(SET_LOCKED_HASHES, pid=pid, hashes=list(locked))
 
     may_have_cooldown = run.settings.cooldown or run.settings.team or run.settings.database_url
     if hashes := may_have_cooldown and hashes_in_files(run.command):

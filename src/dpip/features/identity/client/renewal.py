@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypedDict
 
 from dpip.base.errors import DpipError
 from dpip.base.system.clock import is_recent
@@ -27,6 +27,14 @@ CHECK_INTERVAL = 5.0
 """Seconds between looks at the clock."""
 LONG_OUTAGE = 6 * 3600.0
 """Seconds without a renewal after which an outage of the provider is a known problem."""
+
+
+class SignedInPerson(TypedDict):
+    """Who has signed in, and when their access expires, in seconds since the epoch."""
+
+    name: str
+    issuer: str
+    expires: float
 
 
 class AccessRenewal:
@@ -63,8 +71,8 @@ class AccessRenewal:
                 self._refused_at = time.time()
             return self.failure is None
 
-    def describe(self) -> dict[str, Any] | None:
-        """Return the person's `name`, `issuer`, and when access `expires` (epoch). Blocks."""
+    def describe(self) -> SignedInPerson | None:
+        """Return who has signed in, if anybody has. Blocks."""
         if (stored := self._file.read(self._invitation)) is None:
             return None
         return {"name": stored.name, "issuer": stored.provider.issuer, "expires": stored.expires}

@@ -49,7 +49,6 @@ if TYPE_CHECKING:
     from dpip.features.identity.rules import Claims, TrustRule
     from dpip.features.identity.server.tokens import IdentityTokens
     from dpip.features.identity.server.verifier import IdTokenVerifier
-    from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
 
 log = logging.getLogger(__name__)
@@ -78,10 +77,10 @@ class IdentityService(Service):
             self._route(protocol.OPTIONS_PATH, GET, self._answer_options),
             self._route(protocol.JOIN_PATH, POST, partial(self._exchange, may_upload=False)),
         ]
-        self.commands: Operations = {
-            **core.changes.operation(add_trust_rule),
-            **core.changes.operation(remove_trust_rule),
-        }
+        self.admin_handlers = [
+            core.changes.operation(add_trust_rule),
+            core.changes.operation(remove_trust_rule),
+        ]
 
     def start(self, url: str) -> None:
         """Start the background tasks."""

@@ -79,7 +79,7 @@ def trust_rules(state: State, ids: list[str] | None = None) -> list[TrustRule]:
 
 def add_trust_rule(
     databases: Databases, fields: dict[str, Any], user: str, vouched_claim: str = ""
-) -> dict[str, Any]:
+) -> dict[str, object]:
     """Store a `TrustRule`, given its fields without the ID; return it. Raises UsageError.
 
     `vouched_claim` is explained at `check_rule`.

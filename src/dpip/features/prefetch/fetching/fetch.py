@@ -24,6 +24,7 @@ from dpip.features.prefetch.planning.planner import Planner
 from dpip.features.prefetch.stored.packages import extra_indexes_of, stored_packages
 from dpip.features.prefetch.stored.repositories import StoredRepositories
 from dpip.features.team.status import ensure_current
+from dpip.ipc.admin import END_COMMAND
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -89,7 +90,7 @@ def fetch(
         records = downloads.records_of(Plan.sum(plans).files)
         plans = [downloads.checked(plan, records) for plan in plans]
         downloaded = downloads.arrived(records, began)
-    not_stored = tuple(control.admin(settings.home).post("end_command", since=began))
+    not_stored = tuple(control.admin(settings.home).post(END_COMMAND, since=began))
     # First, because a long list of problems is cut off, and this is their reason.
     plans = [Plan(concerns=tuple(map(missing, not_stored))) + plan for plan in plans]
     if spares:

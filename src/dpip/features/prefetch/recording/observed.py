@@ -104,7 +104,7 @@ def observed_files(
     """Return the archives that the node has sent for `urls`, and store the `repositories`."""
     home = node.settings.home
     # The node answers this when the pages that it has relayed are in the catalog.
-    control.indexes(home, control.ensure_running(node.settings).url, plan_headers(()))
+    control.proxy_plan(home, control.ensure_running(node.settings).url, plan_headers(()))
     files, problems = [], []
     with Databases(home) as databases, opened(home) as archives:
         routes = databases.routes()

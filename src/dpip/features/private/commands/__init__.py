@@ -17,7 +17,7 @@ import sys
 from contextlib import contextmanager
 from dataclasses import asdict
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import DpipError
@@ -29,6 +29,7 @@ from dpip.cli.text import printable
 from dpip.client import changes, control
 from dpip.client.servers import note_on_member, on_the_server
 from dpip.features.private import changes as private_changes
+from dpip.features.private.answers import TEAM_PACKAGES, TOKEN_USES, NewToken, TeamPackages
 from dpip.features.private.commands import delete
 from dpip.features.private.packages import NoSuchFile, NoSuchToken, PrivatePackages, file_row
 from dpip.ipc.admin import Admin
@@ -198,7 +199,9 @@ def _run_action(loaded: settings.Settings, args: argparse.Namespace) -> int:
     return 0
 
 
-def add_token(home: Path, name: str, projects: list[str] | None, lasts: timedelta | None) -> Any:
+def add_token(
+    home: Path, name: str, projects: list[str] | None, lasts: timedelta | None
+) -> NewToken:
     """Create a token that may upload some projects, or all of them for None."""
     now = datetime.now(UTC)
     return changes.change(
@@ -227,7 +230,7 @@ def _list_tokens(private: PrivatePackages, args: argparse.Namespace) -> None:
     try:
         # A node knows of uses that it has not saved yet.
         admin = Admin.find(settings.find_home())
-        uses = admin.get("token_uses") if admin else private.token_uses.read()
+        uses = admin.get(TOKEN_USES) if admin else private.token_uses.read()
         last_uses = {key: f"{datetime.fromtimestamp(at, UTC):{_TIME}}" for key, at in uses.items()}
     except DpipError as error:
         sys.stderr.write(f"warning: the last uses are not known: {error.message}\n")
@@ -257,7 +260,7 @@ def _list_tokens(private: PrivatePackages, args: argparse.Namespace) -> None:
 
 def _list(private: PrivatePackages, args: argparse.Namespace) -> None:
     uploaders = private.uploaders()
-    rows: list[dict[str, Any]] = [
+    rows = [
         file_row(name, file, uploaders.get(file.filename, ""))
         for name in private.projects()
         for page in [private.project(name)]
@@ -288,13 +291,13 @@ def _list(private: PrivatePackages, args: argparse.Namespace) -> None:
         print_summary("No private packages")
 
 
-def _packages_of_team() -> Any:
+def _packages_of_team() -> TeamPackages:
     """Return the node's answer about the team's packages; an empty one if this is no member."""
     loaded = settings.load()
     if not loaded.team:
         return {"files": [], "unavailable": []}
     control.ensure_running(loaded)
-    return control.admin(loaded.home).get("team_packages")
+    return control.admin(loaded.home).get(TEAM_PACKAGES)
 
 
 def _log(private: PrivatePackages, args: argparse.Namespace) -> None:

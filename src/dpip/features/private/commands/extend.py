@@ -12,6 +12,7 @@ from dpip.cache.configured import ConfiguredIndex
 from dpip.cli.streams import print_summary
 from dpip.client import changes
 from dpip.client.control import restart_if_outdated
+from dpip.features.private.answers import UPSTREAM_HAS
 from dpip.features.private.changes import extend_project, own_name, undo_extension
 from dpip.features.private.public_names import has_project
 from dpip.ipc.admin import Admin
@@ -55,7 +56,7 @@ def require_at_upstream(config: Settings, name: str) -> None:
     restart_if_outdated(config.home)
     if (admin := Admin.find(config.home)) is not None:
         # The node may have been started with another upstream than that of the settings.
-        reports = list(admin.stream("upstream_has", name=name))
+        reports = list(admin.stream(UPSTREAM_HAS, name=name))
         exists = reports[0]["exists"] if reports else None
     else:
         exists = asyncio.run(_ask_upstream(config, name))

@@ -6,7 +6,7 @@ import asyncio
 import sys
 from contextlib import aclosing, nullcontext
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypeVar
 
 from dpip.base.errors import NotRunning
 from dpip.base.units import counted, format_size
@@ -15,20 +15,24 @@ from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
 from dpip.client import changes, control
 from dpip.client.servers import warn_of_missed_servers
+from dpip.features.private.answers import IMPORT_PROJECT, PUBLIC_NAMES
 from dpip.features.private.changes import extend_project
 from dpip.features.private.commands.extend import require_at_upstream
 from dpip.features.private.import_source import ImportSource
 from dpip.features.private.importing import PackageImporter, ProjectResult, choose_projects
 from dpip.features.private.public_names import NOT_CHECKED, listed_by, ways_on
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import Admin, AdminStream
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
+    from collections.abc import Collection
 
     from dpip.features.private.packages import ImportedFile
     from dpip.settings import Settings
+
+T = TypeVar("T")
 
 
 def run(config: Settings, args: argparse.Namespace) -> int:
@@ -85,14 +89,14 @@ async def _import(
                 changes.change(home, extend_project, project=name, user=user)
             report = _ask_node(
                 config,
-                "import_project",
+                IMPORT_PROJECT,
                 name=name,
                 files=list(map(asdict, files)),
                 source=source.name,
                 user=user,
                 takes_name=name in public and args.if_public == "take",
             )
-            return list(report["left_out"])
+            return report["left_out"]
 
         extended = set(filter(databases.routes().extends, names))
         if args.if_public == "extend":
@@ -114,11 +118,10 @@ async def _public_names(config: Settings, databases: Databases, names: list[str]
     public = {name for name in names if name in routes.names}
     if not (unknown := [name for name in names if name not in public]):
         return sorted(public)
+    listed: Collection[str] | None
     if Admin.find(config.home) is not None:
         # It may have been started with another upstream than that of the settings.
-        listed = (await asyncio.to_thread(_ask_node, config, "public_names", names=unknown))[
-            "names"
-        ]
+        listed = (await asyncio.to_thread(_ask_node, config, PUBLIC_NAMES, names=unknown))["names"]
     else:
         async with aclosing(ConfiguredIndex(config, offline=config.offline)) as upstream:
             listed = await listed_by(upstream, unknown)
@@ -127,7 +130,7 @@ async def _public_names(config: Settings, databases: Databases, names: list[str]
     return sorted(public.union(listed or ()))
 
 
-def _ask_node(config: Settings, operation: str, /, **arguments: object) -> Any:
+def _ask_node(config: Settings, operation: AdminStream[T], /, **arguments: object) -> T:
     """Return the one report of an operation that may take long. Raises NotRunning."""
     reports = list(Admin(config.home, control.running(config.home)).stream(operation, **arguments))
     if not reports:

@@ -1,0 +1,123 @@
+"""What a node tells commands about its rules.
+
+Installs do not import this module. So their operations are in `copies/tool_runs.py` and
+`copies/copies.py`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NotRequired, TypedDict
+
+from dpip.ipc.admin import AdminCommand, AdminQuery
+
+if TYPE_CHECKING:
+    from dpip.features.guard.rules import Notice
+
+
+class NoticeJson(TypedDict):
+    """A `Notice`."""
+
+    kind: str
+    project: str
+    version: str
+    filename: str
+    message: str
+    hint: str
+    until: float | None
+
+
+def notice_json(notice: Notice) -> NoticeJson:
+    """Return the JSON form of a notice."""
+    return {
+        "kind": notice.kind,
+        "project": notice.project,
+        "version": notice.version,
+        "filename": notice.filename,
+        "message": notice.message,
+        "hint": notice.hint,
+        "until": notice.until,
+    }
+
+
+class GuardStatus(TypedDict):
+    """The cooldown in seconds, the numbers of blocks and quarantines, and the alarms."""
+
+    cooldown: float
+    blocks: int
+    quarantines: NotRequired[int]
+    alarms: list[NoticeJson]
+
+
+class InstallWarnings(TypedDict):
+    """What a command prints after its tool has ended."""
+
+    warnings: list[NoticeJson]
+    alarms: NotRequired[list[NoticeJson]]
+    feeds: NotRequired[list[str]]
+
+
+class FileDecision(TypedDict):
+    """Whether a file is served, and why. `step` is the name of a `PageStep`, or empty."""
+
+    decision: str
+    step: str
+    reason: str
+    hint: str
+
+
+class ExplainedFile(FileDecision):
+    """A file with its decision."""
+
+    filename: str
+    sha256: str | None
+
+
+class ExplainedSource(TypedDict):
+    """Where a page is from."""
+
+    source: str
+    remark: str
+
+
+class IndexExplanation(TypedDict):
+    """What decides about a subject on one index. `blocked` is the message of its block."""
+
+    subject: str
+    blocked: str | None
+    files: list[ExplainedFile]
+    alarms: list[NoticeJson]
+
+
+class RulesExplanation(IndexExplanation):
+    """What decides about a subject on all indexes."""
+
+    quarantines: NotRequired[list[str]]
+    sources: list[ExplainedSource]
+
+
+class HoldingJson(TypedDict):
+    """A `Holding`. `url` names the member that has reported it, and is empty for this node."""
+
+    node: str
+    machine: str
+    release: str
+    kind: str
+    where: str
+    since: float
+    url: str
+
+
+class TeamHoldings(TypedDict):
+    """The copies in a team, the number of nodes that have answered, and why others have not."""
+
+    copies: list[HoldingJson]
+    answered: int
+    unanswered: dict[str, str]
+
+
+GUARD_STATUS: AdminQuery[GuardStatus] = AdminQuery("guard_status")
+EXPLAIN: AdminQuery[RulesExplanation] = AdminQuery("explain")
+IS_PRIVATE: AdminQuery[bool] = AdminQuery("is_private")
+DISMISS_ALARMS: AdminCommand[list[NoticeJson]] = AdminCommand("dismiss_alarms")
+WHO_HAS: AdminQuery[TeamHoldings] = AdminQuery("who_has")
+"""`features/team/` answers this, because it asks the members."""
