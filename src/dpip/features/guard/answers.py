@@ -69,7 +69,7 @@ class ExplainedFile(FileDecision):
     """A file with its decision."""
 
     filename: str
-    sha256: str | None
+    sha256: str
 
 
 class ExplainedSource(TypedDict):
@@ -79,18 +79,13 @@ class ExplainedSource(TypedDict):
     remark: str
 
 
-class IndexExplanation(TypedDict):
-    """What decides about a subject on one index. `blocked` is the message of its block."""
+class RulesExplanation(TypedDict):
+    """What decides about a subject. `blocked` is the message of its block."""
 
     subject: str
     blocked: str | None
     files: list[ExplainedFile]
     alarms: list[NoticeJson]
-
-
-class RulesExplanation(IndexExplanation):
-    """What decides about a subject on all indexes."""
-
     quarantines: NotRequired[list[str]]
     sources: list[ExplainedSource]
 
