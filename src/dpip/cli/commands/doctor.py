@@ -149,7 +149,8 @@ def _problems(home: Path, node_url: str | None) -> DoctorReport:
     problems, lines = known.get("problems", []), []
     for problem in problems:
         label = "warning" if problem["part"] in _OF_THE_NETWORK else "problem"
-        text = f"{problem['message']} {problem.get('detail', '')}".rstrip()
+        detail: str = problem.get("detail", "")
+        text = f"{problem['message']} {detail}".rstrip()
         lines += [f"{label}: {text}", f"    hint: {problem['hint']}"]
     facts = {
         "problems": problems,

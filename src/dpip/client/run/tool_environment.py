@@ -16,7 +16,7 @@ import sys
 import time
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip import settings
 from dpip.base.errors import DpipError
@@ -42,7 +42,7 @@ from dpip.client.run.without_node import (
     may_go_without_node,
 )
 from dpip.home import Home
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE, Admin
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, own_index_urls, plan_headers
 from dpip.simple.names import project_from_filename
 from dpip.tools.pip import is_run_as_module
@@ -53,6 +53,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
 
     from dpip.client.proxy.report import ProxyReport
+    from dpip.ipc.answers import ProxyPlan
     from dpip.settings import Settings
     from dpip.tools import NamedIndex
 
@@ -61,7 +62,7 @@ class _NodeFacts(NamedTuple):
     """The running node, and what it says about a command."""
 
     link: NodeLink
-    plan: Mapping[str, Any]
+    plan: ProxyPlan
     """For which indexes it answers, and whether it has rules, routes and snapshots."""
     extra_indexes: list[NamedIndex]
     """The command's indexes for which it does not answer anyway."""
@@ -150,7 +151,9 @@ def _ask_node(command: ToolCommand, loaded: Settings, additions: ToolAdditions) 
     """Find or start the node, and ask it about a command. Raises DpipError."""
     link = _link_to_node(loaded, additions)
     named = extra_indexes(command)
-    plan = control.indexes(loaded.home, link.node.url, plan_headers(index.url for index in named))
+    plan = control.proxy_plan(
+        loaded.home, link.node.url, plan_headers(index.url for index in named)
+    )
     if warning := control.outdated_warning(link.node):
         sys.stderr.write(f"dpip: warning: {warning}\n")
     known = _indexes_of_node(link.node.url, plan["urls"], loaded)
@@ -174,7 +177,7 @@ def _prefetched_for(folder: Path, loaded: Settings, link: NodeLink) -> tuple[boo
     """
     # A node of an older version has no such query.
     with contextlib.suppress(DpipError):
-        answer = Admin(loaded.home, link.node).get("prefetched", folder=os.path.realpath(folder))
+        answer = Admin(loaded.home, link.node).get(PREFETCHED, folder=os.path.realpath(folder))
         return answer["has_additions"], answer["indirect_repositories"]
     return False, []
 
@@ -257,9 +260,7 @@ def _expects_any_url(
     return bool(node.plan["has_snapshots"] and command_to_prefetch(command))
 
 
-def _is_relayed(
-    index: NamedIndex, loaded: Settings, plan: Mapping[str, Any], *, has_own_tls: bool
-) -> bool:
+def _is_relayed(index: NamedIndex, loaded: Settings, plan: ProxyPlan, *, has_own_tls: bool) -> bool:
     """Return whether the tool reaches an extra index through the node, rather than directly."""
     if plan["has_routes"] and index.for_all_names:
         # As with `--extra-index-url`, the tool would ask it for private names too, and a stranger
@@ -375,7 +376,7 @@ def _wait_until_stored(loaded: Settings, report: ProxyReport, began: float) -> N
     """Wait for the node to store what it has sent: a container may end with this command."""
     # A node that has ended, or is of an older version, has nothing left to store.
     with contextlib.suppress(DpipError):
-        report.not_stored.update(control.admin(loaded.home).post("end_command", since=began))
+        report.not_stored.update(control.admin(loaded.home).post(END_COMMAND, since=began))
 
 
 def _store_what_pip_had(command: ToolCommand, loaded: Settings, report: ProxyReport) -> None:
@@ -387,4 +388,4 @@ def _store_what_pip_had(command: ToolCommand, loaded: Settings, report: ProxyRep
             configured = settings_on(["cache-dir"], command.environ).get("cache-dir")
             if caches := [*map(str, cache_folders(command, configured))]:
                 admin = control.admin(loaded.home)
-                admin.post("store_from_pip_cache", projects=sorted(projects), caches=caches)
+                admin.post(STORE_FROM_PIP_CACHE, projects=sorted(projects), caches=caches)

@@ -6,9 +6,15 @@ adds the guard's rules, and the files that no page lists any more. The functions
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.features.guard.alarms import age_unknown
+from dpip.features.guard.answers import (
+    ExplainedFile,
+    FileDecision,
+    RulesExplanation,
+    notice_json,
+)
 from dpip.features.guard.policy.policy import KnownFile
 from dpip.features.guard.policy.quarantines import describe_quarantine
 from dpip.features.guard.rules import WITHHELD, Subject, listed_files, version_of
@@ -40,12 +46,12 @@ def pages_to_explain(guards: GuardsByIndex, subject: Subject) -> list[tuple[str,
 
 def explain(
     guards: GuardsByIndex, subject: Subject, pages: Mapping[str, PageExplanation]
-) -> dict[str, Any]:
+) -> RulesExplanation:
     """Return what decides about each file of a subject, and its alarms.
 
     `pages` has the explanations of `pages_to_explain`, by index.
     """
-    files: list[dict[str, str]] = []
+    files: list[ExplainedFile] = []
     alarms: list[Notice] = []
     for guard in guards.all():
         name, rows = _explain_files(guard, subject, pages.get(guard.catalog.index_url))
@@ -58,7 +64,7 @@ def explain(
         "subject": str(subject),
         "blocked": block.message if block else None,
         "files": _without_listed_elsewhere(files),
-        "alarms": alarms,
+        "alarms": list(map(notice_json, alarms)),
         "quarantines": list(map(describe_quarantine, quarantines)),
         "sources": [{"source": page.source, "remark": page.remark} for page in pages.values()],
     }
@@ -66,7 +72,7 @@ def explain(
 
 def _explain_files(
     guard: Guard, subject: Subject, page: PageExplanation | None
-) -> tuple[str, list[dict[str, str]]]:
+) -> tuple[str, list[ExplainedFile]]:
     """Return the project of a subject, and a row for each of its files on one index."""
     name, files = guard.files_of(subject)
     outcomes = page.files if page else {}
@@ -74,7 +80,7 @@ def _explain_files(
     listed = listed_files(guard.catalog.project(name))
     notices = {notice.filename: notice for notice in guard.decide(guard.rules(name), listed)}
     reasons = _reasons_to_serve(guard, name, files)
-    rows = {}
+    rows: dict[tuple[str, str], ExplainedFile] = {}
     for file in files:
         notice = guard.about_file(file.key, file.filename) or notices.get(file.filename)
         row = _decision(outcomes.get((file.key, file.filename)), notice, reasons[file])
@@ -117,7 +123,7 @@ def _reasons_to_serve(guard: Guard, name: str, files: list[KnownFile]) -> dict[K
     return reasons
 
 
-def _decision(outcome: FileOutcome | None, notice: Notice | None, usual: str) -> dict[str, str]:
+def _decision(outcome: FileOutcome | None, notice: Notice | None, usual: str) -> FileDecision:
     """Return a row of `explain`. `usual` is why a file that nothing concerns is served."""
     why = outcome and outcome.why
     if why and why.step in WITHHELD:
@@ -134,13 +140,13 @@ def _decision(outcome: FileOutcome | None, notice: Notice | None, usual: str) ->
     return {"decision": outcome.state, "step": step, "reason": reason, "hint": hint}
 
 
-def _alarms_about(guard: Guard, name: str, rows: list[dict[str, str]]) -> list[Notice]:
+def _alarms_about(guard: Guard, name: str, rows: list[ExplainedFile]) -> list[Notice]:
     """Return the alarms about these files, and those that are about no single file."""
     filenames = {"", *(row["filename"] for row in rows)}
     return [alarm for alarm in guard.alarms(name) if alarm.filename in filenames]
 
 
-def _without_listed_elsewhere(rows: list[dict[str, str]]) -> list[dict[str, str]]:
+def _without_listed_elsewhere(rows: list[ExplainedFile]) -> list[ExplainedFile]:
     """Drop the row "unlisted" of a file that is known both from a page and without one."""
     decided = {row["sha256"] for row in rows if row["decision"] != "unlisted"}
     return [row for row in rows if row["decision"] != "unlisted" or row["sha256"] not in decided]

@@ -15,6 +15,9 @@ from dpip.features.guard.rules import Subject, version_of
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
 
+    from dpip.features.guard.answers import (
+        HoldingJson,
+    )
     from dpip.features.guard.policy.catalogs import GuardsByIndex
     from dpip.features.guard.policy.policy import Guard
     from dpip.features.guard.team_downloads import TeamDownloads
@@ -53,6 +56,18 @@ class Holding(msgspec.Struct, frozen=True):
         if self.is_own_download:
             return f"downloaded by {self.where} (this machine)"
         return f"downloaded by {self.where}"
+
+    def as_dict(self, member: str) -> HoldingJson:
+        """Return the JSON form. `member` has reported the copy; it is empty for this node."""
+        return {
+            "node": self.node,
+            "machine": self.machine,
+            "release": self.release,
+            "kind": self.kind,
+            "where": self.where,
+            "since": self.since,
+            "url": member,
+        }
 
 
 class Inventory:

@@ -7,7 +7,7 @@ import contextlib
 import time
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError
 from dpip.base.invitation import Invitation
@@ -32,6 +32,8 @@ from dpip.store.catalog.senders import TEAM_SENDER, forget_senders
 if TYPE_CHECKING:
     from dpip.features.guard.inventory import Holding
     from dpip.features.guard.service import GuardService
+    from dpip.features.private.answers import PrivateFileRow, TeamPackages
+    from dpip.features.team.answers import TeamStatus
     from dpip.node.core import NodeCore
     from dpip.node.foundation import Foundation
     from dpip.node.interfaces.explainer import Refusal
@@ -127,13 +129,17 @@ class MemberRole:
         await self.membership.aclose()
         await self._client.aclose()
 
-    async def describe(self) -> dict[str, Any]:
+    async def describe(self) -> TeamStatus:
         """Return what commands say about the team (`status.py`). The team server is not asked."""
         overridden = await asyncio.to_thread(self._core.stored.state.overridden)
         name = short_line(self._guard.policy.team.name)
         signed_in = await asyncio.to_thread(self._client.renewal.describe)
-        facts = {"name": name, "overridden": overridden, "signed_in": signed_in}
-        return self.membership.describe() | facts
+        return {
+            **self.membership.describe(),
+            "name": name,
+            "overridden": overridden,
+            "signed_in": signed_in,
+        }
 
     def improve(self, refusal: Refusal) -> Refusal:
         """Add to the refusal of one of the team's names why no other index was asked."""
@@ -156,14 +162,14 @@ class MemberRole:
         return await self._guard.holdings(subject)
 
 
-async def list_team_packages(core: NodeCore) -> dict[str, list[Any]]:
+async def list_team_packages(core: NodeCore) -> TeamPackages:
     """Return the team's `files` as rows, and the projects whose pages are `unavailable`."""
     sources = core.index.routes().names
     names = sorted(name for name in sources if sources[name] == TEAM)
     slots = asyncio.Semaphore(PARALLEL_PAGES)
     unavailable = []
 
-    async def rows_of(name: str) -> list[dict[str, Any]]:
+    async def rows_of(name: str) -> list[PrivateFileRow]:
         try:
             async with slots:
                 page = await core.pages.of_source(TEAM).get(PageRequest(name))

@@ -6,9 +6,7 @@ import asyncio
 import contextlib
 import time
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
-
-import msgspec
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import POST
@@ -36,9 +34,13 @@ from koinode.signing import PrivateKey, key_id
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from dpip.features.guard.answers import (
+        TeamHoldings,
+    )
     from dpip.features.guard.service import GuardService
     from dpip.features.identity.rules import VerifiedIdentity
     from dpip.features.identity.server.tokens import IdentityTokens
+    from dpip.features.team.answers import TeamAttention
     from dpip.node.core import NodeCore
     from dpip.store.state.postgres.servers import ListedServer
 
@@ -130,7 +132,7 @@ class ServerRole:
 
     # Answers for the owner
 
-    async def attention(self) -> dict[str, Any]:
+    async def attention(self) -> TeamAttention:
         """Return what `dpip status` says about a recovery, and about the team's servers."""
         core = self._core
         facts = await asyncio.to_thread(recovery.attention, core.stored.state, core.settings)
@@ -169,7 +171,7 @@ class ServerRole:
         members = await self.listed_members()
         return about_members(members) if members else None
 
-    async def who_has(self, subject: str) -> dict[str, Any]:
+    async def who_has(self, subject: str) -> TeamHoldings:
         """Return the copies here and at the members of this node's team, and who did not answer."""
         wanted = Subject.parse(subject)
         of_members = await self.members.who_has(
@@ -184,5 +186,5 @@ class ServerRole:
                 answers[f"member {name}"] = answer
         copies = []
         for who in sorted(answers):
-            copies += [{**msgspec.structs.asdict(holding), "url": who} for holding in answers[who]]
+            copies += [holding.as_dict(who) for holding in answers[who]]
         return {"copies": copies, "answered": len(answers), "unanswered": unanswered}

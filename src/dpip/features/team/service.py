@@ -8,11 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.base.invitation import Invitation
+from dpip.features.guard.answers import (
+    WHO_HAS,
+)
 from dpip.features.guard.policy.summary import RuleSummary
+from dpip.features.private.answers import TEAM_PACKAGES, TeamPackages
 from dpip.features.team import recovery, removals
+from dpip.features.team.answers import TEAM_KEY, TeamStatus
 from dpip.features.team.as_member import (
     MemberRole,
     TeamSource,
@@ -22,9 +27,11 @@ from dpip.features.team.as_member import (
 from dpip.features.team.as_server import ServerRole
 from dpip.features.team.membership import adopt_rules_of_primary
 from dpip.features.team.overview import (
+    TEAM_OVERVIEW,
     TeamOverview,
     savings_of,
 )
+from dpip.features.team.status import MEMBERS, TEAM_ATTENTION, TEAM_STATUS
 from dpip.features.team.stored_rules import Teams, forget_server, leave_team, log_joining
 from dpip.node.interfaces.explainer import Explainer
 from dpip.node.interfaces.service import Service
@@ -34,7 +41,6 @@ if TYPE_CHECKING:
 
     from dpip.features.guard.service import GuardService
     from dpip.features.identity.server.tokens import IdentityTokens
-    from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
     from dpip.node.interfaces.explainer import Refusal
     from koinode.signing import PrivateKey
@@ -64,23 +70,21 @@ class TeamService(Service, Explainer):
             self.as_member = MemberRole(core, source.index, guard)
             self.before_packages.append(self.as_member.membership.require_rules)
         self.routes = [self.as_server.route]
-        self.queries: Operations = {
-            "key": self.as_server.key_id,
-            "who_has": self.as_server.who_has,
-            "members": self.as_server.about_members,
-            "team_attention": self.as_server.attention,
-            "team": self.status,
-            "team_packages": self._packages,
-            "team_overview": self.current_overview,
-        }
-        self.commands: Operations = {
-            **core.changes.operation(recovery.resume_team),
-            **core.changes.operation(log_joining),
-            **core.changes.operation(leave_team),
-            **core.changes.operation(forget_server),
-            **core.changes.operation(removals.remove_person),
-            **core.changes.operation(removals.readmit_person),
-        }
+        self.admin_handlers = [
+            TEAM_KEY.handled_by(self.as_server.key_id),
+            WHO_HAS.handled_by(self.as_server.who_has),
+            MEMBERS.handled_by(self.as_server.about_members),
+            TEAM_ATTENTION.handled_by(self.as_server.attention),
+            TEAM_STATUS.handled_by(self.status),
+            TEAM_PACKAGES.handled_by(self._packages),
+            TEAM_OVERVIEW.handled_by(self.current_overview),
+            core.changes.operation(recovery.resume_team),
+            core.changes.operation(log_joining),
+            core.changes.operation(leave_team),
+            core.changes.operation(forget_server),
+            core.changes.operation(removals.remove_person),
+            core.changes.operation(removals.readmit_person),
+        ]
 
     def start(self, url: str) -> None:
         """Start the background tasks."""
@@ -138,12 +142,12 @@ class TeamService(Service, Explainer):
         await self._ask_for_rules()
         return await self.overview()
 
-    async def status(self) -> dict[str, Any] | None:
+    async def status(self) -> TeamStatus | None:
         """Ask the team server for the rules, and describe the team; None if this is no member."""
         await self._ask_for_rules()
         return await self._member_of()
 
-    async def _packages(self) -> dict[str, list[Any]]:
+    async def _packages(self) -> TeamPackages:
         await self._ask_for_rules()
         return await list_team_packages(self._core)
 
@@ -151,7 +155,7 @@ class TeamService(Service, Explainer):
         if self.as_member is not None:
             await self.as_member.membership.refresh()
 
-    async def _member_of(self) -> dict[str, Any] | None:
+    async def _member_of(self) -> TeamStatus | None:
         if self.as_member is None:
             return None
         return await self.as_member.describe()
