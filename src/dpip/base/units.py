@@ -1,6 +1,7 @@
 """Sizes, durations and counts as people read them. `quantities.py` parses the first two."""
 
 import time
+from collections.abc import Sequence
 from datetime import UTC, datetime
 
 
@@ -43,6 +44,19 @@ def format_ago(moment: float) -> str:
 def counted(count: int, noun: str) -> str:
     """Return a number with its noun, as in "1,024 files"."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+def shortened(items: Sequence[str], limit: int = 10, *, hint: str = "") -> list[str]:
+    """Return the first items, and then one such as "and 3 more", which ends with `hint`."""
+    if len(items) <= limit:
+        return list(items)
+    return [*items[:limit], f"and {len(items) - limit} more {hint}".rstrip()]
+
+
+def short_list(items: Sequence[str], limit: int = 10) -> str:
+    """Return the first items as in "ant, bee and 3 more"."""
+    parts = shortened(items, limit)
+    return " ".join([", ".join(parts[:limit]), *parts[limit:]])
 
 
 def moment(seconds: float) -> str:

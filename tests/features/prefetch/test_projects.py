@@ -486,7 +486,7 @@ def test_a_folder_of_pythons_that_cannot_be_read_has_none(tmp_path: Path) -> Non
         ("setup.py", "setup(install_requires=read())", "dpip prefetch --build"),
     ],
 )
-def test_unread_dependencies_have_a_remedy(
+def test_hidden_dependencies_have_a_remedy(
     tmp_path: Path, name: str, text: str, remedy: str
 ) -> None:
     [problem] = [each for each in needs(tmp_path, name, text).concerns if each.is_problem]

@@ -12,7 +12,7 @@ from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.timeouts import expiring
 
-from dpip.features.prefetch.records import RecordedFile, Recording, save_recording
+from dpip.features.prefetch.recordings import RecordedFile, Recording, save_recording
 from dpip.features.prefetch.stored.index import OWN
 
 pytestmark = pytest.mark.process
@@ -43,7 +43,7 @@ def pins(name: str = "requirements.txt") -> list[str]:
     return re.findall(r"(?m)^\S+==\S+", Path("house", name).read_text())
 
 
-def test_an_unread_file_gets_no_line_and_fails_if_it_is_what_was_asked_for() -> None:
+def test_hidden_dependencies_get_no_line_and_fail_if_they_were_asked_for() -> None:
     Path("pyproject.toml").write_text(POETRY)
     said = create(code=1)
     assert "run `poetry lock`" in said

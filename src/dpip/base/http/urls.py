@@ -45,6 +45,16 @@ def without_credentials(url: str) -> str:
     return split_credentials(url)[0]
 
 
+def shown_url(url: str) -> str:
+    """Return a URL without the parts that may be secret: its credentials and its query."""
+    return without_credentials(url).partition("?")[0]
+
+
+def is_on_web(location: str) -> bool:
+    """Return whether a path or a URL begins with http:// or https://."""
+    return location.lower().startswith(("http://", "https://"))
+
+
 def split_credentials(url: str) -> tuple[str, tuple[str, str] | None]:
     """Split a URL into the URL without credentials and the decoded credentials, if any."""
     if "@" not in url:

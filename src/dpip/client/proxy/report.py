@@ -20,7 +20,7 @@ OWN_NODE = "the node"
 class ProxyReport:
     """What the proxy of a command has noted. Hosts are names, without a port.
 
-    With `is_recording`, the caller keeps what the command fetches (`prefetch/recording/`).
+    With `is_recording`, the caller keeps what the command fetches (`prefetch/running/`).
     """
 
     def __init__(self, *, is_recording: bool = False) -> None:  # noqa: PLR0915 - only fields

@@ -11,6 +11,6 @@ wheelhouses all take it. Each step returns an immutable value, and imports only 
 What stands in the way of an install travels along as a `Concern` (`concerns.py`). `stored/` reads
 the home as an index, and `platforms.py` knows which wheels the versions of a system choose.
 
-No step runs a project's code. What only a real run can show comes from `recording/`, for `--build`
-and `-- COMMAND`. It leaves a `Recording` (`records.py`), which the next plan includes.
+No step runs a project's code. What only a real run can show comes from `running/`, for `--build`
+and `-- COMMAND`. It leaves a `Recording` (`recordings.py`), which the next plan includes.
 """

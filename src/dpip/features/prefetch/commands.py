@@ -40,10 +40,10 @@ from dpip.features.prefetch.reading.tasks import (
     with_trials,
 )
 from dpip.features.prefetch.reading.tools import working_directory
-from dpip.features.prefetch.recording.command import record
-from dpip.features.prefetch.recording.trial import TrialInstall
-from dpip.features.prefetch.records import forget_recordings, load_recordings, save_recording
+from dpip.features.prefetch.recordings import forget_recordings, load_recordings, save_recording
 from dpip.features.prefetch.report import OfflineAnswer
+from dpip.features.prefetch.running.command import record
+from dpip.features.prefetch.running.trial import TrialInstall
 from dpip.features.prefetch.stored.packages import offline_packages, team_snapshots
 from dpip.features.prefetch.verdict import Completeness, InstallFrom, Verdict, verdict_on
 from dpip.features.team.status import ensure_current

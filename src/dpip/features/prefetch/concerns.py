@@ -16,8 +16,8 @@ class ConcernKind(enum.Enum):
     """A file is known to be needed, and cannot be had."""
     UNSOLVED = enum.auto()
     """dpip cannot follow a requirement, or finds no solution. The project's own tool may."""
-    UNREAD = enum.auto()
-    """A file has dependencies that dpip cannot read."""
+    HIDDEN_DEPENDENCIES = enum.auto()
+    """A file has dependencies that only its tool can find, as when setup.py computes them."""
     UNBUILT = enum.auto()
     """Only a build can show all that a package needs."""
     UNCERTAIN = enum.auto()
@@ -51,7 +51,11 @@ class Concern:
     @property
     def is_problem(self) -> bool:
         """Whether something is known to be lacking. Otherwise it is a doubt."""
-        return self.kind in {ConcernKind.MISSING, ConcernKind.UNSOLVED, ConcernKind.UNREAD}
+        return self.kind in {
+            ConcernKind.MISSING,
+            ConcernKind.UNSOLVED,
+            ConcernKind.HIDDEN_DEPENDENCIES,
+        }
 
     def __str__(self) -> str:
         if self.remedy:

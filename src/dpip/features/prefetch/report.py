@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dpip.base.units import counted
+from dpip.base.units import counted, shortened
 from dpip.cli.text import printable
 from dpip.features.prefetch.verdict import Completeness
 
@@ -89,9 +89,7 @@ def _details(answers: Sequence[OfflineAnswer]) -> list[str]:
     if not lines:
         commands = _unique(each.proved_by for each in verdicts if each.proved_by)
         return [f"`{command}` has run without the network" for command in commands]
-    if len(lines) > MAX_LINES:
-        return [*lines[:MAX_LINES], f"and {len(lines) - MAX_LINES} more (--json prints all)"]
-    return lines
+    return shortened(lines, MAX_LINES, hint="(--json prints all)")
 
 
 def _file_name(project: LocalProject) -> str:

@@ -66,7 +66,7 @@ def verdict_on(plan: Plan, source: InstallFrom, *, brings_python: bool = False) 
     if source is InstallFrom.THIS_HOME and plan.proved_by:
         # Locking takes pages and metadata. The home has them now, but a snapshot has only files.
         ignored |= {ConcernKind.NO_LOCK, ConcernKind.OUTDATED_LOCK}
-    if any(each.kind is ConcernKind.UNREAD for each in plan.concerns):
+    if any(each.kind is ConcernKind.HIDDEN_DEPENDENCIES for each in plan.concerns):
         # It would only repeat the advice.
         ignored.add(ConcernKind.NO_LOCK)
 

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.units import counted, format_size
+from dpip.base.units import counted, format_size, short_list
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cli import team_pins
 from dpip.cli.arguments import add_json, add_targets, add_with
@@ -52,7 +52,6 @@ from dpip.features.snapshots.common import (
     named_snapshot,
     names_of,
     print_coverage,
-    shortened,
     summary_of,
 )
 from dpip.features.snapshots.creating import create_snapshot
@@ -367,7 +366,7 @@ def _mention_private(config: Settings) -> None:
         sys.stderr.write(
             "note: files that differ only in their private packages are one snapshot, so this has"
             " removed the public packages of all of them\n"
-            f"note: the private packages of all snapshots stay: {', '.join(shortened(left))}\n"
+            f"note: the private packages of all snapshots stay: {short_list(left)}\n"
             "hint: remove one with `dpip private delete FILE`\n"
         )
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.git_sources import is_repository_archive, repository_name
-from dpip.base.units import counted, format_size
+from dpip.base.units import counted, format_size, short_list
 from dpip.cli.text import printable
 from dpip.features.prefetch import platforms
 from dpip.features.published.indexes import Subscription
@@ -24,10 +24,6 @@ if TYPE_CHECKING:
 
     from dpip.features.snapshots.snapshot import SnapshotFile
     from dpip.ipfs import CID
-
-
-MAX_NAMED = 10
-"""Number of packages or problems that an error names."""
 
 
 class PrivateInSnapshot(UsageError):
@@ -91,13 +87,7 @@ def summary_of(files: Sequence[SnapshotFile]) -> str:
 
 def names_of(files: Iterable[SnapshotFile]) -> str:
     """Return the first few projects of files."""
-    return ", ".join(shortened(sorted({file.project for file in files})))
-
-
-def shortened(items: list[str]) -> list[str]:
-    """Return the first few items, and how many more there are."""
-    more = [f"and {len(items) - MAX_NAMED} more"] if len(items) > MAX_NAMED else []
-    return [*items[:MAX_NAMED], *more]
+    return short_list(sorted({file.project for file in files}))
 
 
 def mention_pythons(files: Iterable[SnapshotFile]) -> None:
@@ -113,5 +103,5 @@ def mention_repositories(files: Iterable[SnapshotFile]) -> None:
     if names := sorted({repository_name(each) for each in stored}):
         sys.stderr.write(
             "note: git dependencies install only with `dpip install` or `dpip run`, and git 2.31"
-            f" or later; a client without dpip cannot get them: {', '.join(shortened(names))}\n"
+            f" or later; a client without dpip cannot get them: {short_list(names)}\n"
         )

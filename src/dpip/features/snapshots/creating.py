@@ -12,7 +12,7 @@ from packaging.version import Version
 from dpip.base import output
 from dpip.base.errors import OutputNotWritable, UsageError
 from dpip.base.git_sources import is_repository_archive
-from dpip.base.units import counted, format_size
+from dpip.base.units import counted, format_size, short_list
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cli import team_pins
@@ -25,7 +25,7 @@ from dpip.features.prefetch.reading import unread
 from dpip.features.prefetch.reading.pythons import in_version_file
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
 from dpip.features.prefetch.reading.tools import tool_of
-from dpip.features.prefetch.records import load_recordings
+from dpip.features.prefetch.recordings import load_recordings
 from dpip.features.prefetch.stored.index import project_for_hash
 from dpip.features.prefetch.verdict import Completeness, InstallFrom, verdict_on
 from dpip.features.published import kubo
@@ -41,7 +41,6 @@ from dpip.features.snapshots.common import (
     named_snapshot,
     names_of,
     print_coverage,
-    shortened,
     summary_of,
 )
 from dpip.features.snapshots.pythons import find_pythons
@@ -89,7 +88,7 @@ class _Contents:
     made_for: Sequence[str] = ()
     uv_version: str = ""
     """That of the uv which has chosen the archives of Python; empty if there are none."""
-    not_read: Sequence[UnreadFile] = ()
+    unread_files: Sequence[UnreadFile] = ()
     has_skipped_any: bool = False
     warnings: Sequence[str] = ()
 
@@ -104,7 +103,7 @@ class _Contents:
             "verdict": verdicts.overall(self.installs).name.lower(),
             "unbuilt": verdicts.unbuilt_packages(self.installs),
             "additions": sorted({file.filename for plan in added for file in plan.files}),
-            "unread": [file.as_json() for file in self.not_read],
+            "unread": [file.as_json() for file in self.unread_files],
             "git_refs": self.fetched.git_refs(),
         }
 
@@ -116,8 +115,8 @@ class _Contents:
         exceptions = []
         if args.exclude:
             exceptions.append("what you have left out")
-        if self.not_read:
-            exceptions.append(f"what {counted(len(self.not_read), 'unread file')} may need")
+        if self.unread_files:
+            exceptions.append(f"what {counted(len(self.unread_files), 'unread file')} may need")
         if self.has_skipped_any:
             exceptions.append("what was skipped because it cannot be read")
         if exceptions:
@@ -226,7 +225,7 @@ def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> None:
         raise UsageError(f"{option} does not work with --format wheelhouse")
     check_folder(folder)
     contents = _gather(config, args)
-    house = lay_out(contents.records, contents.installs, contents.fetched.records)
+    house = lay_out(contents.records, contents.installs, contents.fetched.catalog_entries)
     public, private = _needed_files(config, contents, args)
     is_secret = bool(private) or UpstreamSharing(config).is_restricted()
     with opened(config.home) as archives, Progress("writing", unit="B", quiet=args.quiet) as bar:
@@ -299,7 +298,7 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
         installs.append(JudgedInstall(task, plan, verdict))
     verdicts.refuse_if_incomplete(installs, has_store_failed=bool(fetched.not_stored))
 
-    needed = list(fetched.records.values())
+    needed = list(fetched.catalog_entries.values())
     seeds = _seeds_to_add(config, needed, targets, args)
     return _Contents(
         installs=installs,
@@ -308,7 +307,7 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
         seeds=frozenset(x.project for x in seeds) - {project_of(x.project) for x in needed},
         made_for=sorted({f"Python {x.python} on {platform_of(x.target)}" for x in targets}),
         uv_version=uv_version,
-        not_read=read.unread,
+        unread_files=read.unread,
         has_skipped_any=read.has_skipped_any,
         warnings=list(verdicts.warnings(installs, request)),
     )
@@ -426,7 +425,7 @@ def _mention_other_hosts(tasks: list[InstallTask], records: Sequence[FileRecord]
         sys.stderr.write(
             "note: use `dpip install` or `dpip run` for packages from URLs and other indexes; a"
             " client without dpip may not get them:"
-            f" {printable(', '.join(shortened(sorted(elsewhere))))}\n"
+            f" {printable(short_list(sorted(elsewhere)))}\n"
         )
     for tool in dict.fromkeys(tool_of(task.project.path) for task in tasks):
         if tool.needs_mirror_plugin:

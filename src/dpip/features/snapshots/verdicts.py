@@ -9,13 +9,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
+from dpip.base.units import short_list, shortened
 from dpip.cli.text import printable
 from dpip.features.prefetch.concerns import ConcernKind
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.conda import is_environment_file
 from dpip.features.prefetch.reading.tools import build_command
 from dpip.features.prefetch.verdict import Completeness
-from dpip.features.snapshots.common import shortened
 from dpip.resolver.markers.environment import current_target
 
 if TYPE_CHECKING:
@@ -42,9 +42,9 @@ class JudgedInstall(NamedTuple):
     verdict: Verdict
 
     @property
-    def is_read(self) -> bool:
+    def has_known_dependencies(self) -> bool:
         """Whether dpip knows the dependencies of its file."""
-        return not self.verdict.of_kind(ConcernKind.UNREAD)
+        return not self.verdict.of_kind(ConcernKind.HIDDEN_DEPENDENCIES)
 
 
 def overall(installs: Iterable[JudgedInstall]) -> Completeness:
@@ -53,16 +53,16 @@ def overall(installs: Iterable[JudgedInstall]) -> Completeness:
 
 
 def refuse_if_incomplete(installs: Sequence[JudgedInstall], *, has_store_failed: bool) -> None:
-    """Raise IncompleteSnapshot, unless all that is lacking is an unread file among others.
+    """Raise IncompleteSnapshot, unless only some of the found files have hidden dependencies.
 
     A search also finds files that nobody installs, such as a setup.py beside the requirements.
     """
-    has_read_any = any(each.is_read and not each.task.downloads for each in installs)
+    has_read_any = any(each.has_known_dependencies and not each.task.downloads for each in installs)
     problems = []
     for task, _, verdict in installs:
         for concern in verdict.problems:
-            is_unread = concern.kind is ConcernKind.UNREAD
-            if not is_unread or task.project.is_named or not has_read_any:
+            is_hidden = concern.kind is ConcernKind.HIDDEN_DEPENDENCIES
+            if not is_hidden or task.project.is_named or not has_read_any:
                 problems.append((task, concern))
     if not problems:
         return
@@ -80,9 +80,9 @@ def refuse_if_incomplete(installs: Sequence[JudgedInstall], *, has_store_failed:
 
 def warnings(installs: Sequence[JudgedInstall], request: PrefetchRequest) -> Iterator[str]:
     """Yield the messages for a snapshot that is made although it is not known to be complete."""
-    unread, doubts, risks = [], [], []
+    hidden, doubts, risks = [], [], []
     for task, _, verdict in installs:
-        unread += [(task, concern) for concern in verdict.problems]
+        hidden += [(task, concern) for concern in verdict.problems]
         for concern in verdict.doubts:
             if concern.kind in {ConcernKind.WITHDRAWN, ConcernKind.MAY_BE_BLOCKED}:
                 risks.append(concern)
@@ -91,12 +91,12 @@ def warnings(installs: Sequence[JudgedInstall], request: PrefetchRequest) -> Ite
     # These are about a file that the snapshot has, and must not be lost in a shortened list.
     for concern in dict.fromkeys(risks):
         yield printable(f"warning: {concern}")
-    if unread:
-        yield f"warning: incomplete, because dpip could not read all files:{_listed(unread)}"
+    if hidden:
+        yield f"warning: incomplete, because dpip could not read all files:{_listed(hidden)}"
     if doubts:
         yield f"warning: an install may need more than the snapshot has:{_listed(doubts)}"
     if names := unbuilt_packages(installs):
-        listed = printable(", ".join(shortened(names)))
+        listed = printable(short_list(names))
         yield f"warning: unknown until built, because a build may need more packages: {listed}"
         tasks = [each.task for each in installs if unbuilt_packages([each])]
         yield f"hint: {printable(_how_to_find_out(tasks, request))}"
@@ -106,7 +106,7 @@ def unbuilt_packages(installs: Iterable[JudgedInstall]) -> list[str]:
     """Return the names of the packages of which only a build can show all that they need."""
     names = set[str]()
     for each in installs:
-        if each.is_read:
+        if each.has_known_dependencies:
             names.update(concern.package for concern in each.verdict.of_kind(ConcernKind.UNBUILT))
     return sorted(names)
 
@@ -125,7 +125,7 @@ def _how_to_find_out(tasks: Sequence[InstallTask], request: PrefetchRequest) -> 
 
 def _can_be_tried(task: InstallTask) -> bool:
     """Return whether `--build` would install all of a task. Extras may exclude each other."""
-    for recording in filter(task.is_like, task.recordings):
+    for recording in filter(task.has_platform_and_python_of, task.recordings):
         if recording.trial and recording.trial.command and not recording.trial.has_everything:
             return False
     return not is_environment_file(task.project.path)

@@ -152,7 +152,7 @@ class Wheelhouse:
 
     def notes(self, folder: PurePath) -> Iterator[str]:
         """Yield what the closed machine needs besides the wheelhouse and its lines."""
-        plans = [each.plan for each in self.installs if each.is_read]
+        plans = [each.plan for each in self.installs if each.has_known_dependencies]
         if local := sorted({name for plan in plans for name in plan.local_packages}):
             yield (
                 f"note: local projects and archives are not included: {', '.join(local)}. Copy"
@@ -196,7 +196,9 @@ def lay_out(
     """
     _refuse_repositories(records)
     # Additions have no sets: they may be of several environments, which differ.
-    sets = [(each.task, x) for each in installs if each.is_read for x in each.plan.sets]
+    sets = [
+        (each.task, x) for each in installs if each.has_known_dependencies for x in each.plan.sets
+    ]
     # The names of those files whose own names would mean nothing to pip or uv.
     renamed: dict[str | None, str] = {}
     pythons = set()
@@ -213,9 +215,9 @@ def lay_out(
 
     releases = filter(None, map(release_of, archives))
     with_local = {name for name, version in releases if version.local}
-    unread = {each.task.project for each in installs if not each.is_read}
+    left_out = {each.task.project for each in installs if not each.has_known_dependencies}
     requirements = []
-    for name, (task, packages) in zip(_file_names(sets, unread), sets, strict=True):
+    for name, (task, packages) in zip(_file_names(sets, left_out), sets, strict=True):
         pins = _pins(task, packages.packages, record_of, with_local)
         requirements.append(RequirementsFile(name, task, packages, pins))
     return Wheelhouse(archives, requirements, sorted(pythons), installs)
@@ -311,11 +313,11 @@ def _pins(
 
 
 def _file_names(
-    sets: Sequence[tuple[InstallTask, PackageSet]], unread: set[LocalProject]
+    sets: Sequence[tuple[InstallTask, PackageSet]], left_out: set[LocalProject]
 ) -> list[str]:
     """Return a name for each requirements file, with the parts in which they differ."""
     # The file for docs/ must not pass for that of the application, if that was not read.
-    projects = unread | {task.project for task, _ in sets if not task.project.requirement}
+    projects = left_out | {task.project for task, _ in sets if not task.project.requirement}
     pythons = {task.python for task, _ in sets}
     systems = {platform_of(task.target) for task, _ in sets}
     names: list[str] = []

@@ -18,7 +18,7 @@ import msgspec
 
 from dpip.base.errors import UsageError
 from dpip.base.file_arguments import ARCHIVE
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import is_on_web, without_credentials
 from dpip.resolver.formats import requirement as requirement_line
 from dpip.resolver.locations import VARIABLE, expand_variables, file_url, fragment
 from dpip.resolver.names import normalize
@@ -36,7 +36,6 @@ _COMMENT = re.compile(r"(^|(?<!\s)\s+)#.*$")
 _OPTIONS_START = re.compile(r"\s(?=--?[a-zA-Z])")
 _EDITABLE = re.compile(r"(?:-e|--editable)[\s=]*(?=[^\s='\"])")
 _SCHEME = re.compile(r"(?:git|hg|svn|bzr)(?:\+[a-z+]+)?://|(?:https?|ftp)://|file:", re.IGNORECASE)
-_WEB = re.compile("https?://", re.IGNORECASE)
 _NAMED = re.compile(r"(?P<name>[A-Za-z0-9][\w.-]*\s*(?:\[[^\]]*\])?)\s*@\s*(?P<location>.+)")
 _TRAILING_EXTRAS = re.compile(r"(?P<location>[^#]+?)\s*(?P<extras>\[[^\[\]]*\])")
 
@@ -322,7 +321,7 @@ class RequirementsReader(msgspec.Struct):
         value = self._expand(written)
         if option in {"--requirement", "--constraint"}:
             included = _relative(self._open[-1], value)
-            if _WEB.match(self._open[-1]) and not _WEB.match(included):
+            if is_on_web(self._open[-1]) and not is_on_web(included):
                 # Any line of a local file could pass for a package, and be sent to an index.
                 raise BadLine(f"a file on the web cannot include {written}")
             # As in pip, `-r` gives requirements even in a constraints file.

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import path_of, without_credentials
+from dpip.base.http.urls import is_on_web, path_of, without_credentials
 from dpip.resolver.formats.toml_document import TomlDocument
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ class ProjectFiles:
         """
         name = str(location)
         try:
-            if self._read_url is not None and _is_on_web(name):
+            if self._read_url is not None and is_on_web(name):
                 self.remote_texts[name] = decode(self._read_url(name))
                 return self.remote_texts[name]
             path = path_of(name) if name.startswith("file:") else Path(name)
@@ -89,7 +89,7 @@ class ProjectFiles:
         def text(location: str) -> str:
             nonlocal size
             real = os.path.realpath(path_of(location) if location.startswith("file:") else location)
-            is_remote = self._read_url is not None and _is_on_web(location)
+            is_remote = self._read_url is not None and is_on_web(location)
             if self._inside and not is_remote and not Path(real).is_relative_to(self._inside):
                 raise UsageError(f"{location} is not read: it is outside of {self._inside}")
             if size > MAX_SIZE:
@@ -112,10 +112,6 @@ class ProjectFiles:
             text = self.text(path) if os.path.lexists(path) else ""
             self._documents[path] = TomlDocument(text, _shown(path))
         return self._documents[path]
-
-
-def _is_on_web(location: str) -> bool:
-    return location.lower().startswith(("http://", "https://"))
 
 
 def decode(data: bytes) -> str:

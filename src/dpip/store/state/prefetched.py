@@ -5,7 +5,7 @@ next prefetch replaces it, and it no longer counts once that path is gone.
 
 Each recording of `dpip prefetch --build` or `-- COMMAND` is an *addition*. It has such a row with
 the path of the project's folder, and one in `prefetch_trials` with the recording itself
-(`features/prefetch/records.py`). These rows stay until the user drops them.
+(`features/prefetch/recordings.py`). These rows stay until the user drops them.
 """
 
 from __future__ import annotations

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.base.units import short_list
 from dpip.features.guard.copies.copies import Fault, NodeJudge
 from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.copies.installs import (
@@ -119,6 +120,5 @@ def _described(judgements: Sequence[Judgement], warned: Collection[str]) -> Iter
         else:
             yield f"installed in {short_line(copy.place)}: {message}"
     for rule, releases in unchecked.items():
-        more = f" and {len(releases) - MAX_NAMED} more" if len(releases) > MAX_NAMED else ""
-        named = ", ".join(sorted(releases)[:MAX_NAMED])
-        yield f"not checked against {rule}, as the node does not know the files: {named}{more}"
+        named = short_list(sorted(releases), MAX_NAMED)
+        yield f"not checked against {rule}, as the node does not know the files: {named}"

@@ -13,7 +13,7 @@ import logging
 import time
 from typing import TYPE_CHECKING
 
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import shown_url
 from dpip.base.system.clock import is_recent
 from dpip.base.units import format_duration
 
@@ -77,8 +77,7 @@ class OverdueFeeds:
             age = "has not been fetched lately"
             if 0 < fetched_at < time.time():
                 age = f"was last fetched {format_duration(time.time() - fetched_at)} ago"
-            # The query may be a token.
-            shown = without_credentials(feed).partition("?")[0]
+            shown = shown_url(feed)
             warnings.append(f"the malware feed {shown} {age}, so new malware may not be blocked")
         return warnings
 

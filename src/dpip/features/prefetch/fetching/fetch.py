@@ -43,7 +43,7 @@ class FetchedPlans:
 
     plans: tuple[Plan, ...] = ()
     """One for each task. Its concerns include the files that could not be had."""
-    records: Mapping[CandidateFile, FileRecord] = field(default_factory=dict)
+    catalog_entries: Mapping[CandidateFile, FileRecord] = field(default_factory=dict)
     """What the store knows of each of their other files."""
     downloaded: tuple[CandidateFile, ...] = ()
     not_stored: tuple[str, ...] = ()

@@ -61,7 +61,7 @@ def fetch_seeds(
     records = []
     for plan in fetched.plans:
         if not any(each.is_problem for each in plan.concerns):
-            records += [fetched.records[file] for file in plan.files]
+            records += [fetched.catalog_entries[file] for file in plan.files]
     return Seeds(tuple(records), fetched.downloaded)
 
 

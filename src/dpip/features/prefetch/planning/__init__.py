@@ -2,7 +2,7 @@
 
 `planner.py` is the way in, and `plan.py` has the result. A plan is the sum of smaller ones: for
 locked packages (`locked.py`), requirements (`solving.py`), git dependencies (`repositories.py`),
-builds, and what real runs have fetched (`recorded.py`).
+builds, and what real runs have fetched (`from_recordings.py`).
 
 All of them look at indexes through one `IndexView`. That shows only what the home has stored, or
 else asks the node (`fetching/node_view.py`). So `dpip prefetch` and its `--check` choose by the

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import without_credentials
 from dpip.features.prefetch.concerns import unbuilt, uncertain, unsolved
+from dpip.features.prefetch.planning.from_recordings import with_recordings
 from dpip.features.prefetch.planning.locked import plan_lock
 from dpip.features.prefetch.planning.plan import Plan, by_filename
-from dpip.features.prefetch.planning.recorded import with_recordings
 from dpip.features.prefetch.planning.repositories import GitDependencies
 from dpip.features.prefetch.planning.solver import ToolSolver
 from dpip.features.prefetch.planning.solving import RequirementsPlanner

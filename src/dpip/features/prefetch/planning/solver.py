@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
     from dpip.features.prefetch.planning.view import IndexView
     from dpip.features.prefetch.reading.needs import InstallTask
-    from dpip.features.prefetch.records import RecordedFile
+    from dpip.features.prefetch.recordings import RecordedFile
     from dpip.features.prefetch.stored.offered import IndexOrder
     from dpip.resolver import Impossible, Pin, ResolveRequest
     from dpip.resolver.search.facts import Dependencies
@@ -164,7 +164,9 @@ def _shown_by_builds(
         return
     built: dict[str, RecordedFile] = {}
     # The last one counts, so those on the same platform come last.
-    for recording in sorted((*task.other_recordings, *task.recordings), key=task.is_like):
+    for recording in sorted(
+        (*task.other_recordings, *task.recordings), key=task.has_platform_and_python_of
+    ):
         built |= {x.filename: x for x in recording.files if x.built_requires is not None}
     for pin in pins:
         file = built.get(pin.file.filename)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.transport import Transport, get
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import shown_url, without_credentials
 from dpip.features.prefetch.reading import conda
 from dpip.resolver.project_files import MAX_SIZE, ProjectFiles, repository_of
 
@@ -51,11 +51,6 @@ class RemoteIncludes:
                 return get(transport, url, {"Accept-Encoding": "gzip"}, MAX_SIZE)
         except DpipError as error:
             return error.message
-
-
-def shown_url(url: str) -> str:
-    """Return a URL without the parts that may be secret."""
-    return without_credentials(url).partition("?")[0]
 
 
 def files_of(project: LocalProject, remote: RemoteIncludes) -> ProjectFiles:

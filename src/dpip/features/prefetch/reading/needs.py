@@ -10,7 +10,7 @@ from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.index_rules import ToolIndexes
 from dpip.features.prefetch.reading.pythons import minor
 from dpip.features.prefetch.reading.tools import build_command
-from dpip.features.prefetch.records import digest_of
+from dpip.features.prefetch.recordings import digest_of
 from dpip.resolver import ResolveRequest
 from dpip.resolver.inputs import NEVER, FormatControl, ReleaseControl
 from dpip.resolver.without_builds import Lock
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from dpip.base.git_sources import GitSource
     from dpip.features.prefetch.concerns import Concern
     from dpip.features.prefetch.reading.build_needs import BuildNeeds
-    from dpip.features.prefetch.records import RecordedFile, Recording
+    from dpip.features.prefetch.recordings import RecordedFile, Recording
     from dpip.resolver import UserRequirement
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.search.facts import Requirement
@@ -218,7 +218,7 @@ class InstallTask:
         """The version of Python, such as "3.12"."""
         return minor(self.target.python)
 
-    def is_like(self, recording: Recording) -> bool:
+    def has_platform_and_python_of(self, recording: Recording) -> bool:
         """Return whether a run was on the same platform, and with the same Python."""
         return recording.platform == platform_of(self.target) and self.python in recording.pythons
 

@@ -13,14 +13,15 @@ from urllib.parse import urlsplit
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.git_sources import sources_in
 from dpip.base.http.pip_config import install_settings
+from dpip.base.http.urls import shown_url
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
-from dpip.features.prefetch.reading.files import files_of, shown_url
+from dpip.features.prefetch.reading.files import files_of
 from dpip.features.prefetch.reading.indexes import with_indexes_of_tool
 from dpip.features.prefetch.reading.locks import needs_of_lock
 from dpip.features.prefetch.reading.needs import Needs
 from dpip.features.prefetch.reading.requirements import needs_of_requirements
-from dpip.features.prefetch.reading.tools import tool_of, unread_settings
-from dpip.features.prefetch.records import digest_of
+from dpip.features.prefetch.reading.tools import ignored_settings, tool_of
+from dpip.features.prefetch.recordings import digest_of
 from dpip.resolver.inputs import read_pip_settings
 from dpip.resolver.project_files import ProjectFiles
 from dpip.tools import is_lock
@@ -59,7 +60,7 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
         return None
 
     indexes = with_indexes_of_tool(project, needs.indexes, pip.extra_index_urls)
-    ignored = dict(unread_settings(path, os.environ))
+    ignored = dict(ignored_settings(path, os.environ))
     remote_texts = files.remote_texts | pip_files.remote_texts
     concerns = [*needs.concerns, *map(_about_remote_file, remote_texts)]
     concerns += (uncertain(f"{name} is not taken into account") for name in ignored)

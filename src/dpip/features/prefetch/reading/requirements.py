@@ -50,7 +50,9 @@ def needs_of_requirements(
     path, tool = project.path, tool_of(project.path)
     if path.name == tool.project_file != PROJECT_FILE:
         # dpip reads the requirements of no other project file.
-        return Needs(concerns=tuple(_unread(project, target, f"it has no {tool.lock_name}")))
+        return Needs(
+            concerns=tuple(_hidden_dependencies(project, target, f"it has no {tool.lock_name}"))
+        )
     built = []
     if is_project(path) and is_package(path, files):
         built.append(path.parent.absolute())
@@ -59,7 +61,7 @@ def needs_of_requirements(
     try:
         read = read_everything(path, files, target, with_archives=True, pip=pip)
     except DynamicProject as error:
-        needs = Needs(concerns=tuple(_unread(project, target, error.message)))
+        needs = Needs(concerns=tuple(_hidden_dependencies(project, target, error.message)))
         needs = with_settings(needs, tool, settings_for(path, files, pip), pip)
         return with_builds(needs, built, files)
 
@@ -117,13 +119,13 @@ def _concerns(
 ) -> Iterator[Concern]:
     for reason in (*inputs.problems, *inputs.not_on_index):
         if reason in inputs.dynamic:
-            yield from _unread(project, target, reason)
+            yield from _hidden_dependencies(project, target, reason)
         else:
             yield unsolved(reason)
     tool = tool_of(project.path)
     for key in tool.keys_with_groups:
         if files.document(project.path).find("tool", tool.name, key):
-            yield from _unread(
+            yield from _hidden_dependencies(
                 project, target, f"dpip does not read the groups in tool.{tool.name}.{key}"
             )
     if not inputs.no_index:
@@ -134,16 +136,18 @@ def _concerns(
             )
 
 
-def _unread(project: LocalProject, target: Target, reason: str) -> Iterator[Concern]:
+def _hidden_dependencies(project: LocalProject, target: Target, reason: str) -> Iterator[Concern]:
     """Yield the concerns for a file whose dependencies only its own tool can find."""
     path = project.path
     if path.name == tool_of(path).project_file:
         remedy = advice_to_lock(path)
         if project.is_named:
             remedy += f", and name {tool_of(path).lock_name} instead"
-        yield Concern(ConcernKind.UNREAD, reason, remedy)
+        yield Concern(ConcernKind.HIDDEN_DEPENDENCIES, reason, remedy)
         # This remains after a trial install has found the dependencies.
         yield Concern(ConcernKind.NO_LOCK, "there is no lock file", remedy)
     else:
         command = project.build_command([minor(target.python)])
-        yield Concern(ConcernKind.UNREAD, reason, f"run `{command}`, which runs its code")
+        yield Concern(
+            ConcernKind.HIDDEN_DEPENDENCIES, reason, f"run `{command}`, which runs its code"
+        )

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import UsageError
+from dpip.base.units import short_list
 from dpip.cli.text import printable
 from dpip.features.prefetch.reading import conda
 from dpip.features.prefetch.reading.needs import LocalProject
@@ -140,10 +141,7 @@ def _is_skipped(folder: Path) -> bool:
 
 
 def _warn_of_unreadable(paths: Iterable[Path]) -> None:
-    names = sorted({str(path) for path in paths})
-    listed = ", ".join(names[:MAX_LISTED])
-    if len(names) > MAX_LISTED:
-        listed += f" and {len(names) - MAX_LISTED} more"
+    listed = short_list(sorted({str(path) for path in paths}), MAX_LISTED)
     sys.stderr.write(f"warning: skipped what cannot be read: {printable(listed)}\n")
 
 

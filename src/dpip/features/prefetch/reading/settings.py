@@ -8,10 +8,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.http.urls import index_root
+from dpip.base.http.urls import index_root, shown_url
 from dpip.features.prefetch.concerns import unbuilt, uncertain, unsolved
 from dpip.features.prefetch.reading.build_needs import BuildNeeds, build_files, build_needs
-from dpip.features.prefetch.reading.files import shown_url
 from dpip.features.prefetch.reading.needs import LocalBuild, ToolLimits
 from dpip.features.prefetch.reading.pdm_cutoff import apply_pdm_cutoff
 from dpip.features.prefetch.reading.tools import tool_of

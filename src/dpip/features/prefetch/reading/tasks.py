@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from dpip.features.prefetch.reading.unread import UnreadFile
-    from dpip.features.prefetch.records import Recording
+    from dpip.features.prefetch.recordings import Recording
     from dpip.resolver.markers.environment import Target
 
     Recordings = Mapping[Path, Sequence[Recording]]
@@ -217,7 +217,9 @@ def with_trials(task: InstallTask, recordings: Recordings) -> InstallTask:
     of_folder = recordings.get(working_directory(task.project.path).resolve(), ())
     trials = [x for x in of_folder if x.trial and (x.trial.project, x.trial.digest) == wanted]
     # A trial with another Python or platform proves nothing, but is the best guess there is.
-    return replace(task, recordings=tuple(filter(task.is_like, trials)) or tuple(trials))
+    return replace(
+        task, recordings=tuple(filter(task.has_platform_and_python_of, trials)) or tuple(trials)
+    )
 
 
 def _tasks_of_additions(

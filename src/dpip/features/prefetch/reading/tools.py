@@ -1,4 +1,4 @@
-"""The tool that installs a file of a project: its commands, its index, its unread settings."""
+"""The tool that installs a file of a project: its commands, its index, its ignored settings."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ def default_index(tool: Tool, folder: Path, environ: Mapping[str, str]) -> str:
     return next(filter(None, (index_root(str(url)) for url in named if url)), "")
 
 
-def unread_settings(path: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
+def ignored_settings(path: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
     """Yield name and value of settings that change the install of a file, and are not obeyed.
 
     Those of pip are not among them: `read_pip_settings` names the ones that it ignores.

@@ -13,6 +13,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.base.units import short_list
 from dpip.cli.text import printable
 from dpip.tools.files import text_of
 
@@ -124,9 +125,7 @@ def unread_script(path: Path) -> UnreadFile | None:
 def warn_of(files: Sequence[UnreadFile]) -> None:
     """Name files on standard error, and say what to do about each."""
     if scripts := [str(file.path) for file in files if file.kind is SCRIPT]:
-        names = ", ".join(scripts[:MAX_NAMED_SCRIPTS])
-        if len(scripts) > MAX_NAMED_SCRIPTS:
-            names += f" and {len(scripts) - MAX_NAMED_SCRIPTS} more"
+        names = short_list(scripts, MAX_NAMED_SCRIPTS)
         sys.stderr.write(
             "warning: scripts with inline metadata ask for packages that are not included:"
             f" {printable(names)}; {SCRIPT.advice}\n"

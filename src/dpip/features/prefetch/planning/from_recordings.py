@@ -30,10 +30,12 @@ if TYPE_CHECKING:
 
     from dpip.features.prefetch.planning.view import IndexView
     from dpip.features.prefetch.reading.needs import InstallTask
-    from dpip.features.prefetch.records import RecordedFile, Trial, TriedPackage
+    from dpip.features.prefetch.recordings import RecordedFile, Trial, TriedPackage
     from dpip.resolver.search.facts import CandidateFile
 
-_LEFT_TO_THE_TOOL = frozenset({ConcernKind.UNSOLVED, ConcernKind.UNREAD, ConcernKind.UNCERTAIN})
+_LEFT_TO_THE_TOOL = frozenset(
+    {ConcernKind.UNSOLVED, ConcernKind.HIDDEN_DEPENDENCIES, ConcernKind.UNCERTAIN}
+)
 """With these concerns, dpip does not know what gets installed, and a trial does."""
 
 
@@ -44,7 +46,9 @@ def with_recordings(plan: Plan, view: IndexView, task: InstallTask) -> Plan:
         reason = "a recorded command has failed, so it may need more"
         plan = plan.with_concerns([Concern(ConcernKind.UNCERTAIN, reason, _remedy(task))])
     built = set[str]()
-    for recording in filter(task.is_like, (*task.recordings, *task.other_recordings)):
+    for recording in filter(
+        task.has_platform_and_python_of, (*task.recordings, *task.other_recordings)
+    ):
         built.update(x.sha256 for x in recording.files if x.built_requires is not None)
         if recording.trial:
             plan = _after_trial(plan, recording.trial, recorded, task)
@@ -99,7 +103,9 @@ def _plan_listed(
         return Plan(concerns=(missing(reason, _remedy(task)),))
 
     # A trial with 3.9.18 also counts for 3.9.1, but some of its files may not.
-    is_tried = not task.project.is_additions and any(map(task.is_like, task.recordings))
+    is_tried = not task.project.is_additions and any(
+        map(task.has_platform_and_python_of, task.recordings)
+    )
     if is_tried and not task.target.admits_python(listed.requires_python):
         reason = f"{file.filename} was recorded, but requires Python {listed.requires_python}"
         return Plan(concerns=(missing(reason, "drop the recording with `dpip prefetch --forget`"),))

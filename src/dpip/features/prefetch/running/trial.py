@@ -34,8 +34,8 @@ from dpip.features.prefetch.reading.conda import is_environment_file
 from dpip.features.prefetch.reading.pythons import ENVIRONMENT
 from dpip.features.prefetch.reading.search import is_readable
 from dpip.features.prefetch.reading.tools import install_commands, working_directory
-from dpip.features.prefetch.recording.observed import installed_in, observed_files, wheels_in
-from dpip.features.prefetch.records import RecordedFile, Recording, Trial, digest_of
+from dpip.features.prefetch.recordings import RecordedFile, Recording, Trial, digest_of
+from dpip.features.prefetch.running.observed import installed_in, observed_files, wheels_in
 from dpip.resolver.inputs import ProjectFolder
 from dpip.resolver.project_files import ProjectFiles, repository_of
 from dpip.tools import package_tool
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from dpip.client.run.tool_additions import ToolAdditions
     from dpip.features.prefetch.planning.plan import Plan
     from dpip.features.prefetch.reading.needs import InstallTask
-    from dpip.features.prefetch.recording.observed import SeenPackage
+    from dpip.features.prefetch.running.observed import SeenPackage
 
 MAX_COPY = 2 * 2**30
 """Bytes of a repository that are copied, without the objects of git."""

@@ -11,14 +11,13 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import location_of
+from dpip.base.http.urls import location_of, shown_url
 from dpip.cli.output import Progress
 from dpip.client import control
 from dpip.features.prefetch.fetching.fetch import print_commits
 from dpip.features.prefetch.planning.plan import RecordedCommit
 from dpip.features.prefetch.planning.repositories import project_in
-from dpip.features.prefetch.reading.files import shown_url
-from dpip.features.prefetch.records import RecordedFile, TriedPackage
+from dpip.features.prefetch.recordings import RecordedFile, TriedPackage
 from dpip.features.prefetch.stored.index import OWN, StoredUrls
 from dpip.features.prefetch.stored.repositories import StoredRepositories
 from dpip.ipc.relay_protocol import plan_headers

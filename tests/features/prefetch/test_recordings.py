@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.features.prefetch.recording.observed import SeenPackage
-from dpip.features.prefetch.records import (
+from dpip.features.prefetch.recordings import (
     RecordedFile,
     Recording,
     Trial,
@@ -16,6 +15,7 @@ from dpip.features.prefetch.records import (
     load_recordings,
     save_recording,
 )
+from dpip.features.prefetch.running.observed import SeenPackage
 from dpip.home import prepare
 from dpip.resolver.stored import dependencies_in
 from dpip.store.databases import Databases

@@ -24,8 +24,8 @@ from dpip.client.run.tool_run import run_through_node
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.reading import unread
 from dpip.features.prefetch.reading.pythons import Pythons, minor
-from dpip.features.prefetch.recording.observed import observed_files, wheels_in
-from dpip.features.prefetch.records import Recording, digest_of, save_recording
+from dpip.features.prefetch.recordings import Recording, digest_of, save_recording
+from dpip.features.prefetch.running.observed import observed_files, wheels_in
 from dpip.features.team.status import ensure_current
 from dpip.home import Home, disk_errors
 from dpip.resolver.inputs import PROJECT_FILE, is_script
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from dpip.client.run.tool_additions import ToolAdditions
-    from dpip.features.prefetch.records import RecordedFile
+    from dpip.features.prefetch.recordings import RecordedFile
     from dpip.settings import Settings
 
 _CACHES = ("PIP_CACHE_DIR", "UV_CACHE_DIR", "PRE_COMMIT_HOME")

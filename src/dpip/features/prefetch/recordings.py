@@ -1,8 +1,8 @@
 """The record of what real runs have fetched: `dpip prefetch --build` and `-- COMMAND`.
 
 A `Recording` belongs to a folder, and is kept in `state.db`. It is a claim about the past, like a
-lock file: `planning/recorded.py` looks its files up again whenever it is used. A command may have
-secrets, so only a hash of it is stored (decision 68).
+lock file: `planning/from_recordings.py` looks its files up again whenever it is used. A command may
+have secrets, so only a hash of it is stored (decision 68).
 """
 
 from __future__ import annotations
