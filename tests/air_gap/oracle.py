@@ -8,7 +8,8 @@ connected machine, and again behind the gap. Both must get the same packages. Wh
 backtrack, another valid solution will do.
 
 dpip may refuse only what the tool cannot install either, and a warning has to end once its advice
-is followed.
+is followed. If dpip calls complete what the tool cannot install, that is a fault too, except as
+listed in `Story.why_only_the_tool_fails`.
 """
 
 from __future__ import annotations
@@ -18,32 +19,88 @@ import contextlib
 import io
 import random
 import re
+import subprocess
 import sys
 import tempfile
+import time
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.version import Version
 from tests import programs
 from tests.air_gap.projects import LOCK
-from tests.air_gap.random_cases import RECORDED, old_wheel, random_case, requirements_of
+from tests.air_gap.random_cases import (
+    ADDED,
+    CUTOFF,
+    OUTSIDER,
+    RECORDED,
+    REPOSITORY,
+    SECOND_FILE,
+    host_with_links,
+    old_wheel,
+    outsider,
+    random_case,
+    requirements_of,
+    source_tree,
+)
 from tests.air_gap.world import Machine, World
 from tests.isolation import isolate
-from tests.parity.network import PUBLIC, PUBLIC_FILES
+from tests.parity.network import COMPANY, PUBLIC, PUBLIC_FILES
 from tests.ports import free_port
+from tests.simple.fixture_index import Archive
 from tests.timeouts import expiring
 
 Versions = dict[str, str]
 """The packages in an environment, by name."""
 
-INSTALL = {"pip": "pip install -r requirements.txt", "uv": "uv sync", "poetry": "poetry install"}
-WITHOUT_GROUPS = {"uv": "uv sync --no-dev", "poetry": "poetry install --only main"}
+INSTALL = {
+    "pip": "pip install -r requirements.txt",
+    "uv": "uv sync",
+    "poetry": "poetry install",
+    "setup.py": "pip install .[dev]",
+}
+WITHOUT_GROUPS = {
+    "uv": "uv sync --no-dev",
+    "poetry": "poetry install --only main",
+    "setup.py": "pip install .",
+}
 COMMAND = f"uv pip install {RECORDED}"
-MAX_ATTEMPTS = 4
+MAX_ATTEMPTS = 5
+_COMPLAINT = re.compile(r"(?ms)^(warning:|(dpip: )?error:|note: \S+ gets no requirements) .*")
 _ADVICE = re.compile(r"`((?:uv|poetry) lock|dpip prefetch (?:--build[^`]*|-- COMMAND|--forget))`")
+_VERDICTS = {
+    "refused": "error: the snapshot would be incomplete",
+    "incomplete": "warning: incomplete",
+    "unknown": "warning: (unknown until built|an install may need more|.* was yanked or deleted)",
+    "complete": "It is complete$",
+}
+"""How a line with each verdict begins, the worst first."""
+
+
+class Install(NamedTuple):
+    """One way to install a part of the project."""
+
+    command: str
+    wanted: list[str]
+    title: str
+    """A pattern for what a wheelhouse calls its requirements file."""
+
+
+def verdict_in(output: str, exit_code: int) -> str:
+    """Return the verdict that `dpip snapshot create` has printed."""
+    assert "Traceback" not in output, "dpip has crashed"
+    said = [
+        name for name, start in _VERDICTS.items() if re.search(f"(?m)^(dpip: )?{start}", output)
+    ]
+    assert said, "it has printed no verdict"
+    assert (said[0] == "refused") == bool(exit_code), f"{said[0]}, with exit code {exit_code}"
+    if "complete" in said:
+        assert "warning:" not in output, "it is complete, but has a warning"
+    return said[0]
 
 
 class Story:
@@ -53,8 +110,12 @@ class Story:
         self.world = world
         self.chance = random.Random(seed)
         self.case, self.index = random_case(self.chance)
-        print(self.case)
+        print(repr(self.case))
         world.network.hosts |= dict.fromkeys((PUBLIC, PUBLIC_FILES), self.index)
+        world.network.hosts[COMPANY] = host_with_links
+        self.outsider = outsider()
+        if self.case.source == "git":
+            self.commit()
         self.connected = world.connected("connected")
         self.connected.environ["DPIP_PORT"] = str(free_port())
         # The index changes faster here than a real one.
@@ -63,38 +124,65 @@ class Story:
         self.configure(self.connected)
         self.forbidden: set[tuple[str, str]] = set()
         """The releases that must not cross the gap."""
+        self.deleted: dict[tuple[str, str], Archive] = {}
+        self.remarks: set[str] = set()
+        """Each reason for which something else than equal installs was accepted."""
 
-    def run(self) -> str:
-        """Return the verdicts that the user has seen."""
-        case = self.case
+    def run(self) -> list[str]:
+        """Return the verdicts that the user has seen, in their order."""
         self.empty_environment(self.connected)
-        if case.is_locked and self.connected.attempt(LOCK[case.tool]).returncode:
-            return "the tool cannot lock it"
+        if self.case.is_locked:
+            self.connected.run(LOCK[self.case.tool])
         self.record_and_change()
+        self.edit()
         verdicts, output = self.create()
-        expected = self.install_connected(INSTALL[case.tool])
-        if verdicts[-1] == "refused":
-            assert expected is None, f"refused, although the tool installs {expected}"
-            return "refused, and the tool fails too"
+        installs = self.installs()
+        expected = [self.install_connected(each.command) for each in installs]
+        if None in expected:
+            assert self.case.change, "the tool fails, although the case has a solution"
+        if verdicts[-1] != "complete":
+            assert None in expected, f"it stays {verdicts[-1]}, although the tool installs it"
+            self.remarks.add("the tool fails too")
+            if verdicts[-1] != "refused":
+                self.cross_the_gap()
+            return verdicts
 
         closed = self.cross_the_gap()
-        if expected is None:
-            return f"{verdicts[-1]}, but the tool fails even when connected"
-        self.compare(expected, self.install_closed(closed, output), case.dependencies + case.group)
-        if case.group:
-            expected = self.install_connected(WITHOUT_GROUPS[case.tool])
-            assert expected is not None
-            found = self.install_closed(closed, output, with_groups=False)
-            self.compare(expected, found, case.dependencies)
-        if case.recording == "command" and case.change != "release":
+        for install, versions in zip(installs, expected, strict=True):
+            self.compare(install, versions, self.install_closed(closed, output, install))
+        # A recording does not follow new releases.
+        if self.case.recording == "command" and self.case.change != "release":
             self.compare_command(closed, output)
-        assert verdicts[-1] == "complete", "a warning has no advice that ends it"
-        return ", then ".join(verdicts)
+        return verdicts
+
+    def installs(self) -> list[Install]:
+        case, main = self.case, r"(?:requirements\.txt|setup\.py|pyproject\.toml|\w+\.lock)"
+        installs = [Install(INSTALL[case.tool], case.dependencies + case.group, main)]
+        if case.group:
+            title = f"{main} without extras and groups"
+            installs.append(Install(WITHOUT_GROUPS[case.tool], case.dependencies, title))
+        if case.second_file:
+            installs.append(Install(f"pip install -r {SECOND_FILE}", case.second_file, SECOND_FILE))
+        return installs
 
     # The connected side
 
+    def commit(self, *more: str) -> None:
+        files = source_tree(outsider(*more), asked=["glue"], saws=("1.0", "2.0"))
+        self.world.forge.commit(REPOSITORY, files)
+
+    def edit(self) -> None:
+        if self.case.edit == "project":
+            self.case = replace(self.case, dependencies=[*self.case.dependencies, ADDED])
+            self.connected.write(self.case.files())
+        elif self.case.edit == "branch":
+            self.outsider = outsider(ADDED)
+            self.commit(ADDED)
+
     def configure(self, machine: Machine) -> None:
         """Give a machine the setting of pip, in a variable or in a file."""
+        # Compiling setuptools would take most of the time of a build.
+        machine.environ["PIP_COMPILE"] = "0"
         setting = self.case.setting
         if not setting:
             return
@@ -105,7 +193,7 @@ class Story:
             "build-constraint": str(machine.home / "build-limits.txt"),
             "only-binary": ":all:",
             "pre": "true",
-            "uploaded-prior-to": "2026-01-04T12:00:00Z",
+            "uploaded-prior-to": CUTOFF,
         }[setting]
         if self.chance.random() < 0.5:
             machine.environ["PIP_" + setting.upper().replace("-", "_")] = value
@@ -119,7 +207,10 @@ class Story:
             self.change(RECORDED, "2.0")
         elif self.case.recording == "build":
             self.connected.attempt("dpip prefetch --build")
-            if self.case.change and (used := self.install(self.connected, INSTALL[self.case.tool])):
+            if self.case.change:
+                used = self.install(self.connected, INSTALL[self.case.tool])
+                assert used, "the tool fails, although the case has a solution"
+                used.pop(OUTSIDER, None)
                 self.change(*self.chance.choice(sorted(used.items())))
 
     def change(self, name: str, version: str) -> None:
@@ -131,6 +222,7 @@ class Story:
                 archives.append(old_wheel(name, "3.5"))
             case "delete":
                 archives.remove(archive)
+                self.deleted[name, version] = archive
             case "yank":
                 archives[archives.index(archive)] = replace(archive, yanked="broken")
             case "quarantine":
@@ -160,17 +252,10 @@ class Story:
         followed: set[str] = set()
         for _ in range(MAX_ATTEMPTS):
             done = self.connected.attempt(command)
-            assert "Traceback" not in done.stdout, "dpip has crashed"
-            complaint = re.search(r"(?ms)^(warning|error|dpip: error): .*", done.stdout)
+            verdicts.append(verdict_in(done.stdout, done.returncode))
+            complaint = _COMPLAINT.search(done.stdout)
             if complaint is None:
-                assert done.returncode == 0, "it has failed without an error"
-                return [*verdicts, "complete"], done.stdout
-            if done.returncode:
-                verdicts.append("refused")
-            elif "warning: incomplete" in done.stdout:
-                verdicts.append("incomplete")
-            else:
-                verdicts.append("unknown")
+                break
             advice = [each for each in _ADVICE.findall(complaint[0]) if each not in followed]
             if not advice:
                 break
@@ -198,18 +283,15 @@ class Story:
             self.configure(closed)
             listing = closed.run("dpip snapshot use --json --include-private ../../out")
         carried = set(re.findall(r"(\w+)-(\d[\w.]*?)(?:-py|\.tar)", listing))
+        assert carried, "no file of the snapshot is listed"
         assert not carried & self.forbidden, f"it carries {carried & self.forbidden}"
         return closed
 
-    def install_closed(
-        self, closed: Machine, output: str, *, with_groups: bool = True
-    ) -> Versions | None:
+    def install_closed(self, closed: Machine, output: str, install: Install) -> Versions | None:
         if self.case.format == "car":
-            commands = INSTALL if with_groups else WITHOUT_GROUPS
-            return self.install(closed, f"dpip run -- {commands[self.case.tool]}")
-        name = "requirements.txt" if with_groups else "requirements-production.txt"
-        line = re.search(rf"(?m)^python3 -m (pip install .*/{name})$", output)
-        assert line, f"no line installs {name}"
+            return self.install(closed, f"dpip run -- {install.command}")
+        line = re.search(rf"(?m)^# {install.title}, Python .*\npython3 -m (pip install .*)", output)
+        assert line, f"no line takes the place of `{install.command}`"
         return self.install(closed, line[1])
 
     def compare_command(self, closed: Machine, output: str) -> None:
@@ -217,6 +299,8 @@ class Story:
         if self.case.format == "wheelhouse":
             command = "\n".join([*re.findall("(?m)^# (export .*)", output), COMMAND])
         expected, found = self.install_connected(COMMAND), self.install(closed, command)
+        is_gone = self.case.change == "quarantine"
+        assert (expected is None) == is_gone, f"the recorded command gets {expected} when connected"
         assert found == expected, f"the recorded command gets {found}, and not {expected}"
 
     # Both sides
@@ -224,9 +308,10 @@ class Story:
     def empty_environment(self, machine: Machine) -> None:
         name = f"python-{self.case.python}"
         python = programs.require(name, f"{name}/bin/python")
-        machine.run(
-            f"rm -rf .venv ~/.cache/{{pip,uv,pypoetry}}; uv venv -q --no-project -p {python}"
-        )
+        machine.run(f"""
+            rm -rf .venv build *.egg-info ~/.cache/{{pip,uv,pypoetry}}
+            uv venv -q --no-project -p {python}
+        """)
 
     def install(self, machine: Machine, command: str) -> Versions | None:
         """Return what a command installs, or None if it fails. It leaves no new lock file."""
@@ -238,36 +323,73 @@ class Story:
         if done.returncode:
             return None
         folders = machine.project.glob(".venv/lib/*/site-packages/*.dist-info")
-        return dict(path.stem.split("-") for path in folders)
+        versions = dict(path.stem.split("-") for path in folders)
+        # A wheelhouse does not have the project itself.
+        versions.pop("room", None)
+        assert versions, f"`{command}` has installed nothing"
+        return versions
 
-    def compare(self, expected: Versions, found: Versions | None, wanted: list[str]) -> None:
-        assert found is not None, "the install fails behind the gap"
+    def compare(self, install: Install, expected: Versions | None, found: Versions | None) -> None:
+        assert found is not None, f"`{install.command}` fails behind the gap"
         if found == expected:
             return
         difference = f"the closed machine gets {found}, and the connected one {expected}"
-        assert not any(self.connected.project.glob("*.lock")), difference
-        assert self.has_backtracked(expected, found, wanted), difference
-        limits = self.limits_in(found, wanted)
-        assert limits.keys() == found.keys(), difference
-        for name, version in found.items():
-            assert limits[name].contains(version, prereleases=True), difference
+        if expected is None:
+            remark = self.why_only_the_tool_fails(found)
+            assert remark, difference
+        else:
+            is_locked = any(self.connected.project.glob("*.lock")) and install.title != SECOND_FILE
+            assert not is_locked, difference
+            assert self.has_backtracked(expected, found, install.wanted), difference
+            remark = "another solution, since the tool has backtracked"
+        assert self.is_solution(found, install.wanted, expected or {}), difference
+        self.remarks.add(remark)
+
+    def why_only_the_tool_fails(self, found: Versions) -> str:
+        """Return why it is right that the closed machine can install more; "" if it is not."""
+        if self.case.is_locked and self.deleted.keys() & found.items():
+            return "the node has kept a locked file that the index has deleted"
+        return ""
 
     def has_backtracked(self, expected: Versions, found: Versions, wanted: list[str]) -> bool:
         """Return whether the tool has given up a usable release for the sake of another package."""
-        direct = self.limits_in({}, wanted)
         for name in expected.keys() & found.keys():
-            other, archive = Version(found[name]), self.index.release(name, found[name])
-            if other <= Version(expected[name]) or archive is None or archive.yanked is not None:
+            if Version(found[name]) <= Version(expected[name]):
                 continue
-            if self.case.setting == "only-binary" and not archive.filename.endswith(".whl"):
-                continue
-            if self.case.setting == "uploaded-prior-to" and archive.upload_time > "2026-01-05":
-                continue
-            if f"{self.case.python}.1" not in SpecifierSet(archive.requires_python or ""):
-                continue
-            if direct.get(name, SpecifierSet()).contains(other, prereleases=True):
-                return True
+            # If the newer release fits among the tool's own choices, it had another reason.
+            swapped = found | expected | {name: found[name]}
+            for other, limit in self.limits_in(swapped, wanted).items():
+                if other in swapped and not limit.contains(swapped[other], prereleases=True):
+                    return True
         return False
+
+    def is_solution(self, found: Versions, wanted: list[str], of_tool: Versions) -> bool:
+        """Return whether releases meet all requirements, and the tool could have chosen each."""
+        limits = self.limits_in(found, wanted)
+        if limits.keys() != found.keys():
+            return False
+        for name, version in found.items():
+            if not limits[name].contains(version, prereleases=True):
+                return False
+            if (
+                of_tool
+                and of_tool.get(name) != version
+                and not self.may_choose(name, version, limits[name])
+            ):
+                return False
+        return True
+
+    def may_choose(self, name: str, version: str, limit: SpecifierSet) -> bool:
+        usable = [each.version for each in self.index.projects[name] if self.case.allows(each)]
+        if self.case.setting == "pre":
+            return version in usable
+        # This has pre-releases only if the limit names one, or nothing else meets it (PEP 440).
+        return version in limit.filter(usable)
+
+    def release(self, name: str, version: str) -> Archive | None:
+        if name == OUTSIDER:
+            return self.outsider
+        return self.deleted.get((name, version)) or self.index.release(name, version)
 
     def limits_in(self, versions: Versions, wanted: list[str]) -> dict[str, SpecifierSet]:
         """Return what the project, and the releases that it leads to, require of each package."""
@@ -275,16 +397,15 @@ class Story:
         waiting = [Requirement(line) for line in wanted]
         for each in waiting:  # grows meanwhile
             limits[each.name] = limits.get(each.name, SpecifierSet()) & each.specifier
-            archive = self.index.release(each.name, versions.get(each.name, ""))
+            archive = self.release(each.name, versions.get(each.name, ""))
             for needed in map(Requirement, requirements_of(archive) if archive else ()):
                 marker, extras = needed.marker, ("", *each.extras)
                 applies = not marker or any(marker.evaluate({"extra": x}) for x in extras)
                 if applies and needed not in waiting:
                     waiting.append(needed)
-        if self.case.setting == "constraint":
-            for each in map(Requirement, self.case.constraints):
-                if each.name in limits:
-                    limits[each.name] &= each.specifier
+        for each in map(Requirement, self.case.constraints):
+            if each.name in limits:
+                limits[each.name] &= each.specifier
         return limits
 
 
@@ -295,25 +416,35 @@ def main() -> int:
     parser.add_argument("--verbose", action="store_true", help="print the commands of each fault")
     args = parser.parse_args()
     isolate()
-    outcomes = Counter[str]()
+    first, last, remarks = Counter[str](), Counter[str](), Counter[str]()
     for seed in range(args.seed, args.seed + args.count):
-        log, fault = io.StringIO(), ""
+        log, began = io.StringIO(), time.monotonic()
         with (
             tempfile.TemporaryDirectory() as folder,
             contextlib.redirect_stdout(log),
             World(Path(folder)) as world,
         ):
+            story = Story(world, seed)
             try:
-                outcome = Story(world, seed).run()
-            except AssertionError as error:
-                outcome, fault = "FAULT", str(error)
-        outcomes[outcome] += 1
-        if fault and args.verbose:
+                verdicts = story.run()
+                details = sorted(story.remarks)
+            except (AssertionError, subprocess.TimeoutExpired) as error:
+                verdicts, details = ["FAULT"], [" ".join(str(error).split())]
+        first[verdicts[0]] += 1
+        last[verdicts[-1]] += 1
+        remarks.update(story.remarks)
+        if "FAULT" in verdicts and args.verbose:
             print(log.getvalue())
-        print(f"seed {seed}: {outcome} {fault}", flush=True)
-    for outcome, count in outcomes.most_common():
-        print(f"{count:6}  {outcome}")
-    return int("FAULT" in outcomes)
+        outcome = "; ".join([", then ".join(verdicts), *details])
+        seconds = time.monotonic() - began
+        print(f"seed {seed} ({story.case}; {seconds:.0f} s): {outcome}", flush=True)
+
+    print("\nverdict     at first  after its advice")
+    for verdict in (*reversed(_VERDICTS), "FAULT"):
+        print(f"{verdict:10}{first[verdict]:10}{last[verdict]:18}")
+    for remark, count in remarks.most_common():
+        print(f"{count} of them: {remark}")
+    return int("FAULT" in last)
 
 
 if __name__ == "__main__":

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import json
 import random
+import zipfile
 from dataclasses import dataclass, replace
 from email import message_from_bytes
 from typing import Any
 
 from packaging.requirements import Requirement
+from packaging.specifiers import SpecifierSet
+from packaging.version import Version
+from tests import programs
 from tests.features.install.oracle import (
     NAMES,
     SPECIFIERS,
@@ -17,12 +21,21 @@ from tests.features.install.oracle import (
     random_wheel,
 )
 from tests.parity.indexes import JSON
-from tests.parity.network import PUBLIC_FILES, Request, Response
+from tests.parity.network import COMPANY, FORGE, PUBLIC_FILES, Request, Response
 from tests.simple.fixture_index import Archive, FixtureIndex, _tar_bytes, wheel
 
 PYTHONS = ("3.11", "3.13")
+LOCKING = ("uv", "poetry")
 RECORDED = "owl"
 """A package that no project needs. Only a recorded command installs it."""
+ADDED = "yak"
+"""A package that only a later edit of the project, or of a branch, asks for."""
+OUTSIDER = "gnu"
+"""A package that is on no index. It requires `hay`, which is."""
+LINKS = f"https://{COMPANY}/links/"
+REPOSITORY = f"herd/{OUTSIDER}"
+SECOND_FILE = "docs-requirements.txt"
+CUTOFF = "2026-01-04T12:00:00Z"
 OLD = "2026-01-01T00:00:00Z"
 _BACKEND = """
 import pathlib, saw
@@ -46,24 +59,51 @@ def old_wheel(name: str, version: str, **options: Any) -> Archive:
     return replace(wheel(name, version, **options), upload_time=OLD)
 
 
+def add_setuptools(index: FixtureIndex) -> None:
+    """Add the real setuptools that comes with Python 3.11, and `wheel`, which older pips need."""
+    folder = programs.require("python-3.11", "python-3.11/lib/python3.11/ensurepip/_bundled")
+    [path] = folder.glob("setuptools-*.whl")
+    with zipfile.ZipFile(path) as archive:
+        metadata = archive.read(path.name.partition("-py3")[0] + ".dist-info/METADATA")
+    index.add("setuptools", Archive(path.name, path.read_bytes(), metadata, upload_time=OLD))
+    index.add("wheel", old_wheel("wheel", "1.0"))
+
+
+def outsider(*more: str) -> Archive:
+    return old_wheel(OUTSIDER, "1.0", requires=["hay", *more])
+
+
+def host_with_links(request: Request) -> Response:
+    """Answer with the page at LINKS, or with the wheel on it."""
+    archive = outsider()
+    if request.path == f"/links/{archive.filename}":
+        return Response(200, archive.content)
+    if request.path == "/links/":
+        page = f'<!DOCTYPE html><a href="{archive.filename}">{archive.filename}</a>'
+        return Response(200, page.encode(), {"Content-Type": "text/html"})
+    return Response(404)
+
+
+def source_tree(built: Archive, *, asked: list[str], saws: tuple[str, ...]) -> dict[str, str]:
+    """Return the source of a wheel. It builds with these versions of `saw`, and asks for more."""
+    filename = f"{built.filename.partition('-')[0]}-{built.version}-py3-none-any.whl"
+    system = "[build-system]\nrequires = ['saw']\nbuild-backend = 'backend'\nbackend-path = ['.']\n"
+    backend = _BACKEND.format(saws=saws, asked=asked, filename=filename, content=built.content)
+    return {"pyproject.toml": system, "backend.py": backend}
+
+
 def source_archive(
     built: Archive, *, hides_dependencies: bool, asked: list[str], saws: tuple[str, ...]
 ) -> Archive:
-    """Return the source of a wheel. It builds with these versions of `saw`, and asks for more."""
+    """Return the archive of a `source_tree`."""
     name = built.filename.partition("-")[0]
     base = f"{name}-{built.version}"
     metadata = built.metadata or b""
     if hides_dependencies:
         metadata = f"Metadata-Version: 1.1\nName: {name}\nVersion: {built.version}\n".encode()
-    system = "[build-system]\nrequires = ['saw']\nbuild-backend = 'backend'\nbackend-path = ['.']\n"
-    backend = _BACKEND.format(
-        saws=saws, asked=asked, filename=f"{base}-py3-none-any.whl", content=built.content
-    )
-    members = {
-        f"{base}/PKG-INFO": metadata,
-        f"{base}/pyproject.toml": system.encode(),
-        f"{base}/backend.py": backend.encode(),
-    }
+    members = {f"{base}/PKG-INFO": metadata}
+    for path, text in source_tree(built, asked=asked, saws=saws).items():
+        members[f"{base}/{path}"] = text.encode()
     return replace(built, filename=f"{base}.tar.gz", content=_tar_bytes(members))
 
 
@@ -114,6 +154,7 @@ class Case:
     """What a user has and does. An empty string means "none"."""
 
     tool: str
+    """With "setup.py", pip installs a project that reads deps.txt. Its group is an extra."""
     is_locked: bool
     dependencies: list[str]
     group: list[str]
@@ -126,11 +167,51 @@ class Case:
     change: str
     """What happens to a recorded package before the snapshot is made."""
     format: str
+    source: str
+    """Where the project gets OUTSIDER from: "URL", "find-links" or "git"."""
+    second_file: list[str]
+    """The requirements of another file, which pip installs by itself."""
+    edit: str
+    """What gets a new dependency after all locks and recordings: the "project", or the "branch"."""
+
+    def __str__(self) -> str:
+        words = [self.tool, self.format, self.source, self.setting, self.recording, self.change]
+        if self.is_locked:
+            words.append("locked")
+        if self.second_file:
+            words.append("second file")
+        if self.edit:
+            words.append(f"edited {self.edit}")
+        return ", ".join(filter(None, words))
+
+    def allows(self, archive: Archive) -> bool:
+        """Return whether its Python and its settings let a tool choose a file."""
+        if archive.yanked is not None or "-py2-" in archive.filename:
+            return False
+        if self.setting == "only-binary" and not archive.filename.endswith(".whl"):
+            return False
+        if self.setting == "uploaded-prior-to" and archive.upload_time > CUTOFF:
+            return False
+        return f"{self.python}.1" in SpecifierSet(archive.requires_python or "")
 
     def files(self) -> dict[str, str]:
         """Return the project before it is locked."""
+        files = self._main_files()
+        if self.second_file:
+            files[SECOND_FILE] = "\n".join(self.second_file)
+        return files
+
+    def _main_files(self) -> dict[str, str]:
+        lines = list(self.dependencies)
         if self.tool == "pip":
-            return {"requirements.txt": "\n".join(self.dependencies)}
+            if self.source == "find-links":
+                lines.append(f"--find-links {LINKS}")
+            return {"requirements.txt": "\n".join(lines)}
+        if self.tool == "setup.py":
+            text = "from setuptools import setup\n"
+            text += "setup(name='room', install_requires=open('deps.txt').read(),"
+            text += f" extras_require=dict(dev={self.group}))\n"
+            return {"setup.py": text, "deps.txt": "\n".join(lines)}
         if self.tool == "poetry":
             text = "[tool.poetry]\npackage-mode = false\n"
             text += f"[tool.poetry.dependencies]\npython = '~{self.python}'\n"
@@ -142,67 +223,115 @@ class Case:
         text += f"dependencies = {self.dependencies}\n"
         if self.group:
             text += f"[dependency-groups]\ndev = {self.group}\n"
+        if self.source == "find-links":
+            text += f"[tool.uv]\nfind-links = ['{LINKS}']\n"
         return {"pyproject.toml": text}
 
 
 def random_case(chance: random.Random) -> tuple[Case, PublicIndex]:
-    """Return a case that is not plainly impossible. Conflicts and settings may still make it so."""
+    """Return a case that has a solution, until its `change` happens."""
+    story = _random_story(chance)
+    # Only the packages are drawn again, or the stories with strict settings would become rare.
     while True:
-        case, index = _any_case(chance)
-        if all(_is_available(line, index, depth=3) for line in case.dependencies + case.group):
+        releases = {name: sorted(chance.sample(VERSIONS, chance.randint(2, 5))) for name in NAMES}
+        case = _with_packages(chance, story, releases)
+        index = _random_index(chance, case, releases)
+        lines = case.dependencies + case.group + case.second_file + case.constraints
+        wanted = [each for each in map(Requirement, lines) if each.name != OUTSIDER]
+        if _has_solution(wanted, {}, case, index):
             return case, index
 
 
-def _is_available(line: str, index: PublicIndex, depth: int) -> bool:
-    wanted = Requirement(line)
-    if depth == 0 or (wanted.marker and not wanted.marker.evaluate({"extra": ""})):
+def _has_solution(
+    wanted: list[Requirement], chosen: dict[str, str], case: Case, index: PublicIndex
+) -> bool:
+    """Search for one that all tools accept: of final releases, and whatever the markers say."""
+    if not wanted:
         return True
-    for archive in index.projects[wanted.name]:
-        if archive.requires_python == ">=4" or "-py2-" in archive.filename:
+    first, *rest = wanted
+    if first.name in chosen:
+        return chosen[first.name] in first.specifier and _has_solution(rest, chosen, case, index)
+    for archive in filter(case.allows, index.projects[first.name]):
+        if Version(archive.version).is_prerelease or archive.version not in first.specifier:
             continue
-        if not wanted.specifier.contains(archive.version, prereleases=True):
+        # A lock file must also hold for the oldest Python of its project.
+        if case.tool in LOCKING and case.python not in SpecifierSet(archive.requires_python or ""):
             continue
-        if all(_is_available(each, index, depth - 1) for each in requirements_of(archive)):
+        more = [*rest, *map(Requirement, requirements_of(archive))]
+        if _has_solution(more, chosen | {first.name: archive.version}, case, index):
             return True
     return False
 
 
-def _any_case(chance: random.Random) -> tuple[Case, PublicIndex]:
-    releases = {name: sorted(chance.sample(VERSIONS, chance.randint(2, 5))) for name in NAMES}
-    tool = chance.choices(["pip", "uv", "poetry"], [5, 5, 1])[0]
-    wanted = chance.sample(NAMES, chance.randint(2, 3))
-    if tool != "poetry":
-        wanted = [random_requirement(chance, name, releases) for name in wanted]
-    group, setting, change = [], "", ""
-    if tool != "pip" and chance.random() < 0.5:
-        group = [wanted.pop()]
+def _random_story(chance: random.Random) -> Case:
+    """Return a case without its packages."""
+    # A build with pip takes seconds, and one with the real setuptools even longer.
+    tool = chance.choices(["pip", "uv", "poetry", "setup.py"], [30, 48, 17, 5])[0]
+    is_locked = tool in LOCKING and chance.random() < 0.6
+    setting, source, change, edit = "", "", "", ""
     if tool == "pip" and chance.random() < 0.6:
         setting = chance.choice(
             ["constraint", "build-constraint", "only-binary", "pre", "uploaded-prior-to"]
         )
-    recording = chance.choices(["", "build", "command"], [3, 2, 3])[0]
-    if recording:
+    # Files outside an index have no upload time.
+    if tool in {"pip", "uv"} and setting != "uploaded-prior-to" and chance.random() < 0.45:
+        source = chance.choice(["URL", "find-links", "git"])
+    recording = chance.choices(["", "build", "command"], [3, 3, 2])[0]
+    if (is_locked or recording == "build") and chance.random() < 0.4:
+        edit = "project"
+        if source == "git":
+            edit = "branch"
+    elif recording:
         change = chance.choice(["", "release", "delete", "yank", "quarantine", "block", "private"])
-    case = Case(
+    formats = ["car"]
+    if source != "git":
+        formats.append("wheelhouse")
+    return Case(
         tool=tool,
-        is_locked=tool != "pip" and chance.random() < 0.6,
-        dependencies=wanted,
-        group=group,
+        is_locked=is_locked,
+        dependencies=[],
+        group=[],
         python=chance.choice(PYTHONS),
         names_python=chance.random() < 0.5,
         setting=setting,
-        constraints=[name + chance.choice(SPECIFIERS) for name in chance.sample(NAMES, 2)],
+        constraints=[],
         recording=recording,
         change=change,
-        format=chance.choice(["car", "wheelhouse"]),
+        format=chance.choice(formats),
+        source=source,
+        second_file=[],
+        edit=edit,
     )
-    return case, _random_index(chance, case, releases)
+
+
+def _with_packages(chance: random.Random, case: Case, releases: dict[str, list[str]]) -> Case:
+    wanted = chance.sample(NAMES, chance.randint(2, 3))
+    if case.tool != "poetry":
+        wanted = [random_requirement(chance, name, releases) for name in wanted]
+    if case.tool != "pip" and chance.random() < 0.5:
+        case = replace(case, group=[wanted.pop()])
+    if case.setting == "constraint":
+        limits = [name + chance.choice(SPECIFIERS) for name in chance.sample(NAMES, 2)]
+        case = replace(case, constraints=limits)
+    if chance.random() < 0.25:
+        case = replace(
+            case, second_file=[random_requirement(chance, chance.choice(NAMES), releases)]
+        )
+    if case.source == "URL":
+        wanted.append(f"{OUTSIDER} @ {LINKS}{outsider().filename}")
+    elif case.source == "git":
+        wanted.append(f"{OUTSIDER} @ git+https://{FORGE}/{REPOSITORY}.git@main")
+    elif case.source == "find-links":
+        wanted.append(OUTSIDER)
+    return replace(case, dependencies=wanted)
 
 
 def _random_index(chance: random.Random, case: Case, releases: dict[str, list[str]]) -> PublicIndex:
     index = PublicIndex()
-    for name in ("saw", "glue", RECORDED):
+    for name in ("saw", "glue", "hay", ADDED, RECORDED):
         index.add(name, old_wheel(name, "1.0"), old_wheel(name, "2.0"))
+    if case.tool == "setup.py":
+        add_setuptools(index)
     saws: tuple[str, ...] = ("1.0", "2.0")
     share_of_sources = chance.choice([0, 0.3])
     if case.setting == "build-constraint":
@@ -227,10 +356,14 @@ def _wheel_like(chance: random.Random, case: Case, model: Archive) -> Archive:
     requires_python = model.requires_python
     if chance.random() < 0.15:
         requires_python = f">={case.python}.1"
+    name, requires = model.filename.partition("-")[0], requirements_of(model)
+    if case.tool == "poetry":
+        # It gives up at a package that requires itself.
+        requires = [line for line in requires if Requirement(line).name != name]
     made = wheel(
-        model.filename.partition("-")[0],
+        name,
         model.version,
-        requires=requirements_of(model),
+        requires=requires,
         extras=["red", "big"],
         requires_python=requires_python,
     )

@@ -11,4 +11,4 @@ pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 
 @pytest.mark.parametrize("seed", [5, 9, 13, pytest.param(2, marks=pytest.mark.full)])
 def test_a_snapshot_that_succeeds_also_installs(world: World, seed: int) -> None:
-    assert Story(world, seed).run().split()[-1] == "complete"
+    assert Story(world, seed).run()[-1] == "complete"

@@ -6,8 +6,8 @@ import re
 
 import pytest
 from tests.air_gap.projects import SOURCES, project
-from tests.air_gap.random_cases import PublicIndex, old_wheel, source_archive
-from tests.air_gap.world import PASSWORD, Machine, World, sources_of
+from tests.air_gap.random_cases import PublicIndex, add_setuptools, old_wheel, source_archive
+from tests.air_gap.world import PASSWORD, STOOL_URL, Machine, World, sources_of
 from tests.parity.indexes import Wheel
 from tests.parity.network import COMPANY, FORGE, PUBLIC, PUBLIC_FILES, Response
 from tests.programs import ROOT
@@ -84,6 +84,94 @@ def test_a_trial_shows_the_dependencies_of_a_repository(world: World) -> None:
     assert "warning" not in connected.run(CAR)
     closed.run("dpip snapshot use ../../a.car; dpip install -r requirements.txt")
     assert closed.installed() == {"lamp 1.0 by git", "bulb 2.0 by PyPI"}
+
+
+def test_a_trial_says_nothing_about_a_later_commit_of_a_branch(world: World) -> None:
+    world.forge.commit("maker/desk", Wheel("desk", "1.0", "git").sources)
+    connected = world.connected("connected")
+    requirements = f".\ndesk @ git+https://{FORGE}/maker/desk.git@main"
+    connected.write({**Wheel("lamp", "1.0", "the user").sources, "requirements.txt": requirements})
+    connected.run("dpip prefetch --build requirements.txt")
+    assert "It is complete\n" in connected.run(f"{CAR} requirements.txt")
+    world.forge.commit("maker/desk", Wheel("desk", "2.0", "git").sources)
+    assert advice_in(connected.run(f"{CAR} requirements.txt", fails=True))
+
+
+def with_setup_py(world: World, extras: dict[str, list[str]]) -> Machine:
+    """Return a machine that has tried a setup.py, which reads `desk` from deps.txt."""
+    connected, index = with_hidden_needs(world)
+    add_setuptools(index)
+    index.add("glue", old_wheel("glue", "2.0"))
+    arguments = f"name='room', install_requires=open('deps.txt').read(), extras_require={extras}"
+    code = f"import setuptools\nsetuptools.setup({arguments})"
+    connected.write({"setup.py": code, "deps.txt": "desk"})
+    connected.attempt(advice_in(connected.run(HOUSE, fails=True)))
+    return connected
+
+
+def test_a_setup_py_is_tried_with_its_extras(world: World) -> None:
+    connected = with_setup_py(world, {"dev": ["glue"]})
+    assert "It is complete\n" in connected.run(HOUSE)
+    assert pins_in(world) == ["desk==1.0", "glue==2.0"]
+    assert pins_in(world, "requirements-production.txt") == ["desk==1.0"]
+    assert advice_in(connected.run(f"echo saw > deps.txt; {HOUSE}", fails=True))
+
+
+def test_extras_of_a_setup_py_that_exclude_each_other_are_left_out(world: World) -> None:
+    connected = with_setup_py(world, {"old": ["glue<2"], "new": ["glue>=2"]})
+    assert "cannot be installed together" in connected.run(HOUSE)
+    assert pins_in(world) == ["desk==1.0"]
+    connected.run(f"echo '.[old]' > old.txt; dpip prefetch --build old.txt; {HOUSE} old.txt")
+    assert pins_in(world) == ["desk==1.0", "glue==1.0"]
+
+
+def test_the_groups_of_poetry_stay_out_of_production_without_a_lock(world: World) -> None:
+    connected = world.connected("connected")
+    group = "[tool.poetry.group.dev.dependencies]\nsaw = '*'\n"
+    text = project("poetry", SOURCES["PyPI"])["pyproject.toml"]
+    connected.write({"pyproject.toml": text + group})
+    connected.run(f"dpip prefetch --build; {HOUSE}")
+    assert pins_in(world) == ["desk==1.0", "saw==1.0"]
+    assert pins_in(world, "requirements-production.txt") == ["desk==1.0"]
+    connected.write({"pyproject.toml": "[tool.poetry]\npackage-mode = false\n" + group})
+    said = connected.run(f"dpip prefetch --build; {HOUSE}")
+    assert "for production, because there is no lock file; run `poetry lock`" in said
+
+
+def test_only_the_files_with_builds_are_tried_also_those_of_conda(world: World) -> None:
+    connected = world.connected("connected")
+    environment = f"dependencies:\n- pip:\n  - git+{STOOL_URL}\n"
+    connected.write({"environment.yml": environment, "requirements.txt": "desk"})
+    advice = advice_in(connected.run(CAR))
+    assert advice == "dpip prefetch --build environment.yml"
+    assert "It is complete" in connected.run(f"{advice}; {CAR}")
+
+
+def test_the_advice_works_although_an_excluded_package_cannot_be_had(world: World) -> None:
+    connected, _ = with_hidden_needs(world)
+    connected.write({"requirements.txt": f"lamp\ngone\nstool @ git+{STOOL_URL}"})
+    create = f"{CAR} --exclude gone"
+    connected.run(advice_in(connected.run(create)), fails=True)
+    said = connected.run(create)
+    assert "install lamp, stool with `dpip prefetch -- COMMAND`" in said
+    assert "the warning stays for stool:" in said
+    connected.run("dpip prefetch -- uv pip install lamp")
+    assert "It is complete" in connected.run(f"{create} --exclude stool")
+
+
+def test_no_secret_in_the_error_of_a_trial_is_kept(world: World) -> None:
+    connected = world.connected("connected")
+    error = f"error: no answer from https://me:{PASSWORD}@{COMPANY}/a.zip?key={PASSWORD}"
+    connected.write(
+        {**project("uv", SOURCES["PyPI"]), ".venv/bin/uv": f"#!/bin/sh\necho '{error}'; exit 1"}
+    )
+    connected.run("chmod +x .venv/bin/uv; dpip prefetch --build", fails=True)
+    said = connected.run(CAR)
+    assert f"no answer from https://{COMPANY}/a.zip" in said
+    assert PASSWORD not in said
+    stored = b"".join(path.read_bytes() for path in connected.home.rglob("state.db*"))
+    assert b"no answer from" in stored
+    assert PASSWORD.encode() not in stored
 
 
 def test_a_block_applies_to_a_recorded_repository_of_another_name(world: World) -> None:

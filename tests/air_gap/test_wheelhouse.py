@@ -151,7 +151,9 @@ def test_extras_that_exclude_each_other_have_a_file_each(world: World, lock: str
     assert old.endswith("requirements-old.txt")
     closed, both = world.without_dpip("closed"), {"desk 1.0 by PyPI", "lamp 1.0 by PyPI"}
     closed.run(production)
-    assert "saw 1.0 by PyPI" not in closed.installed()
+    # Either release of bulb will do, since it has neither the extra nor the group.
+    assert closed.installed() - both in ({"bulb 1.0 by PyPI"}, {"bulb 2.0 by PyPI"})
+    assert closed.installed() > both
     closed.run(new)
     assert closed.installed() == {*both, "bulb 2.0 by PyPI"}
     closed.run(old)

@@ -30,6 +30,7 @@ OTHER_MEANINGS = {
     # Build backends.
     "features/prefetch/reading/build_needs.py": {"pdm", "poetry"},
     # Formats of files.
+    "features/prefetch/reading/lock_hashes.py": {"poetry", "pipenv"},
     "resolver/formats/lock_parser.py": {"uv", "poetry", "pdm", "pipenv"},
 }
 NAMES = {

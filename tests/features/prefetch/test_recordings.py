@@ -1,4 +1,4 @@
-"""How a recording follows the last one of the same command."""
+"""What a recording replaces, what it counts for, and until when."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ import json
 from pathlib import Path
 
 import pytest
+from tests.features.prefetch.reading import doubts, read
 
+from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
 from dpip.features.prefetch.recordings import (
     RecordedFile,
     Recording,
@@ -15,6 +17,7 @@ from dpip.features.prefetch.recordings import (
     load_recordings,
     save_recording,
 )
+from dpip.features.prefetch.running.command import pythons_named_in
 from dpip.features.prefetch.running.observed import SeenPackage
 from dpip.home import prepare
 from dpip.resolver.stored import dependencies_in
@@ -51,14 +54,16 @@ def test_what_a_second_run_replaces(tmp_path: Path, second: Recording, expected:
         assert prefetched_names(databases.state) == expected
 
 
-def test_the_additions_of_an_earlier_version_count_until_they_are_dropped(tmp_path: Path) -> None:
+def test_the_additions_of_an_earlier_version_are_a_doubt_until_they_are_dropped(
+    tmp_path: Path,
+) -> None:
     prepare(home := tmp_path / "home")
     key = ADDITION + json.dumps([str(tmp_path), "file", DESK, "0" * 64, INDEX, INDEX + DESK])
     with Databases(home) as databases:
         keep_prefetched(databases.state, key, tmp_path, [DESK], replace=True)
-    [(folder, [found])] = load_recordings(home).items()
-    assert found.files == recording("", DESK).files
-    forget_recordings(home, folder)
+    [task] = read_projects(PrefetchRequest([tmp_path]), load_recordings(home)).tasks
+    assert doubts(task.needs) == ["what an earlier version of dpip has recorded is not included"]
+    forget_recordings(home, tmp_path)
     assert load_recordings(home) == {}
 
 
@@ -72,3 +77,51 @@ def test_no_secret_in_a_dependency_is_recorded() -> None:
     metadata += b"Requires-Dist: desk @ https://me:secret@files.example/desk.zip?key=secret\n"
     seen = SeenPackage(dependencies_in(metadata, LAMP_1))
     assert set(seen.as_tried().requires) == {"rug", "desk @ https://files.example/desk.zip"}
+
+
+def test_pure_wheels_are_enough_only_for_the_python_of_their_command(tmp_path: Path) -> None:
+    files = recording("tox", "lamp-1.0-py3-none-any.whl").files
+    recordings = {tmp_path: [Recording("tox", files, pythons=("3.13",))]}
+    same, other = read_projects(PrefetchRequest([tmp_path], ["3.13", "3.9"]), recordings).tasks
+    assert doubts(same.needs) == []
+    assert doubts(other.needs) == [
+        "they were fetched for Python 3.13, so the command may need more"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("command", "pythons"),
+    [
+        ("tox -e py39,py313-lint", ["3.13", "3.9"]),
+        ("/usr/bin/python3.9 -m pip install lamp", ["3.9"]),
+        ("uvx --python=3.12.3 lamp", ["3.12"]),
+        ("python3 -m pip install lamp==3.9 desk-1-py38-none-any.whl", []),
+    ],
+)
+def test_a_command_may_name_its_pythons(command: str, pythons: list[str]) -> None:
+    assert pythons_named_in(command.split()) == pythons
+
+
+@pytest.mark.parametrize(
+    ("code", "edited", "ends_trial"),
+    [
+        ("open('deps.txt')", "deps.txt", True),
+        ("glob('reqs/*')", "reqs/base.txt", True),
+        ("from room._deps import ALL", "room/_deps.py", True),
+        ("import helper", "needs.json", True),
+        ("open('README.md')", "README.md", False),
+        ("import room", "room/views.py", False),
+        ("import room", "output.txt", False),
+    ],
+)
+def test_a_trial_ends_with_a_file_that_setup_py_may_read(
+    tmp_path: Path, code: str, edited: str, ends_trial: bool
+) -> None:
+    (tmp_path / "setup.py").write_text(f"{code}\nsetup(install_requires=computed())")
+    (tmp_path / "helper.py").write_text("open('needs.json')")
+    (tmp_path / edited).parent.mkdir(exist_ok=True)
+    (tmp_path / edited).write_text("lamp")
+    [before] = read([tmp_path], ["3.12"])
+    (tmp_path / edited).write_text("desk")
+    [after] = read([tmp_path], ["3.12"])
+    assert (before.needs.digest != after.needs.digest) == ends_trial

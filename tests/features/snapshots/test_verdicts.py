@@ -8,11 +8,19 @@ from pathlib import Path
 
 import pytest
 from tests.air_gap.random_cases import source_archive
+from tests.features.prefetch.reading import read
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.timeouts import expiring
 
-from dpip.features.prefetch.recordings import RecordedFile, Recording, save_recording
+from dpip.features.prefetch.platforms import platform_of
+from dpip.features.prefetch.recordings import (
+    RecordedFile,
+    Recording,
+    Trial,
+    TriedPackage,
+    save_recording,
+)
 from dpip.features.prefetch.stored.index import OWN
 
 pytestmark = pytest.mark.process
@@ -142,3 +150,23 @@ def test_the_lock_of_a_script_hides_no_project() -> None:
 def test_a_skipped_lock_file_is_part_of_the_verdict() -> None:
     Path("uv.lock").symlink_to("nowhere")
     assert "complete, apart from what was skipped" in create("--with", "lamp")
+    Path("docs").mkdir()
+    Path("docs/requirements.txt").write_text("lamp")
+    assert re.findall(r"-r house/(.*)", create()) == ["requirements-docs.txt"]
+
+
+@pytest.mark.full
+def test_the_files_of_a_trial_must_allow_the_very_python(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    Path("requirements.txt").write_text("lamp==2.0")
+    [task], newest = read([Path()], ["3.9"]), index.projects["lamp"][-1]
+    installed = (TriedPackage("lamp", "2.0"),)
+    trial = Trial(
+        task.project.identity, task.needs.digest, "pip", has_everything=True, installed=installed
+    )
+    files = (RecordedFile.named(newest.filename, newest.sha256, OWN),)
+    recording = Recording("trial", files, platform_of(task.target), ("3.9",), trial=trial)
+    save_recording(tmp_path / "home", Path(), recording)
+    assert "It is complete\n" in create("--python", "3.9")
+    assert "was recorded, but requires Python >=3.9.2" in create("--python", "3.9.1", code=1)

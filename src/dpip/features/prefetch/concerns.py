@@ -25,7 +25,7 @@ class ConcernKind(enum.Enum):
     NO_LOCK = enum.auto()
     """The tool would first make a lock file, which takes the metadata of other platforms too."""
     OUTDATED_LOCK = enum.auto()
-    """The tool would first update its lock file."""
+    """The tool would first update its lock file, or refuse it."""
     NO_PYTHON = enum.auto()
     """The tool would have to download the project's Python."""
     REMOTE_FILE = enum.auto()
@@ -78,6 +78,6 @@ def unbuilt(reason: str, package: str, source: str) -> Concern:
     return Concern(ConcernKind.UNBUILT, reason, package=package, source=source)
 
 
-def uncertain(reason: str) -> Concern:
+def uncertain(reason: str, remedy: str = "") -> Concern:
     """Return the concern for a choice that dpip cannot foresee."""
-    return Concern(ConcernKind.UNCERTAIN, reason)
+    return Concern(ConcernKind.UNCERTAIN, reason, remedy)

@@ -23,6 +23,7 @@ from dpip.features.prefetch.fetching.seeds import SEEDS, fetch_seeds
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading import unread
 from dpip.features.prefetch.reading.pythons import in_version_file
+from dpip.features.prefetch.reading.search import projects_among
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
 from dpip.features.prefetch.reading.tools import tool_of
 from dpip.features.prefetch.recordings import load_recordings
@@ -61,6 +62,7 @@ from dpip.store.team_config import is_server_of_team
 if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterable, Sequence
+    from pathlib import Path
 
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.reading.unread import UnreadFile
@@ -89,7 +91,7 @@ class _Contents:
     uv_version: str = ""
     """That of the uv which has chosen the archives of Python; empty if there are none."""
     unread_files: Sequence[UnreadFile] = ()
-    has_skipped_any: bool = False
+    skipped: Sequence[Path] = ()
     warnings: Sequence[str] = ()
 
     @property
@@ -117,7 +119,7 @@ class _Contents:
             exceptions.append("what you have left out")
         if self.unread_files:
             exceptions.append(f"what {counted(len(self.unread_files), 'unread file')} may need")
-        if self.has_skipped_any:
+        if self.skipped:
             exceptions.append("what was skipped because it cannot be read")
         if exceptions:
             sys.stderr.write(f"It is complete, apart from {' and '.join(exceptions)}\n")
@@ -225,7 +227,8 @@ def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> None:
         raise UsageError(f"{option} does not work with --format wheelhouse")
     check_folder(folder)
     contents = _gather(config, args)
-    house = lay_out(contents.records, contents.installs, contents.fetched.catalog_entries)
+    entries = contents.fetched.catalog_entries
+    house = lay_out(contents.records, contents.installs, entries, projects_among(contents.skipped))
     public, private = _needed_files(config, contents, args)
     is_secret = bool(private) or UpstreamSharing(config).is_restricted()
     with opened(config.home) as archives, Progress("writing", unit="B", quiet=args.quiet) as bar:
@@ -308,7 +311,7 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
         made_for=sorted({f"Python {x.python} on {platform_of(x.target)}" for x in targets}),
         uv_version=uv_version,
         unread_files=read.unread,
-        has_skipped_any=read.has_skipped_any,
+        skipped=read.skipped,
         warnings=list(verdicts.warnings(installs, request)),
     )
 

@@ -20,6 +20,7 @@ from dpip.resolver.markers.environment import current_target
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
+    from pathlib import Path
 
     from dpip.features.prefetch.concerns import Concern
     from dpip.features.prefetch.planning.plan import Plan
@@ -98,8 +99,8 @@ def warnings(installs: Sequence[JudgedInstall], request: PrefetchRequest) -> Ite
     if names := unbuilt_packages(installs):
         listed = printable(short_list(names))
         yield f"warning: unknown until built, because a build may need more packages: {listed}"
-        tasks = [each.task for each in installs if unbuilt_packages([each])]
-        yield f"hint: {printable(_how_to_find_out(tasks, request))}"
+        for advice in _how_to_find_out(installs, request):
+            yield f"hint: {printable(advice)}"
 
 
 def unbuilt_packages(installs: Iterable[JudgedInstall]) -> list[str]:
@@ -111,12 +112,48 @@ def unbuilt_packages(installs: Iterable[JudgedInstall]) -> list[str]:
     return sorted(names)
 
 
-def _how_to_find_out(tasks: Sequence[InstallTask], request: PrefetchRequest) -> str:
-    if not any(map(_can_be_tried, tasks)):
-        return "install them with `dpip prefetch -- COMMAND`, and then run this again"
+def _how_to_find_out(installs: Sequence[JudgedInstall], request: PrefetchRequest) -> Iterator[str]:
+    unbuilt = [each for each in installs if unbuilt_packages([each])]
+    if tasks := [each.task for each in unbuilt if _can_be_tried(each.task)]:
+        yield _advice_to_build(tasks, _places_of(tasks, installs, request), request)
+    if others := [each for each in unbuilt if not _can_be_tried(each.task)]:
+        yield _advice_to_record(others)
+
+
+def _places_of(
+    tasks: Sequence[InstallTask], installs: Sequence[JudgedInstall], request: PrefetchRequest
+) -> Sequence[Path]:
+    """Return the arguments that select some tasks. The code of other projects need not run."""
+    if any(task.project.requirement for task in tasks):
+        return request.places  # Their projects decide the Pythons for --with.
+    paths = list(dict.fromkeys(task.project.path for task in tasks))
+    for task, _, _ in installs:
+        is_file = not (task.project.is_additions or task.project.requirement or task.downloads)
+        if is_file and task.project.path not in paths:
+            return paths
+    return request.places
+
+
+def _advice_to_record(installs: Sequence[JudgedInstall]) -> str:
+    names = unbuilt_packages(installs)
+    advice = f"install {short_list(names)} with `dpip prefetch -- COMMAND`, and then run this again"
+    from_archives = {x.name for each in installs for x in each.plan.packages if x.files}
+    if others := [name for name in names if name not in from_archives]:
+        advice += (
+            f". That adds what the builds fetch, but the warning stays for {short_list(others)}:"
+            " dpip cannot tell whether a command has built a repository or a local project"
+        )
+    return advice
+
+
+def _advice_to_build(
+    tasks: Sequence[InstallTask], places: Sequence[Path], request: PrefetchRequest
+) -> str:
     requirements = [task.project.requirement for task in tasks if task.project.requirement]
-    command = build_command(request.places, request.pythons, requirements)
+    command = build_command(places, request.pythons, requirements)
     advice = f"`{command}` finds out, by running their code; then run this again"
+    if request.excluded:
+        advice += ". It also installs what you have left out, so go on even if it fails"
     others = {platform_of(task.target) for task in tasks} - {platform_of(current_target())}
     if others:
         advice += f". To be sure about {', '.join(sorted(others))}, do both on such a machine"
@@ -124,11 +161,16 @@ def _how_to_find_out(tasks: Sequence[InstallTask], request: PrefetchRequest) -> 
 
 
 def _can_be_tried(task: InstallTask) -> bool:
-    """Return whether `--build` would install all of a task. Extras may exclude each other."""
+    """Return whether `--build` may install all of a task."""
     for recording in filter(task.has_platform_and_python_of, task.recordings):
-        if recording.trial and recording.trial.command and not recording.trial.has_everything:
-            return False
-    return not is_environment_file(task.project.path)
+        trial = recording.trial
+        if trial is None or trial.has_everything:
+            continue
+        if trial.command:
+            return False  # Its extras exclude each other.
+        if task.excluded or is_environment_file(task.project.path):
+            return False  # It has failed, perhaps for lack of an excluded package or one of conda.
+    return not task.project.is_additions
 
 
 def _listed(concerns: Iterable[tuple[InstallTask, Concern]]) -> str:

@@ -26,6 +26,7 @@ from packaging.specifiers import SpecifierSet
 
 from dpip.base.errors import DpipError
 from dpip.base.git_sources import is_repository_archive, repository_name
+from dpip.features.prefetch.concerns import ConcernKind
 from dpip.features.prefetch.platforms import platform_of
 from dpip.resolver.markers.environment import admits_exactly
 from dpip.simple.filenames import is_safe_filename, parse_version, release_of
@@ -153,6 +154,7 @@ class Wheelhouse:
     def notes(self, folder: PurePath) -> Iterator[str]:
         """Yield what the closed machine needs besides the wheelhouse and its lines."""
         plans = [each.plan for each in self.installs if each.has_known_dependencies]
+        yield from dict.fromkeys(self._without_production_file())
         if local := sorted({name for plan in plans for name in plan.local_packages}):
             yield (
                 f"note: local projects and archives are not included: {', '.join(local)}. Copy"
@@ -170,6 +172,19 @@ class Wheelhouse:
                 "warning: give pip your build constraints on the closed machine too, because the"
                 f" wheelhouse also has releases that do not meet them: {', '.join(unmet)}"
             )
+
+    def _without_production_file(self) -> Iterator[str]:
+        """Name the projects of which a trial has shown the packages, but not their groups."""
+        for install in self.installs:
+            needs = install.task.needs
+            if needs.builds or needs.requirements or not install.has_known_dependencies:
+                continue
+            for concern in needs.concerns:
+                if concern.kind is ConcernKind.NO_LOCK:
+                    yield (
+                        f"note: {install.task.project} gets no requirements file for production,"
+                        f" because {concern}"
+                    )
 
     def _unmet_build_constraints(self) -> Iterator[str]:
         releases = list(filter(None, map(release_of, self.archives)))
@@ -189,10 +204,12 @@ def lay_out(
     records: Collection[FileRecord],
     installs: Sequence[JudgedInstall],
     record_of: Mapping[CandidateFile, FileRecord],
+    skipped: Iterable[LocalProject],
 ) -> Wheelhouse:
     """Return the wheelhouse with stored files, and the requirements files for some installs.
 
-    `record_of` has the records for the files of their plans. Raises NotForWheelhouse.
+    `record_of` has the records for the files of their plans. `skipped` are the projects that the
+    user may not read. Raises NotForWheelhouse.
     """
     _refuse_repositories(records)
     # Additions have no sets: they may be of several environments, which differ.
@@ -216,6 +233,7 @@ def lay_out(
     releases = filter(None, map(release_of, archives))
     with_local = {name for name, version in releases if version.local}
     left_out = {each.task.project for each in installs if not each.has_known_dependencies}
+    left_out.update(skipped)
     requirements = []
     for name, (task, packages) in zip(_file_names(sets, left_out), sets, strict=True):
         pins = _pins(task, packages.packages, record_of, with_local)

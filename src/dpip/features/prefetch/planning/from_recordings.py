@@ -19,7 +19,7 @@ from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackag
 from dpip.features.prefetch.planning.solver import applying
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import IndexOrder
-from dpip.resolver.inputs import parse_dependency
+from dpip.resolver.inputs import is_project, parse_dependency
 from dpip.resolver.search.facts import ProjectPage, Requirement, UnavailableFact
 from dpip.resolver.without_builds import LockedPackage
 from dpip.simple.filenames import parse_version
@@ -44,7 +44,7 @@ def with_recordings(plan: Plan, view: IndexView, task: InstallTask) -> Plan:
     recorded = _plan_files(view, task, plan)
     if any(each.has_failed for each in task.recordings):
         reason = "a recorded command has failed, so it may need more"
-        plan = plan.with_concerns([Concern(ConcernKind.UNCERTAIN, reason, _remedy(task))])
+        plan = plan.with_concerns([uncertain(reason, _remedy(task))])
     built = set[str]()
     for recording in filter(
         task.has_platform_and_python_of, (*task.recordings, *task.other_recordings)
@@ -178,8 +178,8 @@ def _remedy(task: InstallTask) -> str:
 
 def _after_trial(plan: Plan, trial: Trial, recorded: Plan, task: InstallTask) -> Plan:
     if trial.failure:
-        return plan.with_concerns([uncertain(f"at the last --build, {trial.failure}")])
-    if not trial.has_everything:
+        return _after_failed_trial(plan, trial, task)
+    if not trial.has_everything and not _is_only_way_to_read(task):
         return _after_partial_trial(plan, trial, task)
     if any(each.commit not in trial.commits for each in plan.commits):
         # A branch has moved, and may have other dependencies now.
@@ -190,6 +190,10 @@ def _after_trial(plan: Plan, trial: Trial, recorded: Plan, task: InstallTask) ->
     tried = _as_installed(trial, plan, recorded, task)
     settled = {*_LEFT_TO_THE_TOOL, ConcernKind.UNBUILT}
     concerns = [each for each in plan.concerns if each.kind not in settled]
+    if not trial.has_everything:
+        reason = "its extras and groups cannot be installed together, so they are not included"
+        remedy = "name a requirements file with those that you need, in a line such as `.[NAME]`"
+        concerns.append(uncertain(reason, remedy))
     return replace(
         plan,
         # Of its own choices, only the repositories remain. The recording has the rest.
@@ -198,6 +202,21 @@ def _after_trial(plan: Plan, trial: Trial, recorded: Plan, task: InstallTask) ->
         local_packages=tried.local_packages,
         concerns=(*concerns, *tried.concerns),
     )
+
+
+def _is_only_way_to_read(task: InstallTask) -> bool:
+    """Return whether a project has hidden dependencies, and no tool that could lock them."""
+    if task.needs.has_concern(ConcernKind.NO_LOCK):
+        return False
+    return task.needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES)
+
+
+def _after_failed_trial(plan: Plan, trial: Trial, task: InstallTask) -> Plan:
+    if task.excluded and not trial.command:
+        # It has tried to install the excluded packages too, so it says nothing about the rest.
+        return plan
+    remedy = f"{_remedy(task)} once that is fixed, or `dpip prefetch --forget`"
+    return plan.with_concerns([uncertain(f"at the last --build, {trial.failure}", remedy)])
 
 
 def _after_partial_trial(plan: Plan, trial: Trial, task: InstallTask) -> Plan:
@@ -250,16 +269,37 @@ def _as_installed(trial: Trial, plan: Plan, recorded: Plan, task: InstallTask) -
 
 
 def _production_names(trial: Trial, task: InstallTask) -> set[str] | None:
-    """Return the installed packages that no extra or group has brought; None if that is unknown."""
+    """Return the installed packages that no extra or group has brought.
+
+    Returns None if the project has no extras or groups, or if dpip cannot tell them apart.
+    """
     requirements, lock = task.needs.requirements, task.needs.lock
+    local = [Requirement(each.name) for each in trial.installed if each.is_local]
     if requirements and requirements.production:
-        given = (each.requirement for each in requirements.production.requirements)
-        waiting = list(applying(given, (), task.target))
-    elif lock.production is not None:
-        waiting = [Requirement(package.name) for package in lock.production]
+        given = [each.requirement for each in requirements.production.requirements]
+        return _required_by([*given, *local], trial, task)
+    if lock.production is not None:
+        given = [Requirement(package.name) for package in lock.production]
+        return _required_by([*given, *local], trial, task)
+    if not is_project(task.project.path):
+        return None
+
+    # If it has extras or groups, only the trial has seen them.
+    if trial.package:
+        given = [Requirement(trial.package)]
+    elif requirements:
+        given = [*local, *(each.requirement for each in requirements.everything.requirements)]
     else:
         return None
-    waiting += [Requirement(each.name) for each in trial.installed if each.is_local]
+    names = _required_by(given, trial, task)
+    if trial.extras or any(each.name not in names for each in trial.installed):
+        return names
+    return None
+
+
+def _required_by(given: Iterable[Requirement], trial: Trial, task: InstallTask) -> set[str]:
+    """Return the names of some requirements, and of all that they have brought into a trial."""
+    waiting = list(applying(given, (), task.target))
     requires = {each.name: each.requires for each in trial.installed}
     seen = set()
     while waiting:

@@ -13,6 +13,7 @@ from dpip.base.http.urls import index_root
 from dpip.client.command.project_indexes import project_indexes
 from dpip.features.prefetch.concerns import Concern, ConcernKind, unbuilt
 from dpip.features.prefetch.reading.indexes import with_extra_indexes
+from dpip.features.prefetch.reading.lock_hashes import has_project_changed
 from dpip.features.prefetch.reading.needs import IndexSettings, Needs
 from dpip.features.prefetch.reading.settings import (
     is_package,
@@ -59,6 +60,9 @@ def needs_of_lock(path: Path, files: ProjectFiles, target: Target, pip: Inputs) 
     if tool.locks_again and path.name == tool.lock_name:
         reasons = _why_outdated(path, files, lock, settings, target)
         concerns += (Concern(ConcernKind.OUTDATED_LOCK, x, advice_to_lock(path)) for x in reasons)
+    if has_project_changed(path):
+        reason = f"{tool.project_file} has changed since it was locked"
+        concerns.append(Concern(ConcernKind.OUTDATED_LOCK, reason, advice_to_lock(path)))
 
     built = [path.parent / name for name in lock.folders if name not in lock.virtual]
     if tool.lock_omits_project and is_package(path, files):

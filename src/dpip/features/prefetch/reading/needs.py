@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from dpip.base.git_sources import GitSource
-    from dpip.features.prefetch.concerns import Concern
+    from dpip.features.prefetch.concerns import Concern, ConcernKind
     from dpip.features.prefetch.reading.build_needs import BuildNeeds
     from dpip.features.prefetch.recordings import RecordedFile, Recording
     from dpip.resolver import UserRequirement
@@ -178,6 +178,10 @@ class Needs:
     def has_packages(self) -> bool:
         """Whether anything is known to get installed."""
         return bool(self.lock.packages or self.requirements or self.builds or self.local_archives)
+
+    def has_concern(self, kind: ConcernKind) -> bool:
+        """Return whether reading has found a concern of some kind."""
+        return any(each.kind is kind for each in self.concerns)
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from dpip.base.git_sources import sources_in
 from dpip.base.http.pip_config import install_settings
 from dpip.base.http.urls import shown_url
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
+from dpip.features.prefetch.reading.build_inputs import build_inputs
 from dpip.features.prefetch.reading.files import files_of
 from dpip.features.prefetch.reading.indexes import with_indexes_of_tool
 from dpip.features.prefetch.reading.locks import needs_of_lock
@@ -67,6 +68,9 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
 
     texts = {*files.texts.values(), *pip_files.texts.values(), *remote_texts.values()}
     texts.update(_texts_beside([project.folder, *(build.folder for build in needs.builds)]))
+    if needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES):
+        for build in needs.builds:
+            texts.update(_digests_of_inputs(build.folder))
     settings = [indexes.default, *indexes.extra, indexes.of_tool.rule.strategy, str(ignored)]
     settings += sorted(str(each) for each in of_pip if each.effect != "no effect")
     return replace(
@@ -112,10 +116,16 @@ def _shown_repositories(path: Path, files: ProjectFiles) -> Iterator[GitSource]:
 
 
 def _texts_beside(folders: Iterable[Path]) -> Iterator[str]:
-    """Yield the files from which a setup.py may read its requirements."""
+    """Yield the usual files with settings and requirements, which a tool or a build may read."""
     for folder in folders:
         for pattern in ("*.toml", PIPENV.project_file, "*requirements*.*", "requirements/*.*"):
             # Unlike `Path.glob`, this raises no error for a folder that cannot be read.
             for name in islice(glob.iglob(pattern, root_dir=folder), MAX_DIGESTED):  # noqa: PTH207
                 with suppress(UsageError):
                     yield ProjectFiles().text(folder / name)
+
+
+def _digests_of_inputs(folder: Path) -> Iterator[str]:
+    for path in build_inputs(folder):
+        with suppress(UsageError):
+            yield digest_of([path.name, ProjectFiles().text(path)])

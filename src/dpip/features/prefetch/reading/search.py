@@ -43,8 +43,8 @@ class FoundFiles(NamedTuple):
 
     projects: tuple[LocalProject, ...]
     scripts: tuple[Path, ...]
-    has_skipped_any: bool
-    """Whether there were files or folders that the user may not read."""
+    skipped: tuple[Path, ...]
+    """The files of projects, and the folders, that the user may not read."""
 
 
 def find(places: Iterable[Path]) -> FoundFiles:
@@ -74,7 +74,14 @@ def find(places: Iterable[Path]) -> FoundFiles:
     if unreadable:
         _warn_of_unreadable(unreadable)
     others = [path for path in scripts[:MAX_SCRIPTS] if _key(path) not in projects]
-    return FoundFiles(tuple(projects.values()), tuple(others), bool(unreadable))
+    return FoundFiles(tuple(projects.values()), tuple(others), tuple(unreadable))
+
+
+def projects_among(skipped: Iterable[Path]) -> list[LocalProject]:
+    """Return those skipped paths that are known to name packages, unlike most folders."""
+    # Unlike `Path.is_dir`, this raises no error.
+    paths = [x for x in skipped if x.name == "requirements" or not os.path.isdir(x)]  # noqa: PTH112
+    return [LocalProject(path) for path in paths]
 
 
 def _key(path: Path) -> Path:
@@ -129,11 +136,12 @@ def _walk(place: Path, unreadable: list[Path]) -> Iterator[tuple[Path, list[str]
             unreadable.append(folder)
             folders.clear()
             continue
-        folders[:] = sorted(each for each in folders if not _is_skipped(folder / each))
+        folders[:] = sorted(each for each in folders if not is_skipped(folder / each))
         yield folder, sorted(files)
 
 
-def _is_skipped(folder: Path) -> bool:
+def is_skipped(folder: Path) -> bool:
+    """Return whether a folder is hidden, or has something else than the files of projects."""
     if folder.name in IGNORED or folder.name.startswith("."):
         return True
     # Unlike `Path.is_file`, this raises no error in a folder that cannot be read.

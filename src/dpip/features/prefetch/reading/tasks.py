@@ -30,6 +30,7 @@ from dpip.features.prefetch.reading.pythons import ENVIRONMENT, Pythons, minor, 
 from dpip.features.prefetch.reading.search import find
 from dpip.features.prefetch.reading.tools import tool_of, working_directory
 from dpip.features.prefetch.reading.unread import unread_files, unread_script
+from dpip.features.prefetch.recordings import UNKNOWN_FORMAT
 from dpip.resolver.inputs import is_project
 from dpip.resolver.markers import environment
 
@@ -95,8 +96,8 @@ class ReadProjects:
 
     tasks: tuple[InstallTask, ...]
     unread: tuple[UnreadFile, ...]
-    has_skipped_any: bool
-    """Whether the search has met files or folders that the user may not read."""
+    skipped: tuple[Path, ...]
+    """The files of projects, and the folders, that the user may not read."""
 
 
 def read_projects(
@@ -130,7 +131,7 @@ def read_projects(
             excluded=request.excluded,
         )
     unread = _unread(request.places, tasks, found.scripts, recordings)
-    return ReadProjects(tuple(tasks), unread, found.has_skipped_any)
+    return ReadProjects(tuple(tasks), unread, found.skipped)
 
 
 def project_of_requirement(requirement: str) -> LocalProject:
@@ -227,22 +228,36 @@ def _tasks_of_additions(
 ) -> Iterator[InstallTask]:
     """Yield the tasks for what the commands in a folder have fetched."""
     filenames = [file.filename for each in commands for file in each.files]
-    if not filenames:
+    if not commands:
         return
     project, here = LocalProject(shown_path(folder), is_additions=True), _target(None, None)
     credentials = credentials_in(index.url for index in user_indexes(folder, os.environ))
     # One command may install for several Pythons, and its wheels show which.
-    used = platforms.pythons_of(filenames)
-    for machines in request.machines(used or usual or [here.python]):
-        needs = Needs(indexes=IndexSettings(credentials=credentials))
-        is_elsewhere = platforms.platform_of(machines.target) != platforms.platform_of(here)
-        if is_elsewhere or (used and minor(machines.target.python) not in used):
-            concern = uncertain(
-                "they were fetched on another platform or for another Python, so the command may"
-                " need more"
-            )
-            needs = replace(needs, concerns=(concern,))
+    compiled_for = platforms.pythons_of(filenames)
+    used = sorted(set(compiled_for).union(*(each.pythons for each in commands)))
+    for machines in request.machines(compiled_for or usual or used or [here.python]):
+        concerns = tuple(_about_commands(commands, used, machines.target))
+        needs = Needs(indexes=IndexSettings(credentials=credentials), concerns=concerns)
         yield InstallTask(project, machines, needs, tuple(commands))
+
+
+def _about_commands(
+    commands: Sequence[Recording], pythons: Sequence[str], target: Target
+) -> Iterator[Concern]:
+    """Yield why commands that have run with some `pythons` may need more on a target."""
+    if UNKNOWN_FORMAT in commands:
+        yield uncertain(
+            "what an earlier version of dpip has recorded is not included",
+            "run `dpip prefetch --forget`, and record your commands again",
+        )
+    python = minor(target.python)
+    if platforms.platform_of(target) != platforms.platform_of(_target(None, None)):
+        yield uncertain("they were fetched on another platform, so the command may need more")
+    elif pythons and python not in pythons:
+        yield uncertain(
+            f"they were fetched for Python {', '.join(pythons)}, so the command may need more",
+            f"run `dpip prefetch -- COMMAND` again in a new, active environment of Python {python}",
+        )
 
 
 def shown_path(folder: Path) -> Path:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import sys
 import tempfile
 from pathlib import Path
@@ -108,7 +109,7 @@ def _recording(
     command: Sequence[str], files: tuple[RecordedFile, ...], *, is_whole: bool
 ) -> Recording:
     """Return the recording of a command. `is_whole`: it has fetched all that it needs."""
-    pythons = platforms.pythons_of(file.filename for file in files)
+    pythons = platforms.pythons_of(file.filename for file in files) or pythons_named_in(command)
     if not pythons:
         pythons = Pythons(os.environ).candidates(Path(PROJECT_FILE), package_tool(command))
     covered: tuple[str, ...] = ()
@@ -116,6 +117,12 @@ def _recording(
         covered = tuple(file.version for file in _files_run_by(command))
     platform = platforms.platform_of(current_target())
     return Recording(digest_of(command), files, platform, tuple(map(minor, pythons)), covered)
+
+
+def pythons_named_in(command: Sequence[str]) -> list[str]:
+    """Return the versions in arguments such as `python3.9`, `--python 3.9` and tox's `-e py39`."""
+    pattern = r"(?:\bpython[ =]?3\.|\s-[pe] ?3\.|[\s,=]py3\.?)(\d\d?)\b"
+    return sorted({f"3.{number}" for number in re.findall(pattern, " ".join(command))})
 
 
 def _files_run_by(command: Sequence[str]) -> Iterator[unread.UnreadFile]:

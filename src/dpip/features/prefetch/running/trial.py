@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from dpip.base.errors import DpipError, NotRunning, UsageError
 from dpip.base.git_sources import repository_name
 from dpip.base.http.pip_config import environment_python
+from dpip.base.http.urls import path_of
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.places import PYTHON
 from dpip.base.system.programs import find_program
@@ -31,6 +32,7 @@ from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_environment import environment_through_node
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.conda import is_environment_file
+from dpip.features.prefetch.reading.files import RemoteIncludes, files_of
 from dpip.features.prefetch.reading.pythons import ENVIRONMENT
 from dpip.features.prefetch.reading.search import is_readable
 from dpip.features.prefetch.reading.tools import install_commands, working_directory
@@ -48,10 +50,13 @@ if TYPE_CHECKING:
     from dpip.features.prefetch.planning.plan import Plan
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.running.observed import SeenPackage
+    from dpip.resolver.search.facts import Dependencies
 
 MAX_COPY = 2 * 2**30
 """Bytes of a repository that are copied, without the objects of git."""
 MAX_REASON = 300
+_PIP_SECTION = "pip-section-of-environment.txt"
+"""As conda does, a trial gives pip that section in a file beside the environment.yml."""
 _NOT_COPIED = frozenset({"node_modules", "__pycache__", ".tox", ".nox", ".pdm-python"})
 _PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "http_proxy", "https_proxy", "all_proxy")
 _ERROR = re.compile(r"(?i)^\W*(?:\w*error\b|failed\b|unable\b)|\[\w+Error\]")
@@ -64,6 +69,8 @@ class _Run(NamedTuple):
     report: ProxyReport
     installed: tuple[SeenPackage, ...] = ()
     cached: tuple[SeenPackage, ...] = ()
+    own: Dependencies | None = None
+    """The metadata of the project itself, if that was installed."""
 
     @property
     def other_hosts(self) -> set[str]:
@@ -97,11 +104,7 @@ class TrialInstall:
         return Recording(identity, files, platform, (task.python,), trial=trial)
 
     def _try(self, trial: Trial) -> tuple[Trial, tuple[RecordedFile, ...]]:
-        commands = self._commands()
-        for command in commands:
-            online = self._install(command, {})
-            if not online.error:
-                break
+        command, online, has_everything = self._install_most()
         # The value of --with may have a password.
         shown = re.sub(r"://\S+", "://…", " ".join(command))
         if online.error:
@@ -119,23 +122,44 @@ class TrialInstall:
             trial,
             commits=tuple(each.commit for each in self.plan.commits),
             command=shown,
-            has_everything=command == commands[0],
+            has_everything=has_everything,
             installed=tuple(each.as_tried() for each in online.installed),
             sources=tuple(each.source for each in self.plan.concerns if each.source),
         )
+        if online.own:
+            trial = replace(trial, package=online.own.name, extras=online.own.extras)
         if error := self._error_without_network(command, online) or "; ".join(problems):
             trial = replace(trial, failure=f"`{shown}` fails without the network: {error}")
         return trial, files
 
-    def _commands(self) -> list[tuple[str, ...]]:
-        project, requirements = self.task.project, self.task.needs.requirements
+    def _install_most(self) -> tuple[Sequence[str], _Run, bool]:
+        """Install with the network; return the command, its run, and whether that is everything."""
+        requirements = self.task.needs.requirements
+        extras: tuple[str, ...] = ()
+        if requirements:
+            extras = requirements.extras
+        commands = self._commands(extras)
+        for command in commands:
+            run = self._install(command, {})
+            if not run.error:
+                break
+        widest = commands[0]
+        if run.own and not requirements:
+            # Only now are the extras known, and pip has no option for all of them.
+            widest = self._commands(run.own.extras)[0]
+        if widest not in commands:
+            with_extras = self._install(widest, {})
+            if not with_extras.error:
+                command, run = widest, with_extras
+        return command, run, command == widest
+
+    def _commands(self, extras: Sequence[str]) -> list[tuple[str, ...]]:
+        project = self.task.project
         if project.requirement:
             return [("pip", "install", project.requirement)]
         if is_environment_file(project.path):
-            raise UsageError("--build does not run conda; use `dpip prefetch -- COMMAND`")
-        if requirements:
-            return install_commands(project.path, requirements.extras)
-        return install_commands(project.path, ())
+            return [("pip", "install", "-r", _PIP_SECTION)]
+        return install_commands(project.path, extras)
 
     def _error_without_network(self, command: Sequence[str], online: _Run) -> str:
         """Return why a command fails without the network; "" if it succeeds."""
@@ -162,6 +186,10 @@ class TrialInstall:
             environment, caches = work / "environment", work / "cache"
             argv = _command_line(command, environment)
             folder = _copy(self.task, work / "copy")
+            if is_environment_file(path := self.task.project.path):
+                # "x" follows no link that the project may have under this name.
+                with (folder / _PIP_SECTION).open("x", encoding="utf-8") as file:
+                    file.write(files_of(self.task.project, RemoteIncludes()).text(path))
             create = (str(self.python), "-I", "-m", "venv", "--without-pip", str(environment))
             if error := _run(create, work, os.environ):
                 raise UsageError(f"cannot create an environment with {self.python}: {error}")
@@ -178,7 +206,17 @@ class TrialInstall:
                 error = _run(argv, folder, environ)
             if error:
                 return _Run(error, report)
-            return _Run("", report, tuple(installed_in(environment)), tuple(wheels_in(caches)))
+            installed = tuple(installed_in(environment))
+            return _Run(
+                "", report, installed, tuple(wheels_in(caches)), _built_in(folder, installed)
+            )
+
+
+def _built_in(folder: Path, installed: Sequence[SeenPackage]) -> Dependencies | None:
+    for each in installed:
+        if each.url.startswith("file:") and path_of(each.url) == folder:
+            return each.metadata
+    return None
 
 
 @contextlib.contextmanager

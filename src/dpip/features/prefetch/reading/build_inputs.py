@@ -1,0 +1,59 @@
+"""Finds the files from which a build may compute the dependencies of a local project.
+
+A trial install counts only until one of them changes. Without running the build, dpip cannot know
+what it opens. But code has to name a file in order to read or import it, so this takes the files
+whose names occur in the build's own files. One too many costs only another trial.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from itertools import islice
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.features.prefetch.reading.build_needs import BUILD_FILES
+from dpip.features.prefetch.reading.search import is_skipped
+from dpip.tools.files import text_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+MAX_FOLDERS = 200
+MAX_FILES = 200
+_LISTS = frozenset({".txt", ".in", ".pip"})
+_PROSE = frozenset({".md", ".rst"})
+
+
+def build_inputs(folder: Path) -> list[Path]:
+    """Return the files in and below a project's folder that its build files name."""
+    code = [folder / name for name in (*BUILD_FILES, "hatch_build.py")]
+    # A module beside setup.py may do the reading for it.
+    code += [path for path in _named_in(code, folder) if path == folder / f"{path.stem}.py"]
+    return _named_in(code, folder)
+
+
+def _named_in(code: Iterable[Path], folder: Path) -> list[Path]:
+    words = set[str]()
+    for text in map(text_of, code):
+        # Whole names such as "dev-deps.txt", and the parts of `import package.deps`.
+        words.update(re.findall(r"[\w.-]+", text), re.findall(r"[\w-]+", text))
+    return list(islice(_walk(folder, words), MAX_FILES))
+
+
+def _walk(top: Path, words: set[str]) -> Iterator[Path]:
+    for name, folders, files in islice(os.walk(top), MAX_FOLDERS):
+        folder = Path(name)
+        folders[:] = sorted(x for x in folders if x in words and not is_skipped(folder / x))
+        for path in map(folder.joinpath, sorted(files)):
+            if _is_named(path, words, is_in_named_folder=folder != top):
+                yield path
+
+
+def _is_named(path: Path, words: set[str], *, is_in_named_folder: bool) -> bool:
+    if path.suffix in _LISTS:
+        return is_in_named_folder or path.name in words or path.stem in words
+    if path.suffix == ".py":
+        return path.stem in words or path.stem == "__init__"
+    return path.name in words and path.suffix not in _PROSE
