@@ -283,6 +283,10 @@ def _random_story(chance: random.Random) -> Case:
             edit = "branch"
     elif recording:
         change = chance.choice(["", "release", "delete", "yank", "quarantine", "block", "private"])
+    if change == "private" and recording == "build" and tool in LOCKING and not is_locked:
+        # A tool that locks gets a private package only from an index that its project names, so
+        # there would be no install to compare with.
+        change = "block"
     formats = ["car"]
     if source != "git":
         formats.append("wheelhouse")

@@ -9,6 +9,6 @@ from tests.air_gap.world import World
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 
 
-@pytest.mark.parametrize("seed", [5, 9, 13, pytest.param(2, marks=pytest.mark.full)])
+@pytest.mark.parametrize("seed", [19, 42, 57, pytest.param(6, marks=pytest.mark.full)])
 def test_a_snapshot_that_succeeds_also_installs(world: World, seed: int) -> None:
     assert Story(world, seed).run()[-1] == "complete"

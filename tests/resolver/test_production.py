@@ -69,3 +69,9 @@ def test_each_format(filename: str, text: str) -> None:
 def test_a_lock_that_does_not_name_groups_cannot_tell() -> None:
     lock = read_lock("pdm.lock", 'package = [{name = "lamp"}]', target("3.12", "linux"))
     assert lock.production is None
+
+
+def test_a_group_of_poetry_counts_even_if_it_adds_nothing() -> None:
+    text = 'package = [{name = "lamp", version = "1", groups = ["main", "dev"]}]'
+    lock = read_lock("poetry.lock", text, target("3.12", "linux"))
+    assert [each.name for each in lock.production or ()] == ["lamp"]

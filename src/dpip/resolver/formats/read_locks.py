@@ -195,6 +195,8 @@ def _production(
         case PoetryLock():
             needed = _production_of_poetry(document, target, project)
             has_parts = len(_production_of_poetry(document, None, project)) < len(document.packages)
+            # A group may have only packages that the project needs anyway.
+            has_parts |= any(set(each.groups) - {"main"} for each in document.packages)
         case PdmLock():
             has_parts = any(set(each.groups) - {"default"} for each in document.packages)
             needed = [each for each in document.packages if "default" in each.groups]
