@@ -16,8 +16,8 @@ class ConcernKind(enum.Enum):
     """A file is known to be needed, and cannot be had."""
     UNSOLVED = enum.auto()
     """dpip cannot follow a requirement, or finds no solution. The project's own tool may."""
-    UNREAD = enum.auto()
-    """A file has dependencies that dpip cannot read."""
+    HIDDEN_DEPENDENCIES = enum.auto()
+    """A file has dependencies that only its tool can find, as when setup.py computes them."""
     UNBUILT = enum.auto()
     """Only a build can show all that a package needs."""
     UNCERTAIN = enum.auto()
@@ -25,7 +25,7 @@ class ConcernKind(enum.Enum):
     NO_LOCK = enum.auto()
     """The tool would first make a lock file, which takes the metadata of other platforms too."""
     OUTDATED_LOCK = enum.auto()
-    """The tool would first update its lock file."""
+    """The tool would first update its lock file, or refuse it."""
     NO_PYTHON = enum.auto()
     """The tool would have to download the project's Python."""
     REMOTE_FILE = enum.auto()
@@ -51,7 +51,11 @@ class Concern:
     @property
     def is_problem(self) -> bool:
         """Whether something is known to be lacking. Otherwise it is a doubt."""
-        return self.kind in {ConcernKind.MISSING, ConcernKind.UNSOLVED, ConcernKind.UNREAD}
+        return self.kind in {
+            ConcernKind.MISSING,
+            ConcernKind.UNSOLVED,
+            ConcernKind.HIDDEN_DEPENDENCIES,
+        }
 
     def __str__(self) -> str:
         if self.remedy:
@@ -74,6 +78,6 @@ def unbuilt(reason: str, package: str, source: str) -> Concern:
     return Concern(ConcernKind.UNBUILT, reason, package=package, source=source)
 
 
-def uncertain(reason: str) -> Concern:
+def uncertain(reason: str, remedy: str = "") -> Concern:
     """Return the concern for a choice that dpip cannot foresee."""
-    return Concern(ConcernKind.UNCERTAIN, reason)
+    return Concern(ConcernKind.UNCERTAIN, reason, remedy)

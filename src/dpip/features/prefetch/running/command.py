@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import sys
 import tempfile
 from pathlib import Path
@@ -24,8 +25,8 @@ from dpip.client.run.tool_run import run_through_node
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.reading import unread
 from dpip.features.prefetch.reading.pythons import Pythons, minor
-from dpip.features.prefetch.recording.observed import observed_files, wheels_in
-from dpip.features.prefetch.records import Recording, digest_of, save_recording
+from dpip.features.prefetch.recordings import Recording, digest_of, save_recording
+from dpip.features.prefetch.running.observed import observed_files, wheels_in
 from dpip.features.team.status import ensure_current
 from dpip.home import Home, disk_errors
 from dpip.resolver.inputs import PROJECT_FILE, is_script
@@ -41,7 +42,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from dpip.client.run.tool_additions import ToolAdditions
-    from dpip.features.prefetch.records import RecordedFile
+    from dpip.features.prefetch.recordings import RecordedFile
     from dpip.settings import Settings
 
 _CACHES = ("PIP_CACHE_DIR", "UV_CACHE_DIR", "PRE_COMMIT_HOME")
@@ -108,7 +109,7 @@ def _recording(
     command: Sequence[str], files: tuple[RecordedFile, ...], *, is_whole: bool
 ) -> Recording:
     """Return the recording of a command. `is_whole`: it has fetched all that it needs."""
-    pythons = platforms.pythons_of(file.filename for file in files)
+    pythons = platforms.pythons_of(file.filename for file in files) or pythons_named_in(command)
     if not pythons:
         pythons = Pythons(os.environ).candidates(Path(PROJECT_FILE), package_tool(command))
     covered: tuple[str, ...] = ()
@@ -116,6 +117,12 @@ def _recording(
         covered = tuple(file.version for file in _files_run_by(command))
     platform = platforms.platform_of(current_target())
     return Recording(digest_of(command), files, platform, tuple(map(minor, pythons)), covered)
+
+
+def pythons_named_in(command: Sequence[str]) -> list[str]:
+    """Return the versions in arguments such as `python3.9`, `--python 3.9` and tox's `-e py39`."""
+    pattern = r"(?:\bpython[ =]?3\.|\s-[pe] ?3\.|[\s,=]py3\.?)(\d\d?)\b"
+    return sorted({f"3.{number}" for number in re.findall(pattern, " ".join(command))})
 
 
 def _files_run_by(command: Sequence[str]) -> Iterator[unread.UnreadFile]:
