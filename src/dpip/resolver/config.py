@@ -66,6 +66,6 @@ class IndexConfig(msgspec.Struct, frozen=True):
     whole_up_to: int = 0
     """Wheels up to this many bytes that have no metadata file are read whole, and kept.
 
-    Unless it is 0, so are those whose page gives no size."""
+    Unless it is 0, so is the first wheel of each project whose page gives no sizes."""
     rule: IndexRule = IndexRule()
     """Decides about a project that several of the `indexes` have."""

@@ -307,3 +307,17 @@ def test_a_plain_index_is_asked_for_a_wheel_once(tmp_path: Path, has_hashes: boo
         installs.without_pip("lamp")
         # Without a hash, only the index knows whether the file is still the same.
         assert index.count("/packages/") == (1 if has_hashes else 2)
+
+
+@pytest.mark.process
+def test_rejected_wheels_of_unknown_size_are_not_all_downloaded(tmp_path: Path) -> None:
+    with FixtureIndex() as index, node(find_home(), "--index-url", index.url):
+        index.switches = Switches(json=False, metadata=False)
+        index.add("bulb", wheel("bulb", "1"), wheel("bulb", "2"))
+        data = {"lamp/data": noise(500_000)}
+        for version, needs in {"1": "bulb==1", "2": "bulb==2", "3": "bulb==2"}.items():
+            index.add("lamp", wheel("lamp", version, requires=[needs], files=data))
+        assert "lamp-1" in Installs(tmp_path, index).without_pip("bulb==1", "lamp")
+        requests = [each for each in index.requests if "lamp-2" in each.path]
+        assert requests
+        assert all("range" in each.headers for each in requests)

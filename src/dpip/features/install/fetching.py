@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import threading
 import time
+from collections import Counter
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
@@ -24,6 +25,7 @@ from dpip.base.http.errors import BadAnswer
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import FIRST_BYTE, local_path
 from dpip.base.threads import in_parallel
+from dpip.base.units import format_size
 from dpip.cli.output import Progress
 from dpip.features.install.options import FallbackToPip
 from dpip.home import Home
@@ -56,7 +58,7 @@ PIP_TIMEOUT = "15"
 """pip's default, in seconds."""
 WHOLE_UP_TO = 16 * 2**20
 """Bytes. Nearly each wheel whose metadata is read gets installed, so ranges would only add
-requests. Larger ones are still read by ranges, because a version may be dropped."""
+requests. Those known to be larger are read by ranges, because a version may be dropped."""
 
 
 def progress(options: PipOptions, label: str, *, is_bytes: bool = False) -> Progress:
@@ -156,6 +158,7 @@ class PipFetcher:
         cache = ResolveCache(home.resolver_cache / filename, warn=lambda _line: None)
         self._resolving = progress(options, "resolving")
         self._counts = (0, 0)
+        self._received = Counter[str]()
         self._resolver = Resolver(
             config, cache, folder, time.time(), self._count, transport=transport,
             on_wheel=lambda file, path: self.on_early_wheel(file, path),  # noqa: PLW0108 - set later
@@ -164,6 +167,13 @@ class PipFetcher:
     def _count(self, requested: int, received: int) -> None:
         self._counts = (requested, received)
 
+    def _show_large_download(self, filename: str, size: int) -> None:
+        """Keep the line moving while a wheel of unknown size turns out to be large."""
+        self._received[filename] += size
+        if self._received[filename] > WHOLE_UP_TO:
+            received = format_size(self._received[filename])
+            self._resolving.show(*self._counts, f"{received} of {filename}")
+
     def close(self) -> None:
         """Stop all requests."""
         self._resolver.close()
@@ -171,6 +181,7 @@ class PipFetcher:
     def choose(self, request: PipRequest, build: Build) -> list[PipChoice]:
         """Return pip's choices. `build` gives the dependencies of source archives."""
         search = PipSearch(request, self._resolver.facts)
+        self._resolver.downloads.on_chunk = self._show_large_download
         with self._resolving:
             while isinstance(result := search.run(), FactRequest):
                 if result.metadata and result.metadata[0].kind == "sdist":

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+from functools import partial
 from hashlib import file_digest
 from typing import TYPE_CHECKING, Any
 
@@ -43,6 +44,8 @@ class Downloads:
         self._directory = directory
         self._transport = transport
         self._offline = offline
+        self.on_chunk: Callable[[str, int], object] = lambda _filename, _size: None
+        """Called, in any thread, as the bytes of a download into the cache arrive."""
         self._hash_by_url: dict[str, str] = {}
         """Of this run's downloads whose hash was not known, so that each is made only once."""
 
@@ -97,7 +100,7 @@ class Downloads:
             self._hash_by_url[url] = digest
         elif not (target := self.path(digest, filename)).is_file():
             self._check_online(filename)
-            fetch(self._transport, url, target, digest)
+            fetch(self._transport, url, target, digest, partial(self.on_chunk, filename))
         return target, digest
 
     def hashed(self, file: CandidateFile, *, keep: bool) -> CandidateFile:
@@ -122,7 +125,7 @@ class Downloads:
         """Download a file whose hash is not known, under a temporary name."""
         self._check_online(filename)
         part = self._directory / f"{os.urandom(8).hex()}.part"
-        fetch(self._transport, url, part, None)
+        fetch(self._transport, url, part, None, partial(self.on_chunk, filename))
         return part
 
     def _check_online(self, filename: str) -> None:

@@ -81,6 +81,8 @@ class MetadataReader:
         self._downloads = downloads
         self._builder = builder
         self._on_wheel = on_wheel
+        self._first_wheels: dict[str, str] = {}
+        """By project, the URL of the first wheel of unknown size that was read."""
         self._range_modes: dict[str, RangeMode] = {}
         self._balance: Counter[str] = Counter()
         """Metadata files received minus those missing, by host. Below zero it is not asked again.
@@ -153,8 +155,7 @@ class MetadataReader:
             except BadMetadata:
                 # It is no metadata, or that of another release. The wheel itself may be fine.
                 self._balance[host_of(file.url)] = DISTRUSTED
-        # Pages in HTML give no sizes. Few wheels are large, and such an index often has no ranges.
-        if self._config.whole_up_to and (file.size or 0) <= self._config.whole_up_to:
+        if self._is_read_whole(file):
             return self._from_whole_wheel(file)
         return identified(self._by_ranges(file), file)
 
@@ -185,6 +186,16 @@ class MetadataReader:
         return text
 
     # -- the wheel itself
+
+    def _is_read_whole(self, file: CandidateFile) -> bool:
+        if not self._config.whole_up_to:
+            return False
+        if file.size:
+            return file.size <= self._config.whole_up_to
+        # Pages in HTML give no sizes, and such an index often has no ranges either. The first wheel
+        # of a project is nearly always installed. Later ones may be many, large, and rejected.
+        project = normalize(file.filename.partition("-")[0])
+        return self._first_wheels.setdefault(project, file.url) == file.url
 
     def _from_whole_wheel(self, file: CandidateFile) -> CoreMetadata:
         url = file.url.partition("#")[0]
