@@ -7,6 +7,7 @@ import json
 import re
 from contextlib import aclosing
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from starlette.responses import RedirectResponse
@@ -16,6 +17,7 @@ from tests.node.operations import operation
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until_async
 
+from dpip.base.errors import DiskFull
 from dpip.compose import build
 from dpip.features.guard.rules import Action
 from dpip.features.private.packages import ImportedFile, PrivatePackages
@@ -312,6 +314,13 @@ async def test_new_malware_raises_an_alarm_and_is_blocked_away_too(office: Offic
     await asyncio.to_thread(command, home, "rules", "osv", "update")
     await office.server.core.rules.reload()
     assert await alice.problem() is None
+    guard = alice.node.features.guard
+    # The first review after the news fails, so the next one has to make up for it.
+    with (
+        patch.object(guard.inventory.history, "set_alarms", side_effect=DiskFull("no room")),
+        pytest.raises(DiskFull),
+    ):
+        await guard.review()
     for node in (office.server, alice.node):
         [alarm] = (await node.features.guard.status())["alarms"]
         assert (alarm["kind"], alarm["version"]) == ("malware-served", "1.1")

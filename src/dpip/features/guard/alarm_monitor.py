@@ -48,6 +48,7 @@ class AlarmMonitor:
         self._guard = guards.main
         self._inventory = inventory
         self._history = inventory.history
+        self._due: set[str] = set()
         self._reviewed: set[str] = set()
         self._arriving: dict[str, float] = {}
         """When other downloads than upstream's began, by key. The catalog has them at their end."""
@@ -66,20 +67,19 @@ class AlarmMonitor:
         requested = {*downloaded, *self._downloaded_from_elsewhere(), *activity.requests}
         self._inventory.save(requested, activity.downloads)
 
-        blocks = self._guard.policy.blocks
-        due = requested - self._reviewed
-        due |= self._with_changed_page()
-        due |= self._with_changed_feeds()
-        due |= self._with_changed_quarantine()
-        due |= self._with_changed_block(blocks)
-        for name in due:
+        self._due |= requested - self._reviewed
+        self._note_changed_pages()
+        self._note_changed_feeds()
+        self._note_changed_quarantines()
+        self._note_changed_blocks()
+        for name in self._due:
             self._update_alarms(name)
 
-        # Only now, so that a round that has failed is repeated.
-        self._blocks = blocks
         if len(self._reviewed) > MAX_REVIEWED:
             self._reviewed.clear()
-        self._reviewed |= due
+        self._reviewed |= self._due
+        # Only now, so that a round that has failed is repeated.
+        self._due.clear()
         return downloaded
 
     def untold_alarms(self) -> list[Notice]:
@@ -140,39 +140,34 @@ class AlarmMonitor:
                 del self._arriving[key]
         return set().union(*projects.values())
 
-    def _with_changed_page(self) -> set[str]:
-        projects: set[str] = set()
+    def _note_changed_pages(self) -> None:
         while changes := self._guard.catalog.changed_since(self._last_change):
-            projects |= self._history.requested_among(name for _, name in changes)
+            self._due |= self._history.requested_among(name for _, name in changes)
             self._last_change, _ = changes[-1]
-        return projects
 
-    def _with_changed_feeds(self) -> set[str]:
-        """After a change of the feeds, return the projects that have or had known malware."""
+    def _note_changed_feeds(self) -> None:
         feeds = self._guard.policy.malware_version
-        if feeds == self._feeds:
-            return set()
-        projects = self._with_alarm(NoticeKind.MALWARE_SERVED)
-        projects |= self._history.requested_among(self._guard.policy.with_malware())
-        self._feeds = feeds
-        return projects
+        if feeds != self._feeds:
+            # A report may also have been withdrawn.
+            self._due |= self._with_alarm(NoticeKind.MALWARE_SERVED)
+            self._due |= self._history.requested_among(self._guard.policy.with_malware())
+            self._feeds = feeds
 
-    def _with_changed_quarantine(self) -> set[str]:
+    def _note_changed_quarantines(self) -> None:
         quarantines = self._guard.policy.quarantines.in_force
-        if quarantines == self._quarantines:
-            return set()
-        changes = set(quarantines).symmetric_difference(self._quarantines)
-        projects = self._history.requested_among(each.project for each in changes)
-        self._quarantines = quarantines
-        return projects
+        if quarantines != self._quarantines:
+            changes = set(quarantines).symmetric_difference(self._quarantines)
+            self._due |= self._history.requested_among(each.project for each in changes)
+            self._quarantines = quarantines
 
-    def _with_changed_block(self, blocks: list[RuleEntry]) -> set[str]:
+    def _note_changed_blocks(self) -> None:
+        blocks = self._guard.policy.blocks
         if self._blocks is None:
             # The block of an earlier alarm may have been lifted while no node ran.
-            return self._with_alarm(NoticeKind.BLOCKED_SERVED) | self._requested_with(blocks)
-        if blocks == self._blocks:
-            return set()
-        return self._requested_with(set(blocks).symmetric_difference(self._blocks))
+            self._due |= self._with_alarm(NoticeKind.BLOCKED_SERVED)
+        if blocks != self._blocks:
+            self._due |= self._requested_with(set(blocks).symmetric_difference(self._blocks or ()))
+            self._blocks = blocks
 
     def _with_alarm(self, kind: NoticeKind) -> set[str]:
         return {alarm.project for alarm in self.alarms() if alarm.kind is kind}
