@@ -54,16 +54,14 @@ def test_what_a_second_run_replaces(tmp_path: Path, second: Recording, expected:
         assert prefetched_names(databases.state) == expected
 
 
-def test_the_additions_of_an_earlier_version_are_a_doubt_until_they_are_dropped(
-    tmp_path: Path,
-) -> None:
+def test_the_additions_of_an_earlier_version_count_until_they_are_dropped(tmp_path: Path) -> None:
     prepare(home := tmp_path / "home")
     key = ADDITION + json.dumps([str(tmp_path), "file", DESK, "0" * 64, INDEX, INDEX + DESK])
     with Databases(home) as databases:
         keep_prefetched(databases.state, key, tmp_path, [DESK], replace=True)
-    [task] = read_projects(PrefetchRequest([tmp_path]), load_recordings(home)).tasks
-    assert doubts(task.needs) == ["what an earlier version of dpip has recorded is not included"]
-    forget_recordings(home, tmp_path)
+    [(folder, [found])] = load_recordings(home).items()
+    assert found.files == recording("", DESK).files
+    forget_recordings(home, folder)
     assert load_recordings(home) == {}
 
 

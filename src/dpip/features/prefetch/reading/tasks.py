@@ -30,7 +30,6 @@ from dpip.features.prefetch.reading.pythons import ENVIRONMENT, Pythons, minor, 
 from dpip.features.prefetch.reading.search import find
 from dpip.features.prefetch.reading.tools import tool_of, working_directory
 from dpip.features.prefetch.reading.unread import unread_files, unread_script
-from dpip.features.prefetch.recordings import UNKNOWN_FORMAT
 from dpip.resolver.inputs import is_project
 from dpip.resolver.markers import environment
 
@@ -228,7 +227,7 @@ def _tasks_of_additions(
 ) -> Iterator[InstallTask]:
     """Yield the tasks for what the commands in a folder have fetched."""
     filenames = [file.filename for each in commands for file in each.files]
-    if not commands:
+    if not filenames:
         return
     project, here = LocalProject(shown_path(folder), is_additions=True), _target(None, None)
     credentials = credentials_in(index.url for index in user_indexes(folder, os.environ))
@@ -236,20 +235,13 @@ def _tasks_of_additions(
     compiled_for = platforms.pythons_of(filenames)
     used = sorted(set(compiled_for).union(*(each.pythons for each in commands)))
     for machines in request.machines(compiled_for or usual or used or [here.python]):
-        concerns = tuple(_about_commands(commands, used, machines.target))
+        concerns = tuple(_about_commands(used, machines.target))
         needs = Needs(indexes=IndexSettings(credentials=credentials), concerns=concerns)
         yield InstallTask(project, machines, needs, tuple(commands))
 
 
-def _about_commands(
-    commands: Sequence[Recording], pythons: Sequence[str], target: Target
-) -> Iterator[Concern]:
+def _about_commands(pythons: Sequence[str], target: Target) -> Iterator[Concern]:
     """Yield why commands that have run with some `pythons` may need more on a target."""
-    if UNKNOWN_FORMAT in commands:
-        yield uncertain(
-            "what an earlier version of dpip has recorded is not included",
-            "run `dpip prefetch --forget`, and record your commands again",
-        )
     python = minor(target.python)
     if platforms.platform_of(target) != platforms.platform_of(_target(None, None)):
         yield uncertain("they were fetched on another platform, so the command may need more")
