@@ -169,7 +169,7 @@ def test_a_guess_of_what_a_private_file_holds_is_not_confirmed(tmp_path: Path) -
             assert ask(found, "/simple/demo/")[0] == 200
             assert ask(found, f"/files/{public.sha256}/{public.filename}")[0] == 200
         with opened(tmp_path) as archives:
-            # An upload has chunks only if it is from an older home, or was downloaded before.
+            # An upload has chunks only if it was downloaded before.
             Archives(archives.store, LocalArchives(tmp_path / "uploads")).add(secret.sha256)
             maintain(archives, hot_size=2**30)
             assert archives.store.has(guess)

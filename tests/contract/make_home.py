@@ -124,7 +124,6 @@ def main() -> None:
             index.add(archive.filename.split("-")[0], archive)
         home = Path(folder) / "home"
         facts = fill(home, index)
-        # In format 3, deduplication left nothing but chunks of the first upload.
         with opened(home) as archives:
             maintain(archives, hot_size=0)
             archives.store.clock = lambda: time.time() + 3600

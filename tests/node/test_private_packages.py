@@ -127,7 +127,7 @@ def test_only_readers_see_private_names(running: AnyNode, tmp_path: Path) -> Non
 def blocks_of(home: Path, archive: Archive) -> list[CID]:
     """Split an archive of a node into chunks; return its root, its recipe and a leaf."""
     with opened(home) as archives:
-        # An upload has chunks only if it is from an older home, or was downloaded before.
+        # An upload has chunks only if it was downloaded before.
         folder = "uploads" if any(home.glob(f"uploads/*/*/{archive.sha256}")) else "archives"
         found = Archives(archives.store, LocalArchives(home / folder)).add(archive.sha256)
         assert found.recipe is not None

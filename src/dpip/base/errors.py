@@ -113,7 +113,8 @@ class HomeTooOld(DpipError):
     exit_code = 3
     default_hint = (
         f"to upgrade it, run `dpip node start` and `dpip node stop` with dpip from commit"
-        f" {UPGRADING_COMMIT}; or choose another data directory with --home or DPIP_HOME"
+        f" {UPGRADING_COMMIT}. If that refuses it too, move it away, or choose another with --home"
+        " or DPIP_HOME"
     )
 
 

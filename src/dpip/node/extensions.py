@@ -2,7 +2,7 @@
 
 A node with none of it is a cache: it relays the requests of package tools, and keeps pages and
 files. To add to a node, put something into one of these lists; the core needs no change for that.
-Sources of packages come earlier: they are arguments of `Index` (`index.py`).
+Sources of packages come earlier: they are arguments of `Index` (`index/index.py`).
 """
 
 from __future__ import annotations

@@ -56,7 +56,7 @@ def run(settings: Settings, launch: Launch, build: Callable[[Settings, Launch], 
 def _run_until_stopped(
     settings: Settings, launch: Launch, build: Callable[[Settings, Launch], Node]
 ) -> None:
-    """Run a node, and a new one each time that it asks for a restart (`shared_home.py`)."""
+    """Run a node, and a new one whenever `shared_state/shared_home.py` asks for a restart."""
     urls: list[str] = []
 
     def on_ready(url: str) -> None:

@@ -9,7 +9,6 @@ import sys
 from contextlib import closing
 from pathlib import Path
 
-import msgspec
 import pytest
 from tests.store.state.later_release import change_each_table, later_release, use_new_columns
 from tests.store.state.test_shared_state import routes, secondary_of
@@ -103,15 +102,6 @@ def test_a_primary_keeps_a_change_with_unknown_columns_until_it_is_updated(home:
         routes(home)
     with later_release():
         assert ranks(home) == {"acme": 8}
-
-
-@needs_secondaries
-def test_a_change_without_names_of_columns_is_still_read(home: Path) -> None:
-    secondary_of(home, "secondary")
-    change = {"routes": ([("acme", "private")], [("tool", "private")])}
-    (Home(home).changes / "1-0.change").write_bytes(msgspec.msgpack.encode(change))
-    with later_release():
-        assert ranks(home) == {"tool": 7}
 
 
 @needs_secondaries

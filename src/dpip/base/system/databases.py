@@ -44,13 +44,12 @@ class FormatTooOld(Exception):
 class Migration:
     """The step from one format of a database to the next.
 
-    `sql` runs first. Each function in `then` gets the connection and the folder of the database,
-    and does what SQL cannot, such as reading rows from another file. All of it runs in one
-    transaction, so the functions must not commit, and must change nothing but this database.
+    `sql` runs first. Each function in `then` gets the connection, and does what SQL cannot. All of
+    it runs in one transaction, so the functions must not commit, and must change nothing else.
     """
 
     sql: str
-    then: tuple[Callable[[sqlite3.Connection, Path], None], ...] = ()
+    then: tuple[Callable[[sqlite3.Connection], None], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,12 +193,8 @@ def _version(database: sqlite3.Connection) -> int:
     return int(database.execute("PRAGMA user_version").fetchone()[0])
 
 
-def create_or_migrate(
-    database: sqlite3.Connection, path: Path, format_: DatabaseFormat, folder: Path | None = None
-) -> None:
+def create_or_migrate(database: sqlite3.Connection, path: Path, format_: DatabaseFormat) -> None:
     """Create the tables of a new file, whose version is 0, or migrate an older one.
-
-    Migrations read other files from `folder`, by default that of `path`.
 
     Raises FormatTooNew, FormatTooOld, OSError and sqlite3.Error. The file is unchanged then.
     """
@@ -217,12 +212,12 @@ def create_or_migrate(
         if version == 0:
             _execute(database, format_.schema())
         else:
-            _migrate(database, path, format_, version, folder or path.parent)
+            _migrate(database, path, format_, version)
         database.execute(f"PRAGMA user_version={format_.version}")
 
 
 def _migrate(
-    database: sqlite3.Connection, path: Path, format_: DatabaseFormat, version: int, folder: Path
+    database: sqlite3.Connection, path: Path, format_: DatabaseFormat, version: int
 ) -> None:
     later_versions = range(version + 1, format_.version + 1)
     if not all(later in format_.migrations for later in later_versions):
@@ -233,7 +228,7 @@ def _migrate(
         migration = format_.migrations[later]
         _execute(database, migration.sql)
         for step in migration.then:
-            step(database, folder)
+            step(database)
 
 
 def keep_copy(path: Path, target: Path) -> None:

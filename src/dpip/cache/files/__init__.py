@@ -5,7 +5,8 @@
 2. Otherwise `downloads.py` starts one transfer for all who ask. `file_transfer.py` asks the sources
    in order (`sources.py`), and each continues where the previous one stopped.
 3. `partial_download.py` hands the growing file to every client, and holds the last byte back until
-   the hash is right. Then the file is renamed into the store, and enters the catalog.
+   the hash is right (`verification.py`). Then the file is renamed into the store, and enters the
+   catalog.
 
-`traffic.py` counts the savings.
+`origin_backoff.py` spares a host whose file stays wrong, and `traffic.py` counts the savings.
 """

@@ -66,7 +66,8 @@ class _NodeFacts(NamedTuple):
     """For which indexes it answers, and whether it has rules, routes and snapshots."""
     extra_indexes: list[NamedIndex]
     """The command's indexes for which it does not answer anyway."""
-    has_additions: bool
+    has_recordings: bool
+    """Whether `dpip prefetch` has recorded a command or a build for the project."""
     indirect_repositories: list[str]
 
 
@@ -100,8 +101,10 @@ def environment_through_node(
     yield None; but raise the error if the home has private packages, routes or other rules.
     """
     loaded = settings.load(for_node=True)
-    own = as_activated(argv[0], {**os.environ, **variables})
-    command = ToolCommand(argv, Path.cwd(), own, Home(loaded.home.absolute()).lock_summaries)
+    user_environ = as_activated(argv[0], {**os.environ, **variables})
+    command = ToolCommand(
+        argv, Path.cwd(), user_environ, Home(loaded.home.absolute()).lock_summaries
+    )
     try:
         connections = tool_settings(command)
         check_bypasses(command, connections, loaded, additions)
@@ -133,12 +136,12 @@ def environment_through_node(
             run, node, routing, access=access, connections=connections, report=report
         )
         stack.enter_context(proxy.listener)
-        others = [*routing.direct_indexes, *routing.find_links]
+        other_urls = [*routing.direct_indexes, *routing.find_links]
         if node.plan["has_routes"]:
             # Tools may then name the node itself: the proxy has the token for private packages.
-            others.append(access.url)
+            other_urls.append(access.url)
         tools = Home(loaded.home.absolute()).tools
-        environ = stack.enter_context(through_node(proxy, tools, own, others, at_end))
+        environ = stack.enter_context(through_node(proxy, tools, user_environ, other_urls, at_end))
         _add_variables(environ, command, access.url, node.plan["urls"][0])
         environ |= stack.enter_context(_git_variables(command, loaded, node, report))
         yield environ | run.variables
@@ -158,8 +161,8 @@ def _ask_node(command: ToolCommand, loaded: Settings, additions: ToolAdditions) 
         sys.stderr.write(f"dpip: warning: {warning}\n")
     known = _indexes_of_node(link.node.url, plan["urls"], loaded)
     extra = [index for index in named if index.url not in known]
-    has_additions, repositories = _prefetched_for(command.project, loaded, link)
-    return _NodeFacts(link, plan, extra, has_additions, repositories)
+    has_recordings, repositories = _prefetched_for(command.project, loaded, link)
+    return _NodeFacts(link, plan, extra, has_recordings, repositories)
 
 
 def _note_snapshots(command: ToolCommand, node: _NodeFacts, report: ProxyReport) -> None:
@@ -214,7 +217,7 @@ def _choose_routing(
     files, links = named_files(command), find_links(command)
     files.add_link_pages(links)
     file_hosts = _hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)
-    is_kept = is_recording or node.has_additions
+    is_recorded = is_recording or node.has_recordings
     return _Routing(
         relayed_indexes=relayed,
         direct_indexes=direct,
@@ -222,18 +225,18 @@ def _choose_routing(
         files=files,
         find_links=links,
         takes_all_hosts=_takes_all_hosts(
-            loaded, node, files, is_kept=is_kept, has_own_tls=has_own_tls
+            loaded, node, files, is_recorded=is_recorded, has_own_tls=has_own_tls
         ),
-        expects_any_url=_expects_any_url(command, loaded, node, is_kept=is_kept),
+        expects_any_url=_expects_any_url(command, loaded, node, is_recorded=is_recorded),
     )
 
 
 def _takes_all_hosts(
-    loaded: Settings, node: _NodeFacts, files: NamedFiles, *, is_kept: bool, has_own_tls: bool
+    loaded: Settings, node: _NodeFacts, files: NamedFiles, *, is_recorded: bool, has_own_tls: bool
 ) -> bool:
     """Return whether the proxy also takes hosts that dpip has not found, such as a script's index.
 
-    `is_kept`: the files of the command are being recorded, or may have been. The first four
+    `is_recorded`: the files of the command are being recorded, or may have been. The first four
     cases have the same reasons as in `_is_relayed`.
     """
     if node.plan["has_routes"]:
@@ -245,16 +248,16 @@ def _takes_all_hosts(
     if has_own_tls:
         return False
     # Only a page of links itself says where its files are.
-    return is_kept or bool(files.link_pages)
+    return is_recorded or bool(files.link_pages)
 
 
 def _expects_any_url(
-    command: ToolCommand, loaded: Settings, node: _NodeFacts, *, is_kept: bool
+    command: ToolCommand, loaded: Settings, node: _NodeFacts, *, is_recorded: bool
 ) -> bool:
     """Return whether the node is asked for archives whose URLs the command does not name."""
     if not loaded.cache_extra_indexes:
         return False
-    if is_kept:
+    if is_recorded:
         return True
     # The additions of a snapshot may have such archives too.
     return bool(node.plan["has_snapshots"] and command_to_prefetch(command))

@@ -11,6 +11,7 @@ The team only adds inputs to what exists (decision 36):
 5. The rules that `issuer.py` builds carry a signed receipt (`receipts.py`). A server that has lost
    them takes it back from a member, and waits for its owner (`recovery.py`, decision 52).
 
+`service.py` puts these into a node, in its two roles: `as_member.py` and `as_server.py`.
 `shared_members.py` is for a team with several servers. `projects.py` checks that a project names
 the team's index safely. A member who has signed in has an ordinary invitation, whose token
 `features/identity/` issues and renews.

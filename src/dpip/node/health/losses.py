@@ -127,6 +127,6 @@ class LossWatch:
                 log.error("%s", loss, extra={"fault": "damaged-file"})
 
     def _end_if_stopping(self, *_progress: object) -> None:
-        # The first check after an upgrade copies all uploads, and a thread cannot be cancelled.
+        # A check may have to hash or copy many files, and a thread cannot be cancelled.
         if self._stop.is_set():
             raise asyncio.CancelledError

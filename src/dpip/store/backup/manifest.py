@@ -153,14 +153,14 @@ def verify(path: Path, progress: ShowProgress = lambda *_: None) -> Manifest:
     """Read a whole backup, and return its manifest. Raises BackupDamaged."""
     try:
         with open_backup(path, progress) as archive:
-            return _verify(archive)
+            return _verify(path, archive)
     except (tarfile.TarError, EOFError, OSError, OverflowError, ValueError) as error:
         # tarfile appends the errors of all formats that it tried, one per line.
         reason = str(error).partition(":\n")[0]
         raise BackupDamaged(f"{path} is damaged, or is not a backup: {reason}") from None
 
 
-def _verify(archive: tarfile.TarFile) -> Manifest:
+def _verify(path: Path, archive: tarfile.TarFile) -> Manifest:
     files: dict[str, FileDigest] = {}
     manifest = None
     for name, member in files_in(archive):
@@ -172,9 +172,10 @@ def _verify(archive: tarfile.TarFile) -> Manifest:
             files[name] = digest_of(content)
     _check_end(archive)
     if manifest is None:
-        raise ValueError(
-            f"it has no {MANIFEST} (if it is from before the first release, dpip from commit"
-            f" {UPGRADING_COMMIT} can restore it)"
+        raise BackupDamaged(
+            f"{path} has no {MANIFEST}, so it is damaged, is too old, or is not a backup",
+            hint=f"dpip from commit {UPGRADING_COMMIT} restores backups from before the first"
+            f" release. Otherwise, {BackupDamaged.default_hint}",
         )
     for name, expected in manifest.files.items():
         if files.get(name) != expected:

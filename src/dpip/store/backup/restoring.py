@@ -197,7 +197,8 @@ def _check(source: Path, manifest: Manifest, staging: Home) -> Restored:
     except HomeTooOld:
         raise HomeTooOld(
             f"{source} has a format from before the first release",
-            hint=f"restore it with dpip from commit {UPGRADING_COMMIT}, which upgrades it",
+            hint=f"restore it with dpip from commit {UPGRADING_COMMIT}, and upgrade it with that"
+            " dpip's `dpip node start`",
         ) from None
     except StateLost as error:
         reason = error.message.replace(str(staging.state), str(Home.state))

@@ -72,7 +72,7 @@ ON CONFLICT (index_url, project, filename, key) DO UPDATE SET url=excluded.url,
 """
 
 
-class _EarlierRecord(NamedTuple):
+class _OldRecord(NamedTuple):
     """Where the page that is being replaced has come from, as in a `PageRecord`."""
 
     source: str
@@ -88,13 +88,13 @@ class _PageChange:
 
     index_url: str
     record: PageRecord
-    earlier: _EarlierRecord
+    old_record: _OldRecord
     rows: list[FileRecord]
     """The project's rows in the table `files`, before the change."""
-    old: Project
-    new: Project
-    before: dict[tuple[str, str], File]
-    after: dict[tuple[str, str], File]
+    old_page: Project
+    new_page: Project
+    old_files: dict[tuple[str, str], File]
+    new_files: dict[tuple[str, str], File]
     gone: list[File]
 
     @property
@@ -118,32 +118,24 @@ def write_page(
 
     `is_closed`: the page is that of a closed index, which takes the place of upstream's.
     """
-    claimed = _drop_claims_of_others(connection, index_url, record)
+    page = index_url, record.name
+    claimed = connection.execute(f"SELECT key, filename FROM files {_CLAIMED}", page).fetchall()
+    if claimed:
+        connection.execute(_DROP_CLAIMS, (*page, record.sender))
     change = _compare(connection, index_url, record, project)
     revision = new_revision()
-    number = _put_page(connection, change.page, revision, value)
+    number = _put_page(connection, page, revision, value)
     _update_listings(connection, change, number)
     _update_records(connection, change)
     _delete_doubtful_sidecars(connection, change, claimed)
     _record_arrivals(connection, change)
     _record_removals(connection, change, reasons, default, is_closed=is_closed)
-    if change.earlier.source != record.source:
-        tombstones.note_new_source(connection, change.page)
+    if change.old_record.source != record.source:
+        tombstones.note_new_source(connection, page)
     if record.status == QUARANTINED:
-        tombstones.note_quarantine(connection, change.page, project.status_reason or "")
-    note_change(connection, *change.page)
-    return DecodedPage(change.new, revision)
-
-
-def _drop_claims_of_others(
-    connection: sqlite3.Connection, index_url: str, record: PageRecord
-) -> list[tuple[str, str]]:
-    """Forget what other senders have said about files. Return all files that have a sender."""
-    page = index_url, record.name
-    claimed = connection.execute(f"SELECT key, filename FROM files {_CLAIMED}", page).fetchall()
-    if claimed:
-        connection.execute(_DROP_CLAIMS, (*page, record.sender))
-    return claimed
+        tombstones.note_quarantine(connection, page, project.status_reason or "")
+    note_change(connection, *page)
+    return DecodedPage(change.new_page, revision)
 
 
 def _compare(
@@ -152,9 +144,9 @@ def _compare(
     """Read the stored page, and complete both it and the new one from the rows of their files."""
     page = index_url, record.name
     query = f"SELECT source, sender, origin, confirmed_at=0 FROM projects {OF_PAGE}"
-    earlier = _EarlierRecord(record.source)
+    earlier = _OldRecord(record.source)
     if row := connection.execute(query, page).fetchone():
-        earlier = _EarlierRecord(*row)
+        earlier = _OldRecord(*row)
     stored = None
     if row := connection.execute(f"SELECT value FROM pages {OF_PAGE}", page).fetchone():
         stored = project_in(row[0], record.name)
@@ -168,7 +160,7 @@ def _compare(
 
 def _update_listings(connection: sqlite3.Connection, change: _PageChange, number: int) -> None:
     """Update the table that leads from a file's key to the page with the row `number`."""
-    before, after = change.before, change.after
+    before, after = change.old_files, change.new_files
     prefixes = [key_prefix(key) for key, _ in before.keys() - after.keys()]
     connection.execute(_UNLIST, (number, json.dumps(prefixes)))
     to_list = after.keys() - before.keys()
@@ -183,8 +175,8 @@ def _update_records(connection: sqlite3.Connection, change: _PageChange) -> None
     """Write the record of the page, and those of the files that are gone or have one already."""
     record, index_url = change.record, change.index_url
     with_row = [(row.key, row.filename) for row in change.rows]
-    still_listed = [pair for pair in with_row if pair in change.after]
-    files = change.gone + [change.after[pair] for pair in still_listed]
+    still_listed = [pair for pair in with_row if pair in change.new_files]
+    files = change.gone + [change.new_files[pair] for pair in still_listed]
     # In this order, a file that is gone gets the sender of the page that has listed it.
     connection.executemany(PUT_FILE, [to_record(record.name, file, index_url) for file in files])
     connection.execute(_PUT_RECORD, (index_url, *record))
@@ -200,12 +192,12 @@ def _delete_doubtful_sidecars(
     It has come from the URL that the sender has named, or by the hash that the sender has given.
     """
     doubtful = []
-    if change.earlier.sender:
-        for pair, file in change.before.items():
-            if pair in change.after and change.after[pair] != file:
+    if change.old_record.sender:
+        for pair, file in change.old_files.items():
+            if pair in change.new_files and change.new_files[pair] != file:
                 doubtful.append(pair)
     for pair in claimed:
-        is_back = pair in change.after and pair not in change.before
+        is_back = pair in change.new_files and pair not in change.old_files
         if is_back:
             doubtful.append(pair)
     if doubtful:
@@ -219,10 +211,15 @@ def _record_arrivals(connection: sqlite3.Connection, change: _PageChange) -> Non
     if record.absent or is_from_bucket(record.sender):
         return
     known = [(row.filename, row.sha256) for row in change.rows]
-    known += [(file.filename, file.sha256) for file in change.old.files]
-    had_files = bool(change.old.files) and not is_from_bucket(change.earlier.sender)
+    known += [(file.filename, file.sha256) for file in change.old_page.files]
+    had_files = bool(change.old_page.files) and not is_from_bucket(change.old_record.sender)
     arrivals.record_arrivals(
-        connection, change.page, known, change.new.files, record.confirmed_at, had_files=had_files
+        connection,
+        change.page,
+        known,
+        change.new_page.files,
+        record.confirmed_at,
+        had_files=had_files,
     )
 
 
@@ -245,8 +242,8 @@ def _record_removals(
         # With its entry, such a file can be put back on the page if somebody pins it.
         deleted = (file for file in change.gone if file.filename not in reasons)
         tombstones.keep_entries(connection, change.index_url, deleted)
-    keys_before = {filename: key for key, filename in change.before}
-    keys_after = {filename: key for key, filename in change.after}
+    keys_before = {filename: key for key, filename in change.old_files}
+    keys_after = {filename: key for key, filename in change.new_files}
     tombstones.update_tombstones(
         connection, page, keys_before, keys_after, reasons, now=now, default=default
     )
@@ -260,12 +257,12 @@ def _record_removals(
 def _replaced_with_index(change: _PageChange, *, is_closed: bool) -> list[str]:
     """Return the names of the files that are gone only because another index has sent the page."""
     gone = change.gone
-    if not change.record.is_from(change.earlier.origin):
+    if not change.record.is_from(change.old_record.origin):
         return [file.filename for file in gone]
     names = []
     if is_closed:
         names += [file.filename for file in gone if not file.url.startswith("ipfs://")]
-    if change.earlier.was_reset:
+    if change.old_record.was_reset:
         # A page does not record which followed index has listed a file, so this is the only sign
         # that they have changed.
         names += [file.filename for file in gone if file.url.startswith("ipfs://")]

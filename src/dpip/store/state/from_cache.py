@@ -47,9 +47,8 @@ def _quarantines(read: Read) -> Iterator[Quarantine]:
         "SELECT name, index_url, '' FROM projects WHERE status='quarantined'"
         " UNION ALL SELECT project, index_url, detail FROM tombstones WHERE reason='quarantined'"
     )
-    reasons = {f"{name} {index_url}": detail for name, index_url, detail in read(query)}
-    for key, reason in reasons.items():
-        name, _, index_url = key.partition(" ")
+    reasons = {(name, index_url): detail for name, index_url, detail in read(query)}
+    for (name, index_url), reason in reasons.items():
         page, now = (index_url, name), time.time()
         answers = read(f"SELECT source, origin, absent, status FROM projects {OF_PAGE}", *page)
         source, origin, is_absent, status = (

@@ -60,10 +60,6 @@ class _Change(NamedTuple):
     tables: dict[str, _ChangedRows]
 
 
-_UnnamedChange = dict[str, tuple[list[_Row], list[_Row]]]
-"""What such a file had at first: by table, the removed rows and the added ones."""
-
-
 def rules_version(home: Home) -> str:
     """Return a string that changes whenever any machine changes the rules. Raises OSError."""
     waiting = [path.name for path in _waiting(home)]
@@ -196,24 +192,11 @@ def _decode(content: bytes, path: Path, database: sqlite3.Connection) -> _Change
     import msgspec  # noqa: PLC0415 - slow, rarely needed
 
     try:
-        decoded = msgspec.msgpack.decode(content)
-        change: _Change | _UnnamedChange = (
-            # A later release may add fields.
-            msgspec.convert(decoded[: len(_Change._fields)], _Change)
-            if isinstance(decoded, list)
-            else msgspec.convert(decoded, _UnnamedChange)
-        )
+        fields = msgspec.msgpack.decode(content, type=list)
+        # A later release may add fields.
+        change = msgspec.convert(fields[: len(_Change._fields)], _Change)
     except msgspec.DecodeError as error:
         raise sqlite3.DatabaseError(f"{path} is damaged: {error}") from None
-    if isinstance(change, dict):
-        # Migrations add columns at the end, so such rows have the first ones.
-        tables = {
-            name: _ChangedRows(
-                columns(database, name)[: len([*removed, *added][0])], removed, added
-            )
-            for name, (removed, added) in change.items()
-        }
-        return _Change(FORMAT.version, tables)
     known = {table.name: set(columns(database, table.name)) for table in _PASSED_ON}
     for name, rows in change.tables.items():
         # To leave out a part could change the meaning of a rule.
@@ -265,11 +248,10 @@ def _database_of_primary(home: Home) -> Iterator[sqlite3.Connection | None]:
         lost()
     else:
         with copied(shared.state, home.root) as source:
-            # The primary may have another release of dpip. Only this copy is migrated, and with
-            # the secondary's own cache, because no database may be opened by two machines.
+            # The primary may have another release of dpip. Only this copy is migrated.
             format_ = replace(FORMAT, schema=lost, keeps_copy=False)
             with format_errors():
-                create_or_migrate(source, shared.state, format_, folder=home.root)
+                create_or_migrate(source, shared.state, format_)
             yield source
 
 

@@ -354,7 +354,7 @@ class Guard:
                 name, each.filename, is_stored=each.key in stored, is_kept=each.key in kept
             )
             for each in gone
-            if self._is_from_index(name)
+            if self._has_page_of_its_index(name)
         ]
         if self.of_unknown_age(name):
             notices.append(alarms.age_unknown(name))
@@ -416,11 +416,11 @@ class Guard:
             rules = replace(self.rules(project), quarantine=quarantine)
             if rules and (notice := rules.block(version_of(project, listed), listed, sha256)):
                 return notice
-            if has_vanished(reason, detail) and self._is_from_index(project):
+            if has_vanished(reason, detail) and self._has_page_of_its_index(project):
                 warning = alarms.vanished(project, listed, is_stored=stored is not None)
         return warning
 
-    def _is_from_index(self, name: str) -> bool:
+    def _has_page_of_its_index(self, name: str) -> bool:
         """Return whether the stored page of a project is from upstream or its routed index.
 
         A route replaces the page, but its files have not vanished because of that.

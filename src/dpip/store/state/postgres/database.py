@@ -389,7 +389,9 @@ class TeamDatabase:
                     is_replaced = bool(cached.database_id)
                 else:
                     changed, is_replaced = _changed_tables(transaction, cached, current), False
-                if is_replaced and not self._may_replace(transaction, cached, is_behind=is_behind):
+                if is_replaced and not self._prepare_replacing(
+                    transaction, cached, is_behind=is_behind
+                ):
                     return None
                 # The cache is not locked meanwhile, because the event loop reads tokens from it.
                 for table, after in changed.items():
@@ -416,9 +418,12 @@ class TeamDatabase:
         except sqlite3.Error as error:
             raise from_sqlite(error, self._home.state) from None
 
-    def _may_replace(self, database: SqlConnection, cached: Position, *, is_behind: bool) -> bool:
-        """Merge what only the cache knows into the database. Returns False if that has changed.
+    def _prepare_replacing(
+        self, database: SqlConnection, cached: Position, *, is_behind: bool
+    ) -> bool:
+        """Make sure that the database knows what it has lost, before the cache is replaced.
 
+        Returns False if this has written to the database, so that the caller has to start again.
         Raises DatabaseBehind until the owner has given up the changes that only the cache has.
         """
         current, confirmed_at = read_position(database), time.time()
@@ -556,7 +561,8 @@ def read_position(database: SqlConnection) -> Position:
         raise WrongDatabase(
             f"the database has format {position.format}, but this release reads none before"
             f" {OLDEST_STATE_FORMAT}",
-            hint=f"first upgrade all servers to dpip from commit {UPGRADING_COMMIT}",
+            hint=f"first upgrade each server to dpip from commit {UPGRADING_COMMIT}, as its"
+            " guide says",
         )
     if position.format > FORMAT.version:
         raise WrongDatabase(

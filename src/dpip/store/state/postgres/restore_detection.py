@@ -69,7 +69,7 @@ class StateSummary(msgspec.Struct, frozen=True):
 
 
 class RestoreDetector:
-    """Compares a database with the markers in its bucket. Thread-safe; methods block.
+    """Writes markers, and merges those that the database lacks. Thread-safe; methods block.
 
     `snapshot` reads the complete database and gives its position, and `locked` writes to it.
     Methods raise DatabaseUnavailable.
