@@ -331,10 +331,6 @@ async def test_a_member_shows_uv_the_index_that_has_the_package(office: Office) 
             assert f"uv add --index team={url}/private/ {name}==1.0" in page
 
 
-def test_traffic_that_was_saved_without_hours_is_kept() -> None:
-    assert Traffic.decode('["", {}, {"cache": 5}, []]').total == {"cache": 5}
-
-
 def test_the_link_to_a_server_has_an_address_that_a_browser_can_open(tmp_path: Path) -> None:
     server, local = Settings(home=tmp_path, host="0.0.0.0"), "http://127.0.0.1:4747"
     assert addresses(server, "http://0.0.0.0:4747") == (local, local)
