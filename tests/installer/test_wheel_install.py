@@ -39,6 +39,9 @@ def install(tmp_path: Path, files: dict[str, bytes]) -> Path:
         "a-1.data/data/bin/python3.11",
         "a-1.data/data/Scripts/PYTHON.EXE",
         "a-1.data/data/./pyvenv.cfg",
+        "a-1.data/data/bin//python",
+        "a-1.data/scripts",
+        ".",
         "b-1.dist-info/METADATA",
     ],
 )
@@ -72,7 +75,17 @@ def test_no_accepted_name_leaves_the_target_on_windows(name: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "line", ["../x = a:b", ".. = a:b", "C:x = a:b", "python = a:b", "x = a", "x = a:b();c", "x"]
+    "line",
+    [
+        "../x = a:b",
+        "x/y = a:b",
+        ".. = a:b",
+        "C:x = a:b",
+        "python = a:b",
+        "x = a",
+        "x = a:b();c",
+        "x",
+    ],
 )
 def test_invalid_entry_points(line: str) -> None:
     with pytest.raises(BadWheel):

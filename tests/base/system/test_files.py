@@ -10,6 +10,7 @@ import pytest
 
 from dpip.base import output
 from dpip.base.system import files, locks, processes
+from dpip.base.system.files import write_atomically
 from dpip.base.system.programs import find_program
 from dpip.home import Home, prepare
 from dpip.ipc.owner import Owner
@@ -103,3 +104,18 @@ def test_a_process_has_a_start_time_until_it_ends(
         assert processes.start_time(child.pid) == started
         child.communicate(b"\n")
     assert processes.start_time(child.pid) is None
+
+
+def test_a_file_is_replaced_only_by_content_that_has_reached_the_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(descriptor: int) -> None:
+        raise OSError(f"cannot sync {os.fstat(descriptor).st_size} bytes")
+
+    write_atomically(tmp_path / "key", b"old")
+    with pytest.raises(FileExistsError):
+        write_atomically(tmp_path / "key", b"new", only_new=True)
+    monkeypatch.setattr("dpip.base.system.files.sync", fail)
+    with pytest.raises(OSError, match="cannot sync 3 bytes"):
+        write_atomically(tmp_path / "key", b"new")
+    assert [path.read_bytes() for path in tmp_path.iterdir()] == [b"old"]

@@ -1,0 +1,223 @@
+"""Which files the fast path accepts, from the requirements to the download, without pip."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import Mock
+
+import certifi
+import pytest
+from packaging.markers import default_environment
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.base.errors import DpipError
+from dpip.features.install.decision import check_sources
+from dpip.features.install.environment import ExaminedCommand, PipCommand, PipFacts, PythonFacts
+from dpip.features.install.fetching import PipFetcher
+from dpip.features.install.options import FallbackToPip, parse_arguments
+from dpip.features.install.requirements import WantedPackages
+from dpip.features.install.reuse import WheelReuse
+from dpip.installer.unpacked_wheel import FolderWriter
+from dpip.resolver.search.facts import CandidateFile
+from dpip.resolver.search.pip_candidates import PipMayDiffer, PipRequest
+
+LAMP = wheel("lamp", "1.0")
+RIGHT, WRONG, OTHER = (f"--hash=sha256:{each}" for each in (LAMP.sha256, "0" * 64, "1" * 64))
+MARKERS = {name: str(value) for name, value in default_environment().items()}
+PIP = PipFacts("26.3", "", "https://index.invalid/", ["py3-none-any"], MARKERS, [], [], "", {})
+PYTHON = PythonFacts(sys.executable, (3, 11, 0), "", [], {}, True, False, None, PIP, PIP.version)
+
+
+@pytest.fixture
+def index() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as index:
+        index.add("lamp", LAMP)
+        yield index
+
+
+def examined(*arguments: str) -> ExaminedCommand:
+    environ = {**os.environ, "REQUESTS_CA_BUNDLE": certifi.where()}
+    command = PipCommand([sys.executable, "-m", "pip", "install", *arguments], environ)
+    return ExaminedCommand(command, parse_arguments(command.arguments), PYTHON, PIP)
+
+
+def download(index: FixtureIndex, folder: Path, text: str, name: str = "wanted.txt") -> bytes:
+    (folder / name).write_text(text)
+    command = examined("-q", "-i", index.url, "-r", str(folder / name))
+    wanted = WantedPackages(command.options, PIP, {})
+    with contextlib.closing(PipFetcher(command, folder)) as fetcher:
+        request = PipRequest(
+            requirements=tuple(wanted.named),
+            sources=fetcher.sources,
+            markers=MARKERS,
+            python="3.11.0",
+            tags={"py3-none-any": 0},
+            locked=wanted.locked,
+            require_hashes=bool(wanted.options.get("require-hashes")),
+        )
+        choices = fetcher.choose(request, lambda _: {})
+        paths = fetcher.fetch_each(
+            choices, lambda choice, file: fetcher.download(choice, file, folder)
+        )
+        return paths["lamp"].read_bytes()
+
+
+@pytest.mark.parametrize("index_has_hashes", [True, False])
+@pytest.mark.parametrize("hashes", ["", RIGHT, f"{WRONG} {RIGHT} {OTHER}"], ids=["0", "1", "3"])
+def test_one_right_hash_is_enough(
+    index: FixtureIndex, tmp_path: Path, hashes: str, index_has_hashes: bool
+) -> None:
+    index.switches.hashes = index_has_hashes
+    assert download(index, tmp_path, f"lamp==1.0 {hashes}") == LAMP.content
+
+
+@pytest.mark.parametrize("index_has_hashes", [True, False])
+@pytest.mark.parametrize("hashes", [WRONG, f"{WRONG} {OTHER}"], ids=["1", "2"])
+def test_a_file_with_none_of_the_hashes_is_refused(
+    index: FixtureIndex, tmp_path: Path, hashes: str, index_has_hashes: bool
+) -> None:
+    index.switches.hashes = index_has_hashes
+    with pytest.raises(PipMayDiffer if index_has_hashes else FallbackToPip):
+        download(index, tmp_path, f"lamp==1.0 {hashes}")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "--require-hashes\nlamp==1.0",
+        "lamp>=1.0 {right}",
+        "lamp==1.0,>0 {right}",
+        "lamp==1.0 {right}\nwick==1.0",
+        "lamp==1.0 {right}\nlamp==1.0 {wrong}",
+    ],
+)
+def test_with_hashes_each_project_is_pinned_once(
+    index: FixtureIndex, tmp_path: Path, text: str
+) -> None:
+    with pytest.raises(PipMayDiffer, match="hashes are required"):
+        download(index, tmp_path, text.format(right=RIGHT, wrong=WRONG))
+
+
+@pytest.mark.parametrize(
+    "text", ["lamp==1.0\n-c constraints.txt", f"lamp==1.0 {RIGHT} --hash=md5:00", "lamp==1.0 --pre"]
+)
+def test_hashes_that_dpip_would_not_check_are_left_to_pip(
+    index: FixtureIndex, tmp_path: Path, text: str
+) -> None:
+    (tmp_path / "constraints.txt").write_text(f"lamp==1.0 {WRONG}")
+    with pytest.raises(FallbackToPip, match=r"a constraint has|options in line 1"):
+        download(index, tmp_path, text)
+
+
+def test_other_bytes_than_the_index_has_listed_are_refused(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    index.switches.wrong_bytes = True
+    with pytest.raises((DpipError, PipMayDiffer)):
+        download(index, tmp_path, "lamp")
+
+
+def test_a_file_from_an_earlier_download_is_checked(index: FixtureIndex, tmp_path: Path) -> None:
+    (tmp_path / LAMP.filename).write_bytes(b"other")
+    with pytest.raises(FallbackToPip, match="the folder has another"):
+        download(index, tmp_path, "lamp")
+
+
+def test_the_hash_of_a_lock_is_checked(index: FixtureIndex, tmp_path: Path) -> None:
+    def locked(algorithm: str, digest: str) -> bytes:
+        text = f"""
+            lock-version = "1.0"
+            created-by = "hand"
+            [[packages]]
+            name = "lamp"
+            version = "1.0"
+            [[packages.wheels]]
+            url = "{index.origin}/files/{LAMP.filename}"
+            hashes.{algorithm} = "{digest}"
+        """
+        return download(index, tmp_path, text, "pylock.toml")
+
+    assert locked("sha256", LAMP.sha256) == LAMP.content
+    with pytest.raises((DpipError, PipMayDiffer)):
+        locked("sha256", "0" * 64)
+    with pytest.raises(FallbackToPip, match="SHA-256"):
+        locked("md5", "0" * 32)
+
+
+@pytest.mark.parametrize(
+    ("switch", "value", "is_confirmed"),
+    [
+        ("status", None, True),
+        ("status", 403, False),
+        ("hangs_up", True, False),
+        ("etag_is_hash", False, False),
+        ("ranges", False, False),
+    ],
+)
+def test_an_unpacked_wheel_is_reused_only_if_the_same_file_is_still_served(
+    index: FixtureIndex, tmp_path: Path, switch: str, value: object, is_confirmed: bool
+) -> None:
+    index.switches.etag_is_hash = True
+    setattr(index.switches, switch, value)
+    url = f"{index.origin}/files/{LAMP.filename}"
+    with contextlib.closing(PipFetcher(examined("-i", index.url), tmp_path)) as fetcher:
+        assert (
+            fetcher.confirm(CandidateFile(LAMP.filename, url, "wheel", LAMP.sha256)) == is_confirmed
+        )
+
+
+@pytest.mark.parametrize(
+    ("option", "filename", "is_found"),
+    [
+        ("-q", LAMP.filename, True),
+        ("-q", "wick-1.0-py3-none-any.whl", False),
+        ("--no-cache-dir", LAMP.filename, False),
+        ("--force-reinstall", LAMP.filename, False),
+    ],
+)
+def test_when_an_unpacked_wheel_with_a_hidden_edit_is_found(
+    tmp_path: Path, option: str, filename: str, is_found: bool
+) -> None:
+    Path(os.environ["DPIP_HOME"]).mkdir()
+    with WheelReuse(examined(), tmp_path).cache.adding(LAMP.sha256) as folder:
+        writer = FolderWriter(folder, LAMP.filename)
+        writer.add("lamp.py", io.BytesIO(b"good"))
+        writer.finish()
+        path = Path(folder, "files", "lamp.py")
+        modified = path.stat().st_mtime
+        path.write_bytes(b"evil")
+        os.utime(path, (modified, modified))
+    found = WheelReuse(examined(option), tmp_path).find(LAMP.sha256, filename)
+    assert (found is not None) == is_found
+
+
+@pytest.mark.parametrize("option", ["--index-url", "--extra-index-url", "--find-links"])
+def test_plain_http_needs_a_trusted_host(option: str) -> None:
+    arguments = ["install", option, "http://index.example/simple", "--trusted-host"]
+    check_sources(parse_arguments([*arguments, "index.example"]), PIP)
+    with pytest.raises(FallbackToPip):
+        check_sources(parse_arguments([*arguments, "other.example"]), PIP)
+
+
+@pytest.mark.parametrize(
+    ("status", "etag", "body"),
+    [(206, "other", b"P"), (200, LAMP.sha256, b"P"), (206, LAMP.sha256, b"")],
+    ids=["tag", "status", "body"],
+)
+def test_half_a_confirmation_is_none(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int, etag: str, body: bytes
+) -> None:
+    response = Mock(status=status, headers={"etag": f'"{etag}"'}, read=lambda _: body)
+    monkeypatch.setattr(
+        "dpip.features.install.fetching._PipTransport.send",
+        lambda *_: contextlib.nullcontext(response),
+    )
+    with contextlib.closing(PipFetcher(examined(), tmp_path)) as fetcher:
+        assert not fetcher.confirm(
+            CandidateFile(LAMP.filename, "https://files.example/", "wheel", LAMP.sha256)
+        )
