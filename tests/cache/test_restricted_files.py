@@ -3,23 +3,30 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
-from collections.abc import Iterator
+import hashlib
+from collections.abc import AsyncIterator, Iterator
 from contextlib import closing
 from pathlib import Path
-from unittest.mock import DEFAULT, patch
+from typing import Any
+from unittest.mock import DEFAULT, AsyncMock, Mock, patch
 
 import pytest
 from tests.ipfs.disk.conftest import Adder
 from tests.simple.fixture_index import wheel
 
 from dpip.cache.files import restricted_files
-from dpip.cache.files.restricted_files import PrivateFiles
+from dpip.cache.files.restricted_files import PrivateFiles, PublicBlocks, PublicCopies, ReaderBlocks
+from dpip.cache.sharing import UpstreamSharing
+from dpip.home import Home
 from dpip.ipfs.cid import CID, DAG_PB, RAW
 from dpip.ipfs.errors import ContentMismatch
 from dpip.ipfs.unixfs import get
 from dpip.ipfs.unixfs.traverse import walk
+from dpip.settings import Settings
 from dpip.simple.model import File, Project
+from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.store.archives.content_store import StoreDamaged, opened
 from dpip.store.archives.owner_files import OwnerFiles
@@ -145,3 +152,111 @@ def test_a_damaged_private_block_is_reported_without_its_cid(tmp_path: Path) -> 
         ):
             private_files.scan_blocks()
     assert str(recipe) not in raised.value.message
+
+
+def test_a_catch_all_route_hides_all_files_but_those_of_its_exceptions(
+    catalog: Catalog, tmp_path: Path
+) -> None:
+    lists(catalog, "demo", A, B)
+    lists(catalog, "tool", B)
+    files = private_files_by(catalog, tmp_path, {"*": "private", "demo": DEFAULT_SOURCE})
+    assert files
+    assert [files.is_private(key) for key in (A, B, C)] == [False, True, True]
+
+
+def test_a_page_from_before_a_route_is_no_public_listing(catalog: Catalog, tmp_path: Path) -> None:
+    lists(catalog, "tool", A)
+    files = private_files_by(catalog, tmp_path, {"tool": "private"})
+    asyncio.run(files.mark_public(A))
+    assert files.is_private(A)
+    assert files.public_listing(A) is None
+    assert files.any_listing(A) is not None
+
+
+@pytest.mark.parametrize(
+    ("project", "index_url", "audience"),
+    [("demo", "", "all"), ("tool", "", "readers"), ("demo", "https://extra.example/", "owner")],
+)
+def test_a_file_gets_its_audience_before_it_is_stored(
+    catalog: Catalog, tmp_path: Path, project: str, index_url: str, audience: str
+) -> None:
+    files = private_files_by(catalog, tmp_path, {"tool": "private"})
+    record = FileRecord(A, f"{project}-1.tar.gz", project, "u", A, index_url=index_url)
+    files.before_download(record)
+    assert (A in files.owner_files) == (audience == "owner")
+    asyncio.run(files.before_storing(record._replace(sha256=None), B))
+    archives, whole = Mock(published_as=lambda _: None), CID.parse(f"f01551220{B}")
+    with Databases(tmp_path) as databases:
+        after_restart = PrivateFiles.of(databases, archives)
+        assert bool(after_restart) == (audience != "all")
+        views = (
+            PublicBlocks(archives, after_restart),
+            after_restart.blocks_for_indexes(archives),
+            ReaderBlocks(archives, after_restart),
+        )
+        hidden = [audience != "all", audience != "all", audience == "owner"]
+        assert [view.hides_archive(B) for view in views] == hidden
+        assert [view.hides_block(whole) for view in views] == hidden
+
+
+@pytest.mark.parametrize("reason", ["catch-all route", "owner"])
+def test_the_root_of_a_hidden_file_is_hidden_before_any_scan(tmp_path: Path, reason: str) -> None:
+    with Databases(tmp_path) as databases:
+        if reason == "owner":
+            OwnerFiles(tmp_path).add(A)
+        else:
+            databases.state.set_route("*", "private")
+        files = PrivateFiles.of(databases, Mock(published_as=lambda _: Mock(sha256=A)))
+        assert files.is_private_block(CID.parse(f"f01701220{B}"))
+
+
+@pytest.mark.parametrize(
+    ("url", "served", "settings", "is_public"),
+    [
+        ("https://files.example/a", b"same", {"max_file_size": 4}, True),
+        ("https://files.example/a", b"else", {}, False),
+        ("https://files.example/a", b"same", {"max_file_size": 3}, False),
+        ("https://files.example/a", b"same", {"offline": True}, False),
+        ("ipfs://own-store", b"same", {}, False),
+    ],
+)
+def test_a_private_file_is_public_only_if_upstream_sends_its_bytes(
+    tmp_path: Path, url: str, served: bytes, settings: dict[str, Any], is_public: bool
+) -> None:
+    async def chunks() -> AsyncIterator[bytes]:
+        yield served
+
+    key = hashlib.sha256(b"same").hexdigest()
+    files = Mock(
+        public_listing=lambda _: FileRecord(key, "a-1.zip", "a", url),
+        mark_public=AsyncMock(),
+        owner_files={key},
+    )
+    fetcher = Mock(open_file=lambda _: contextlib.nullcontext(Mock(chunks=chunks())))
+    with contextlib.suppress(UpstreamInvalid):
+        assert (
+            asyncio.run(
+                PublicCopies(
+                    files, lambda _: fetcher, Settings(home=tmp_path, **settings)
+                ).is_public(key)
+            )
+            == is_public
+        )
+    assert (files.mark_public.called, not files.owner_files) == (is_public, is_public)
+
+
+@pytest.mark.parametrize(
+    ("chosen", "before", "after"), [(None, False, True), (True, False, False), (False, True, True)]
+)
+def test_an_index_that_has_needed_credentials_stays_restricted(
+    tmp_path: Path, chosen: bool | None, before: bool, after: bool
+) -> None:
+    settings = Settings(home=tmp_path, share_upstream=chosen)
+    running = UpstreamSharing(settings)
+    running.restore()
+    assert running.is_restricted() == before
+    running.note_credentials()
+    Home(tmp_path).upstream_credentials_mark.unlink()
+    assert running.is_restricted() == after
+    running.restore()
+    assert UpstreamSharing(settings).is_restricted() == after

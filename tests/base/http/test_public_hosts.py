@@ -69,3 +69,8 @@ def test_an_entry_can_name_an_index_and_the_place_of_its_files() -> None:
 def test_an_invalid_entry_is_refused(entry: str) -> None:
     with pytest.raises(UsageError, match="invalid public host"):
         PublicHosts([entry])
+
+
+@pytest.mark.parametrize("path", ["a%2Fb", "%2e%2e/b", "a;b", "a%5Cb", "%252e", "a?b"])
+def test_a_path_that_servers_read_differently_is_not_public(path: str) -> None:
+    assert not PublicHosts(["wheels.example/cpu"]).lists(f"https://wheels.example/cpu/{path}")
