@@ -116,3 +116,22 @@ def test_each_option_of_the_current_pip_has_been_judged(command: str) -> None:
     text = run_pip(Path(sys.executable), command, "--help")
     names = set(re.findall(r"(?m)^  (?:-\w, )?--([\w-]+)", text))
     assert names - SAFE == set(BYPASSES)
+
+
+@pytest.mark.parametrize(
+    "command", ["download", "index", "install", "list", "lock", "search", "wheel"]
+)
+def test_each_command_that_asks_an_index_is_examined(command: str) -> None:
+    assert found(f"timeout 60 pip {command} show --no-proxy-env") == ["no-proxy-env"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "pipenv sync --extra-pip-args --proxy=x",
+        "pip-compile --pip-args=--proxy=x",
+        "PIP_PYTHON=env pip install six",
+    ],
+)
+def test_a_proxy_that_reaches_pip_indirectly(line: str) -> None:
+    assert found(line) == ["proxy"]

@@ -177,3 +177,9 @@ def test_second_download_prefers_upstream(both: BothSides) -> None:
     assert [both.download(), both.download()] == [b"from the publisher", b"same"]
     both.upstream.down = True
     assert both.download() == b"from the publisher"
+
+
+@pytest.mark.parametrize("statuses", [("quarantined", "active"), ("active", "quarantined")])
+def test_either_side_can_quarantine_a_project(statuses: tuple[str, str]) -> None:
+    followed, of_upstream = (Project("lamp", status=status) for status in statuses)
+    assert merge(followed, of_upstream, {})[0].status == "quarantined"

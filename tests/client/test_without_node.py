@@ -1,0 +1,96 @@
+"""A command goes around the node only in a home without rules."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from dpip.base.errors import DpipError, PortTaken
+from dpip.client.command.command_files import ToolCommand
+from dpip.client.control import NodeInUse, SettingsDiffer, StartFailed
+from dpip.client.run import without_node
+from dpip.client.run.without_node import (
+    BypassesNode,
+    check_bypasses,
+    go_without_node_or_raise,
+    may_go_without_node,
+)
+from dpip.settings import Settings
+from dpip.store.state.rules_in_force import RulesInForce
+
+
+def additions(rules: RulesInForce) -> Mock:
+    return Mock(rules_in_force=lambda _: rules)
+
+
+@pytest.mark.parametrize("rules", [RulesInForce.NONE, *RulesInForce])
+def test_a_missing_node_stops_a_command_that_has_rules(tmp_path: Path, rules: RulesInForce) -> None:
+    arguments = (Settings(home=tmp_path), additions(rules), DpipError("no node"), "running pip")
+    if rules in {RulesInForce.NONE, RulesInForce.OPEN_INDEX}:
+        go_without_node_or_raise(*arguments)
+    else:
+        with pytest.raises(DpipError) as raised:
+            go_without_node_or_raise(*arguments)
+        assert "--no-node" in raised.value.hint
+
+
+@pytest.mark.parametrize(
+    ("error", "settings", "may_go"),
+    [
+        (PortTaken, {}, False),
+        (SettingsDiffer, {}, False),
+        (StartFailed, {}, True),
+        (NodeInUse, {}, True),
+        (NodeInUse, {"offline": True}, False),
+        (NodeInUse, {"index_url": "https://index.example/"}, False),
+    ],
+)
+def test_a_command_does_not_go_on_without_its_settings(
+    tmp_path: Path, error: type[DpipError], settings: dict[str, Any], may_go: bool
+) -> None:
+    assert (
+        may_go_without_node(
+            Settings(home=tmp_path, **settings), additions(RulesInForce.NONE), error("failed")
+        )
+        == may_go
+    )
+
+
+@pytest.mark.parametrize(
+    ("argv", "proxy"),
+    [("pip install --proxy http://proxy.example lamp", ""), ("pip install lamp", "socks5")],
+)
+def test_a_certain_bypass_is_reported_also_without_rules(
+    tmp_path: Path, argv: str, proxy: str
+) -> None:
+    with pytest.raises(BypassesNode):
+        check_bypasses(
+            ToolCommand(argv.split(), tmp_path, {}),
+            Mock(unsupported_proxy=proxy),
+            Settings(home=tmp_path),
+            additions(RulesInForce.NONE),
+        )
+
+
+@pytest.mark.parametrize(
+    ("finding", "found"),
+    [
+        ("own_proxy", ("uv", "uv.toml")),
+        ("unknown_settings", "a file cannot be read"),
+        ("first_unknown", Mock(shown="--new")),
+    ],
+)
+def test_a_possible_bypass_is_refused_only_with_rules(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, finding: str, found: object
+) -> None:
+    monkeypatch.setattr(without_node, "first_unknown", lambda *_: None)
+    command = ToolCommand(["pip", "install", "--new", "lamp"], tmp_path, {})
+    arguments = (command, Mock(unsupported_proxy=""), Settings(home=tmp_path))
+    check_bypasses(*arguments, additions(RulesInForce.ROUTES))
+    monkeypatch.setattr(without_node, finding, lambda *_: found)
+    check_bypasses(*arguments, additions(RulesInForce.NONE))
+    with pytest.raises(BypassesNode):
+        check_bypasses(*arguments, additions(RulesInForce.ROUTES))

@@ -1,0 +1,120 @@
+"""How pages, files and blocks are withheld, without a node."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Any
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from starlette.responses import Response
+from tests.features.guard.guarded_home import OLD, YOUNG, GuardedHome, entry
+from tests.features.guard.records import record
+from tests.node.access.asking import request
+
+from dpip.features.guard.rules import DAY, Action, ContentBlocked, PackageBlocked
+from dpip.features.guard.serving.files import BlockedContent, GuardedBlockstore, GuardedFiles
+from dpip.features.guard.serving.pages import WithheldFiles
+from dpip.ipfs.cid import CID
+from dpip.ipfs.errors import NotFound
+from dpip.simple.page import Page, PageRequest
+from dpip.simple.server.file_responses import RequestedFile
+from dpip.store.catalog.digest_paths import DIGEST_KEY
+
+
+def offered(home: GuardedHome, withheld: WithheldFiles) -> dict[str, bool]:
+    """Return the versions on the page of lamp, and whether each is yanked."""
+    content = home.catalog.content("lamp")
+    assert content is not None
+    page = asyncio.run(withheld.apply(Page("lamp", content), PageRequest("lamp")))
+    project = page.content.project
+    return {
+        version: bool(file.yanked)
+        for version, file in zip(project.versions, project.files, strict=True)
+    }
+
+
+def test_a_page_follows_each_change_of_the_rules(guarded: GuardedHome) -> None:
+    withheld = WithheldFiles(guarded.guards)
+    guarded.join_team(cooldown=3 * DAY)
+    assert offered(guarded, withheld) == {"1.0": False}
+    guarded.policy.locked = frozenset({YOUNG.sha256})
+    guarded.policy.reload()
+    assert offered(guarded, withheld) == {"1.0": False, "2.0": True}
+    guarded.policy.add(entry("lamp==2.0"))
+    assert offered(guarded, withheld) == {"1.0": False}, "a lock does not lift a block"
+    guarded.policy.add(entry("lamp"))
+    assert offered(guarded, withheld) == {}
+
+
+def test_a_page_follows_the_end_of_an_allowance(
+    guarded: GuardedHome, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now, withheld = time.time(), WithheldFiles(guarded.guards)
+    monkeypatch.setattr(time, "time", lambda: now)
+    guarded.join_team(cooldown=40 * DAY)
+    guarded.policy.add(entry("lamp==2.0", Action.ALLOW, until=now + 1))
+    assert offered(guarded, withheld) == {"2.0": False}
+    now += 1
+    assert offered(guarded, withheld) == {}
+
+
+def require_refusal(home: GuardedHome, serve: Any, key: str) -> None:
+    files = GuardedFiles(serve, home.guard, home.guard, by_url=False)
+    with pytest.raises(PackageBlocked):
+        asyncio.run(files.answer(request(), RequestedFile.of(request(), key, OLD.filename)))
+
+
+def test_a_block_stops_a_download_that_has_begun(guarded: GuardedHome) -> None:
+    async def serve(*_: object) -> Response:
+        guarded.policy.add(entry("lamp"))
+        return Response(OLD.content)
+
+    require_refusal(guarded, serve, OLD.sha256)
+    require_refusal(guarded, AsyncMock(return_value=Response()), OLD.sha256)
+
+
+@pytest.mark.parametrize("key", [f"url-{'0' * 60}", DIGEST_KEY + "0" * 64], ids=["url", "digest"])
+def test_a_blocked_hash_stops_a_file_whose_hash_only_the_download_shows(
+    guarded: GuardedHome, monkeypatch: pytest.MonkeyPatch, key: str
+) -> None:
+    async def serve(*_: object) -> Response:
+        monkeypatch.setattr(guarded.catalog, "sha256_of", lambda _: OLD.sha256)
+        return Response(OLD.content)
+
+    guarded.policy.add(entry(OLD.sha256))
+    require_refusal(guarded, serve, key)
+
+
+@pytest.mark.parametrize("rule", ["hash", "release", "quarantine", "malware"])
+def test_the_gateway_withholds_a_blocked_file_by_each_of_its_addresses(
+    guarded: GuardedHome, rule: str
+) -> None:
+    whole, root, profile, recipe, other = (
+        CID.parse(f"f01551220{digest}")
+        for digest in (OLD.sha256, "1" * 64, "2" * 64, "3" * 64, YOUNG.sha256)
+    )
+    archives = Mock(find={OLD.sha256: Mock(root=root, profile=profile, recipe=recipe)}.get)
+    blocked = BlockedContent(guarded.guard, archives, lambda _: False)
+    blocks, gateway = GuardedBlockstore(Mock(), blocked), blocked.wrap(AsyncMock())
+
+    async def get(cid: CID) -> None:
+        await gateway(request(path=f"/ipfs/{cid}"))
+
+    guarded.note_download(OLD)
+    asyncio.run(get(whole))
+    if rule == "quarantine":
+        guarded.quarantine(OLD, ended_at=2)
+    elif rule == "malware":
+        guarded.join_team(malicious={"lamp": [record("MAL-1", "lamp", "1.0")]})
+    else:
+        guarded.policy.add(entry(OLD.sha256 if rule == "hash" else "lamp==1.0"))
+    asyncio.run(get(other))
+    for cid in (whole, root, profile, recipe):
+        with pytest.raises(ContentBlocked):
+            asyncio.run(get(cid))
+        assert not blocks.has(cid)
+        for read in (blocks.get, blocks.size):
+            with pytest.raises(NotFound):
+                read(cid)

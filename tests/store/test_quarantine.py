@@ -1,0 +1,100 @@
+"""What begins and ends a quarantine, and which files it covers afterwards."""
+
+from __future__ import annotations
+
+import dataclasses
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace
+from tests.features.guard.guarded_home import EXTRA, OLD, UPSTREAM, YOUNG, GuardedHome, project_with
+
+from dpip.cache.pages.quarantines import update_quarantine
+from dpip.simple.model import Project
+from dpip.store.catalog.records import PageRecord
+from dpip.store.quarantine import Quarantine, QuarantinedFile, with_report_of_team
+from dpip.store.state.quarantine_table import Quarantines
+
+BAD, OTHER = "a" * 64, "b" * 64
+FILE = QuarantinedFile("lamp-1.tar.gz", BAD, "url")
+ACTIVE = Quarantine("upstream", "lamp", "malware", since=10, files=(FILE,))
+
+
+@pytest.mark.parametrize(
+    ("listed", "by_hash", "by_name"),
+    [
+        ({}, True, True),
+        ({FILE.filename: OTHER}, True, False),
+        ({FILE.filename: BAD}, False, False),
+        ({FILE.filename: ""}, False, False),
+    ],
+)
+def test_a_file_stays_covered_unless_the_index_lists_it_again(
+    listed: dict[str, str], by_hash: bool, by_name: bool
+) -> None:
+    ended = ACTIVE.ended(listed, 20)
+    assert (ended.covers(sha256=BAD), ended.covers(FILE.filename)) == (by_hash, by_name)
+    assert not ended.covers("lamp-2.tar.gz")
+    assert not ended.covers(FILE.filename, OTHER)
+
+
+@pytest.mark.parametrize(
+    ("own", "reported", "is_active", "has_file"),
+    [
+        ({}, {}, True, True),
+        ({}, {"ended_at": 20}, False, False),
+        ({"origin": UPSTREAM}, {"ended_at": 20}, True, True),
+        ({"since": 30}, {"ended_at": 20}, True, True),
+        ({"ended_at": 20}, {"since": 20}, False, True),
+        ({"ended_at": 20}, {"since": 21}, True, True),
+    ],
+)
+def test_a_team_ends_only_the_quarantine_that_it_has_reported(
+    own: dict[str, Any], reported: dict[str, Any], is_active: bool, has_file: bool
+) -> None:
+    merged = with_report_of_team(replace(ACTIVE, **own), replace(ACTIVE, files=(), **reported))
+    assert (merged.is_active, FILE in merged.files) == (is_active, has_file)
+
+
+@pytest.mark.parametrize(
+    ("page", "record", "is_stale", "still_refused"),
+    [
+        pytest.param({}, {}, False, [YOUNG], id="the index"),
+        pytest.param({}, {"origin": EXTRA}, False, [OLD, YOUNG], id="another index"),
+        pytest.param({}, {}, True, None, id="stale"),
+        pytest.param({"files": ()}, {}, False, None, id="empty"),
+        pytest.param({"last_serial": 4}, {}, False, None, id="older serial"),
+        pytest.param(
+            {}, {"sender": "peer", "origin": "", "confirmed_at": 9}, False, None, id="older copy"
+        ),
+    ],
+)
+def test_which_page_ends_a_quarantine(
+    tmp_path: Path,
+    page: dict[str, Any],
+    record: dict[str, Any],
+    is_stale: bool,
+    still_refused: list[object] | None,
+) -> None:
+    with GuardedHome(tmp_path) as home:
+        closed = Project("lamp", status="quarantined", last_serial=5)
+        update_quarantine(
+            home.catalog,
+            PageRecord("lamp", 10, status="quarantined", origin=UPSTREAM),
+            closed,
+            Mock(decoded=closed, stale=False),
+        )
+        later = dataclasses.replace(project_with(OLD), **{"last_serial": 6, **page})
+        update_quarantine(
+            home.catalog,
+            PageRecord("lamp", 20, origin=UPSTREAM)._replace(**record),
+            later,
+            Mock(decoded=later, stale=is_stale),
+        )
+        (saved,) = Quarantines(home.state).in_force
+        assert saved.is_active == (still_refused is None)
+        assert [each for each in (OLD, YOUNG) if home.refuses(each)] == (
+            still_refused or [OLD, YOUNG]
+        )
