@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Any
 
+import msgspec
 import pytest
 
 from dpip.base.errors import UsageError
@@ -13,6 +15,8 @@ from dpip.features.identity.rules import (
     check_rule,
     identity_of,
     matching_rules,
+    missing_claims,
+    rules_for_audience,
     with_userinfo,
 )
 
@@ -180,3 +184,81 @@ def test_userinfo_lets_no_unverified_address_in(
     rules = [rule("email=*@acme.example")]
     with pytest.raises(IdentityRefused, match=reason):
         matching_rules(rules, with_userinfo(USUAL | signed, USUAL | userinfo), HOST)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"name": "two words"},
+        {"issuer": f"{ISSUER}/*"},
+        {"issuer": f"{ISSUER}/.well-known/x"},
+        {"callback_port": 1},
+    ],
+)
+def test_a_malformed_rule_is_refused(change: dict[str, Any]) -> None:
+    with pytest.raises(UsageError):
+        check_rule(msgspec.structs.replace(rule("groups=staff"), **change))
+
+
+@pytest.mark.parametrize(
+    "claim",
+    [
+        "repository",
+        "repository_id",
+        "repository_owner",
+        "repository_owner_id",
+        "project_path",
+        "project_id",
+        "namespace_path",
+        "namespace_id",
+        "groups",
+        "roles",
+        "sub",
+    ],
+)
+def test_a_wildcard_in_the_owner_narrows_nothing(claim: str) -> None:
+    check_rule(rule(f"{claim}=acme"))
+    with pytest.raises(UsageError, match="strangers"):
+        check_rule(rule(f"{claim}=acme*"))
+
+
+def test_nobody_can_vouch_for_a_claim_of_github() -> None:
+    with pytest.raises(UsageError, match="cannot vouch"):
+        check_rule(rule("tid=1", issuer="https://github.com/login/oauth"), "tid")
+
+
+@pytest.mark.parametrize(
+    ("claims", "host", "clients"),
+    [
+        ({"aud": ["dpip", HOST], "azp": "dpip"}, HOST, ["dpip"]),
+        ({"aud": "other", "azp": "dpip"}, HOST, []),
+        ({"aud": ""}, HOST, []),
+        ({"aud": ""}, "", []),
+    ],
+)
+def test_a_token_is_for_people_or_for_jobs(
+    claims: dict[str, Any], host: str, clients: list[str]
+) -> None:
+    found = []
+    with contextlib.suppress(IdentityRefused):
+        found = rules_for_audience([rule(), rule(client_id="dpip")], claims, host)
+    assert [each.client_id for each in found] == clients
+
+
+def test_userinfo_cannot_name_the_client() -> None:
+    assert with_userinfo(USUAL, {"sub": "1", "azp": "dpip", "client_id": "dpip"}) == USUAL
+
+
+def test_a_rule_for_addresses_needs_to_know_whether_they_are_verified() -> None:
+    assert missing_claims([rule("email=*@a.example")], {"email": "b"}) == {"email_verified"}
+    assert missing_claims([rule("groups=staff")], {}) == {"groups"}
+
+
+def test_only_a_verified_address_is_a_name_of_its_own() -> None:
+    claims = USUAL | {"email": "Al@acme.example", "preferred_username": "Al@acme.example"}
+    verified = identity_of({**claims, "email_verified": True}, [rule(client_id="dpip")])
+    chosen = identity_of(claims, [rule(client_id="dpip")])
+    job = identity_of({**claims, "email_verified": True}, [rule()])
+    assert [each.has_verified_address for each in (verified, chosen, job)] == [True, False, False]
+    assert verified.is_called("aL@acme.example")
+    assert not job.is_person

@@ -2,19 +2,26 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from tests.features.peers.own_index import PrivateNames
 from tests.timeouts import patient
 
 from dpip.compose import build
+from dpip.features.peers.blocked_nodes import BlockedNodes
+from dpip.features.peers.events.handlers import EventHandlers
+from dpip.features.peers.events.index_heads import IndexHeads
 from dpip.features.peers.events.records import ProjectClaim, is_newer
-from dpip.features.peers.events.rids import PypiFile, PypiProject
+from dpip.features.peers.events.rids import IpnsName, PypiFile, PypiProject, PypiSignedRule
 from dpip.features.peers.events.trust import Trust, TrustDecision, TrustPolicy, key_hashes
+from dpip.ipfs import ipns
 from dpip.settings import Settings
 from dpip.store.catalog.records import PageRecord
+from dpip.store.state.state import State
 from koinode import RID, Bundle, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
 from koinode.cache import Record
 from koinode.processor.policy import Facts
@@ -119,3 +126,34 @@ def test_no_events_of_what_needed_credentials(tmp_path: Path) -> None:
             assert hidden(str(DEMO))
 
     asyncio.run(scenario())
+
+
+def test_a_blocked_node_is_not_heard_through_others(tmp_path: Path) -> None:
+    with contextlib.closing(State(tmp_path)) as state:
+        blocked = BlockedNodes(state)
+        blocked.add(FRIEND)
+        blocked.add(STRANGER)
+        blocked.remove(STRANGER)
+        for nodes in (blocked, BlockedNodes(state)):
+            assert (FRIEND in nodes, STRANGER in nodes) == (True, False)
+    trust = dataclasses.replace(TRUST, blocked=blocked)
+    rule = PypiSignedRule(FRIEND.id, "demo")
+    for rid in (rule, FRIEND):
+        message = Mock(rid=rid, sender=STRANGER, source=KnowledgeSource.External)
+        assert TrustPolicy(TRUST, others=Mock()).admits(message, facts(None))
+        assert not TrustPolicy(trust, others=Mock()).admits(message, facts(None))
+
+
+@pytest.mark.parametrize(
+    ("rid", "is_verified"),
+    [
+        (PypiSignedRule(FRIEND.id, "demo"), False),
+        (DEMO, True),
+        (PypiFile("demo", "demo-1.tar.gz"), True),
+        (IpnsName(ipns.PrivateKey.generate().name.encode("k")), True),
+    ],
+    ids=["rule", "project", "file", "index"],
+)
+def test_a_message_with_a_wrong_hash_or_shape_goes_no_further(rid: RID, is_verified: bool) -> None:
+    handlers = EventHandlers(TRUST, IndexHeads(Mock(), list, int), on_event=Mock(), on_hint=Mock())
+    assert handlers.validate(Mock(), Mock(rid=rid, verified=is_verified, contents={})) is not None
