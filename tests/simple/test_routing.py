@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from dpip.base.errors import UsageError
 from dpip.simple.model import ProjectEntry
-from dpip.simple.routing import PRIVATE, Routes, normalize_route, routed_entries
+from dpip.simple.routing import PRIVATE, Routes, normalize_route, routed_entries, uploads_of
 
 names = st.from_regex(r"[a-d](-?[a-d]){0,4}", fullmatch=True)
 
@@ -113,3 +113,17 @@ def test_invalid_routes(pattern: str, source: str) -> None:
 def test_routes_are_normalized(pattern: str, stored: str) -> None:
     assert normalize_route(pattern, PRIVATE) == (stored, PRIVATE)
     assert normalize_route(stored, PRIVATE) == (stored, PRIVATE)
+
+
+@pytest.mark.parametrize("table", [{"acme": "private"}, {"acme-*": "private"}, {"*": "private"}])
+def test_each_kind_of_pattern_counts_and_is_passed_on(table: dict[str, str]) -> None:
+    routes = Routes.from_patterns(table)
+    assert "private" in routes.sources
+    assert routes.patterns() == table
+
+
+def test_the_page_of_uploads_never_opens_a_name_to_upstream() -> None:
+    assert Routes().source_of(uploads_of("acme")) == "private"
+    assert not Routes.from_patterns({"acme": "private", uploads_of("acme"): "private"}).extends(
+        "acme"
+    )

@@ -1,0 +1,138 @@
+"""Which uploads and imports may take a name. The node around the databases is a stand-in."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from tests.features.guard.guarded_home import ACME, EXTRA, OLD, YOUNG, GuardedHome
+from tests.simple.fixture_index import Archive, wheel
+
+from dpip.base.errors import DpipError
+from dpip.cache.files.restricted_files import PrivateFiles
+from dpip.features.private import importing
+from dpip.features.private.packages import ImportedFile, PrivatePackages
+from dpip.features.private.public_names import has_project
+from dpip.features.private.uploads import PrivateUploads, storing
+from dpip.features.team.stored_rules import Teams
+from dpip.simple.archive_metadata import describe
+from dpip.simple.model import File
+from dpip.simple.repository import UpstreamInvalid
+from dpip.simple.routing import PRIVATE, TEAM, Routes
+from dpip.simple.upload import FileExists, Upload, UploadForbidden
+from dpip.store.archives.content_store import open_uploads
+from dpip.store.archives.owner_files import ReaderFiles
+from dpip.store.catalog.records import PageRecord
+from dpip.store.state.routing_table import RoutingTable
+
+
+class Server(GuardedHome):
+    def __init__(self, home: Path) -> None:
+        super().__init__(home)
+        self.uploads = open_uploads(home)
+        core = Mock(stored=self, pages=Mock(of_source=lambda _: AsyncMock()))
+        core.index.routes = self.table = RoutingTable(self.state, Routes.from_patterns)
+        core.index.private_files = PrivateFiles.of(self, Mock())
+        self.receiver = PrivateUploads(core, PrivatePackages(self.state))
+
+    def write(self, archive: Archive) -> Path:
+        path = self.home.root.parent / archive.filename
+        path.write_bytes(archive.content)
+        return path
+
+    def upload(self, archive: Archive, *, is_named: bool = True) -> None:
+        path = self.write(archive)
+        made = describe(path, archive.filename, archive.filename.partition("-")[0])
+        asyncio.run(
+            self.receiver.accept(
+                Upload(made, path, len(archive.content), archive.sha256, "me", is_named=is_named)
+            )
+        )
+
+    def import_files(self, *archives: Archive) -> None:
+        files = [
+            ImportedFile(str(self.write(each)), each.filename, each.sha256, None, None, None)
+            for each in archives
+        ]
+        asyncio.run(
+            self.receiver.accept_project(files[0].filename.partition("-")[0], files, EXTRA, "me")
+        )
+
+
+@pytest.fixture
+def server(tmp_path: Path) -> Iterator[Server]:
+    with Server(tmp_path / "home") as server:
+        yield server
+
+
+@pytest.mark.parametrize("add", [Server.upload, Server.import_files])
+def test_a_new_project_is_private_at_once_unless_the_team_has_its_name(
+    server: Server, add: Callable[[Server, Archive], None]
+) -> None:
+    Teams(server.state).keep("key", 1, {"oil": TEAM}, b"{}", 1.0)
+    server.table.reload()
+    with pytest.raises(UploadForbidden):
+        add(server, wheel("oil", "1.0"))
+    server.home.no_rules_mark.touch()
+    wick = wheel("wick", "1.0")
+    add(server, wick)
+    assert server.table().source_of("wick") == PRIVATE
+    assert wick.sha256 in ReaderFiles(server.home.root)
+    assert not server.home.no_rules_mark.exists()
+
+
+def test_an_upload_takes_no_name_that_is_in_use(server: Server) -> None:
+    with pytest.raises(UploadForbidden):
+        server.upload(wheel("lamp", "3.0"), is_named=False)
+    server.state.set_route("wick", EXTRA)
+    with pytest.raises(UploadForbidden):
+        server.upload(wheel("wick", "1.0"))
+
+
+def test_an_import_must_bring_the_files_that_were_served_before(server: Server) -> None:
+    for archives in ([OLD], [OLD, wheel("lamp", "2.0", size=9)]):
+        with pytest.raises(UploadForbidden, match="would be missing"):
+            server.import_files(*archives)
+    server.import_files(OLD, YOUNG)
+
+
+def test_a_refused_upload_takes_nothing_from_a_listed_one(server: Server) -> None:
+    server.upload(ACME)
+    server.uploads.find(ACME.sha256).path.unlink()  # type: ignore[union-attr]
+    path = server.write(ACME)
+    again = Upload(describe(path, ACME.filename, "acme"), path, 1, ACME.sha256, "me")
+    with pytest.raises(FileExists), storing(server, server.uploads, [again]):
+        raise FileExists("refused")
+    assert server.uploads.find(ACME.sha256)
+    assert server.catalog.is_stored(ACME.sha256)
+
+
+def test_upstream_is_not_asked_whether_it_has_a_private_name(server: Server) -> None:
+    upstream = Mock(
+        is_offline=False,
+        projects=Mock(side_effect=DpipError("no list")),
+        fetch=AsyncMock(side_effect=DpipError("down")),
+    )
+    server.catalog.put_absence(PageRecord("gone", 1.0, absent=True)).result()
+    answers = [
+        asyncio.run(has_project(upstream, server, name)) for name in ("acme", "lamp", "gone")
+    ]
+    assert answers == [None, True, None]
+    assert [call.args for call in upstream.fetch.call_args_list] == [("lamp",), ("gone",)]
+
+
+@pytest.mark.parametrize("algorithm", ["sha256", "sha512", "sha384", "sha224", "sha1", "md5"])
+def test_an_import_checks_whichever_hash_the_index_lists(tmp_path: Path, algorithm: str) -> None:
+    path = tmp_path / ACME.filename
+    file = File(
+        ACME.filename, "", {algorithm: hashlib.new(algorithm, ACME.content).hexdigest().upper()}
+    )
+    path.write_bytes(ACME.content)
+    assert importing._verify(path, file) == ACME.sha256
+    path.write_bytes(OLD.content)
+    with pytest.raises(UpstreamInvalid, match=algorithm):
+        importing._verify(path, file)
