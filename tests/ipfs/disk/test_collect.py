@@ -2,18 +2,23 @@ from __future__ import annotations
 
 import pytest
 from tests.ipfs.archive import made
+from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.disk.conftest import Adder, Clock
 from tests.ipfs.stores import multihashes
+from tests.simple.fixture_index import wheel
 
 from dpip.ipfs.blockstore import Block
-from dpip.ipfs.cid import CID, DAG_PB
+from dpip.ipfs.cid import CID, DAG_CBOR, DAG_PB
+from dpip.ipfs.codecs import dagcbor
 from dpip.ipfs.codecs.dagpb import Link, PBNode, encode
 from dpip.ipfs.disk import size_limit
-from dpip.ipfs.disk.archives import Archives
-from dpip.ipfs.disk.garbage import ReachableBlocks, collect
+from dpip.ipfs.disk.archives import PIN, Archives
+from dpip.ipfs.disk.garbage import ReachableBlocks, collect, remove_unpinned
 from dpip.ipfs.disk.pins import PARTIAL, Pins
+from dpip.ipfs.disk.proofs import can_rebuild
 from dpip.ipfs.disk.store import DiskBlockstore
+from dpip.ipfs.errors import ContentMismatch
 from dpip.ipfs.unixfs import walk
 from dpip.ipfs.unixfs.nodes import DIRECTORY
 
@@ -139,3 +144,88 @@ def test_a_pin_made_during_the_sweep_is_respected(
     monkeypatch.setattr(ReachableBlocks, "update", update_then_pin)
     done = collect(Archives(disk))
     assert (done.blocks, done.kept) == (99, 1)
+
+
+@pytest.mark.parametrize("meanwhile", ["nothing", "pinned", "recipe pinned", "used"])
+def test_an_archive_that_is_wanted_during_a_collection_stays(
+    archives: Archives, add: Adder, clock: Clock, meanwhile: str
+) -> None:
+    archive, other = (add(wheel(name, "1").content) for name in ("lamp", "wick"))
+    assert archive.recipe is not None
+    marks = ReachableBlocks(archives.store, frozenset({PIN}))
+    archives.pins.add(other.root, "mine")
+    marks.update()
+    clock.now += 7200
+    archives.touch([archive.sha256 if meanwhile == "used" else other.sha256])
+    if "pinned" in meanwhile:
+        archives.pins.add(archive.root if meanwhile == "pinned" else archive.recipe, "mine")
+    forgotten: list[str] = []
+    stays = meanwhile != "nothing"
+    assert remove_unpinned(archives, archive, marks, forgotten.append) != stays
+    assert (
+        archives.has(archive.sha256),
+        bool(archives.pins.names_of(archive.root)),
+        not forgotten,
+    ) == (stays,) * 3
+    assert archives.find(other.sha256)
+    assert archives.pins.names_of(other.root) == {PIN, "mine"}
+
+
+@pytest.mark.parametrize("name", ["mine", f"{PARTIAL}mine"])
+def test_a_pin_keeps_what_a_cbor_node_links_to(
+    disk: DiskBlockstore, clock: Clock, name: str
+) -> None:
+    (child,) = fill(disk, [b"child"])
+    data = dagcbor.encode([child])
+    node, lookalike = CID.of(data, DAG_CBOR), CID.of(data)
+    disk.put([Block(node, data)])
+    Pins(disk).add(directory(disk, lookalike, node, lookalike), name)
+    clock.now += 7200
+    collect(Archives(disk))
+    assert disk.has(child)
+
+
+def test_only_settled_blocks_have_the_shorter_grace(disk: DiskBlockstore, clock: Clock) -> None:
+    settled, of_running_import = fill(disk, [b"settled", b"new"])
+    clock.now += 600
+    collect(Archives(disk), settled={settled.multihash}, settled_grace=300)
+    assert (disk.has(settled), disk.has(of_running_import)) == (False, True)
+
+
+def test_only_lost_archives_without_a_pin_are_forgotten(archives: Archives) -> None:
+    present, lost, pinned = (
+        archives.add(put(archives.files, data, "a-1.zip").sha256, split=False)
+        for data in (b"1", b"2", b"3")
+    )
+    archives.pins.add(pinned.root, "mine")
+    archives.files.delete(lost.sha256)
+    archives.files.delete(pinned.sha256)
+    size_limit.remove_lost(archives, [present.sha256, lost.sha256, pinned.sha256, "0" * 64])
+    assert {each.sha256 for each in archives.listing()} == {present.sha256, pinned.sha256}
+
+
+def test_the_recipe_of_another_file_replaces_no_whole_file(
+    archives: Archives, add: Adder, clock: Clock
+) -> None:
+    archive, other = (add(wheel(name, "1").content) for name in ("lamp", "wick"))
+    assert other.recipe is not None
+    with archives.store.index.write() as database:
+        database.execute("UPDATE archives SET recipe = ?, proof = NULL", (other.recipe.raw,))
+    assert can_rebuild(archives.store, other.sha256, other.recipe)
+    clock.now += 7200
+    size_limit.trim(archives, 0)
+    assert archives.whole(archive) is not None
+    archives.files.delete(archive.sha256)
+    with pytest.raises(ContentMismatch):
+        archives.open(archive.sha256)
+
+
+def test_clearing_a_name_leaves_other_pins_and_the_automatic_ones(disk: DiskBlockstore) -> None:
+    (cid,), pins = fill(disk, [b"block"]), Pins(disk)
+    for name in (PIN, "mine", "yours"):
+        pins.add(cid, name)
+    pins.clear("mine")
+    pins.clear(PIN)
+    assert pins.names_of(cid) == {PIN, "yours"}
+    assert [pin.name for pin in pins.except_automatic()] == ["yours"]
+    assert pins.named("mine") == pins.named(PIN) == []

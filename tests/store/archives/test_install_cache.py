@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from tests.node.nodes import dpip
 from tests.simple.fixture_index import noise
+from tests.systems import not_on_windows
 
 from dpip.home import Home, prepare
 from dpip.installer.unpacked_wheel import FolderWriter
@@ -147,3 +148,24 @@ def test_linked_bytecode_goes_with_its_wheel(tmp_path: Path) -> None:
         writer.finish()
     assert cache.trim(cache.size().unpacked - 1, 0).unpacked == 0
     assert not list(cache.unpacked_folder.iterdir())
+
+
+@not_on_windows("files have no owners there")
+def test_unpacked_wheels_are_used_only_where_nobody_else_can_write(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cache = InstallCache(tmp_path)
+    cache.unpacked_folder.mkdir(parents=True)
+    assert cache.open_unpacked()
+    assert cache.unpacked_folder.stat().st_mode & 0o077 == 0
+    assert not InstallCache(tmp_path / "missing" / "home").open_unpacked()
+    monkeypatch.setattr("dpip.store.archives.install_cache.user_id", lambda: -1)
+    assert not cache.open_unpacked()
+
+
+def test_bytecode_without_its_checksum_is_not_used(tmp_path: Path) -> None:
+    cache = InstallCache(tmp_path)
+    cache.put_bytecode("wheel", "python", {"a.py": b"code"})
+    (path,) = tmp_path.rglob("wheel-*")
+    path.write_bytes(path.read_bytes()[:-4])
+    assert cache.bytecode("wheel", "python") == {}
