@@ -1,0 +1,170 @@
+"""Which files a backup has, and what a restore does with those that it finds."""
+
+from __future__ import annotations
+
+import io
+import tarfile
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from tests.systems import needs_symlinks, not_on_windows
+
+from dpip.base.system.locks import try_lock
+from dpip.home import Home
+from dpip.store.backup import (
+    BackupDamaged,
+    BackupFailed,
+    BackupWouldLoseData,
+    backup,
+    restore,
+    writing,
+)
+from dpip.store.backup.manifest import MANIFEST, Manifest, digest_of
+from dpip.store.backup.restoring import HomeNotEmpty
+
+
+def home_with(folder: Path, *names: Path | str) -> Path:
+    for name in ("notes", *names):
+        (folder / "home" / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / "home" / name).write_text("mine")
+    return folder / "home"
+
+
+def crafted(folder: Path, listed: dict[str, bytes], packed: dict[str, bytes] | None = None) -> Path:
+    manifest = Manifest(
+        datetime.now(UTC), {name: digest_of(io.BytesIO(listed[name])) for name in listed}
+    )
+    with tarfile.open(folder / "backup.tar", "w") as archive:
+        for name, content in {**(packed or listed), MANIFEST: manifest.encode()}.items():
+            header = tarfile.TarInfo(name)
+            header.size = len(content)
+            archive.addfile(header, io.BytesIO(content))
+    return folder / "backup.tar"
+
+
+def test_what_belongs_to_one_machine_or_moment_is_left_out(tmp_path: Path) -> None:
+    folders = (
+        Home.partial_downloads,
+        Home.partial_uploads,
+        Home.lock_summaries,
+        Home.repositories,
+        Home.staging,
+        Home.sign_in,
+        Path("lost+found"),
+    )
+    files = (
+        Home.manifest,
+        "node.json",
+        "a.db-wal",
+        "a.db-shm",
+        "a.db-journal",
+        "a.db.damaged",
+        "a.db.format-7",
+        "a.db.before-8",
+    )
+    home = home_with(tmp_path, *files, *(folder / "file" for folder in folders))
+    assert list(backup(home, tmp_path / "backup.tar").files) == ["notes"]
+
+
+@pytest.mark.parametrize(
+    "folder",
+    [Home.whole_archives, Home.blocks, Home.resolver_cache, Home.guard, Home.tools, Home.keys],
+    ids=str,
+)
+def test_an_unreadable_file_is_left_out_only_if_it_can_be_fetched_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, folder: Path
+) -> None:
+    home = home_with(tmp_path, folder / "file")
+    (home / "notes").unlink()
+    monkeypatch.setattr(writing, "open_shared", Mock(side_effect=PermissionError(13, "denied")))
+    if folder == Home.keys:
+        with pytest.raises(BackupFailed, match="cannot read"):
+            backup(home, tmp_path / "backup.tar")
+    else:
+        assert backup(home, tmp_path / "backup.tar").left_out == [f"{folder.as_posix()}/file"]
+
+
+def test_a_backup_starts_again_if_a_compaction_has_moved_blocks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home = home_with(tmp_path, Home.packs / "old")
+
+    def open_after_compaction(path: Path) -> Any:
+        if path.name == "old":
+            path.rename(path.with_name("new"))
+        return path.open("rb")
+
+    monkeypatch.setattr(writing, "open_shared", open_after_compaction)
+    assert f"{Home.packs.as_posix()}/new" in backup(home, tmp_path / "backup.tar").files
+
+
+@needs_symlinks
+@pytest.mark.parametrize(("home", "folder"), [("home", "link"), ("link", "home")])
+def test_a_link_does_not_put_a_backup_inside_its_home(
+    tmp_path: Path, home: str, folder: str
+) -> None:
+    (tmp_path / "link").symlink_to(home_with(tmp_path))
+    with pytest.raises(BackupFailed, match="inside"):
+        backup(tmp_path / home, tmp_path / folder / "backup.tar")
+
+
+@pytest.mark.parametrize("key", [Home.node_key, Home.keys / "self.pem"], ids=str)
+def test_a_backup_with_another_key_is_not_replaced(tmp_path: Path, key: Path) -> None:
+    with pytest.raises(BackupWouldLoseData, match="the key"):
+        backup(home_with(tmp_path, key), crafted(tmp_path, {key.as_posix(): b"earlier"}))
+
+
+@pytest.mark.parametrize(
+    ("packed", "reason"),
+    [
+        ({"a": b"2"}, "has changed"),
+        ({"b": b"1"}, "is missing"),
+        ({"a": b"1", "b": b""}, "not in its manifest"),
+    ],
+)
+def test_a_backup_must_match_its_manifest(
+    tmp_path: Path, packed: dict[str, bytes], reason: str
+) -> None:
+    with pytest.raises(BackupDamaged, match=reason):
+        restore(crafted(tmp_path, {"a": b"1"}, packed), tmp_path / "home")
+
+
+@pytest.mark.parametrize("name", ["poetry.lock", Home.staging / "file"], ids=str)
+def test_a_folder_with_any_file_of_the_user_is_not_empty(tmp_path: Path, name: Path | str) -> None:
+    home = home_with(tmp_path, name)
+    (home / "notes").unlink()
+    with pytest.raises(HomeNotEmpty):
+        restore(crafted(tmp_path, {"a": b""}), home)
+
+
+def test_a_home_that_is_filled_while_the_backup_is_verified_is_left_alone(tmp_path: Path) -> None:
+    with pytest.raises(HomeNotEmpty):
+        restore(crafted(tmp_path, {"a": b""}), tmp_path / "home", lambda *_: home_with(tmp_path))
+
+
+@not_on_windows("files have no modes there")
+def test_a_killed_restore_keeps_its_mark_until_one_has_finished(tmp_path: Path) -> None:
+    home = Home(home_with(tmp_path, Home.restore_lock, Home.gitignore, Home.staging / "half"))
+    (home.root / "notes").unlink()
+    release = try_lock(home.restore_lock)
+    with pytest.raises(HomeNotEmpty, match="another backup"):
+        restore(crafted(tmp_path, {"a": b""}), home.root)
+    release()
+    with pytest.raises(BackupFailed, match="is not a backup"):
+        restore(crafted(tmp_path, {"../a": b""}), home.root)
+    assert home.restore_lock.exists()
+    restore(crafted(tmp_path, {"a": b"", ".gitignore": b"", "node.json": b""}), home.root)
+    assert {path.name: path.read_text() for path in home.root.iterdir()} == {
+        "a": "",
+        ".gitignore": "mine",
+    }
+    assert [path.stat().st_mode & 0o077 for path in (home.root, home.root / "a")] == [0, 0]
+
+
+def test_a_failed_restore_leaves_no_folder(tmp_path: Path) -> None:
+    with pytest.raises(BackupFailed):
+        restore(crafted(tmp_path, {"../a": b""}), tmp_path / "new" / "home")
+    assert not (tmp_path / "new").exists()
