@@ -420,3 +420,52 @@ def test_the_tables_notice_a_missing_check_of_privacy(
     monkeypatch.setattr(decision, "decide", damaged["decide"])
     with pytest.raises(AssertionError):
         check_all_tables()
+
+
+@pytest.mark.parametrize(
+    ("facts", "plan"),
+    [
+        pytest.param(
+            PAGE | COMPANY | {"is_nodes_link": True}, "own index", id="a link of the node"
+        ),
+        pytest.param(
+            PAGE | COMPANY | {"is_replaced": True, "url": EXTRA + NAME},
+            "page, owner: store, host, tool",
+            id="below a named index",
+        ),
+        pytest.param(
+            LOCK | PAGE | listed(OF_EXTRA._replace(sha256=None)),
+            "caller, owner: store, host, tool",
+            id="a page without hashes",
+        ),
+        pytest.param(
+            LOCK | PAGE | listed(OF_EXTRA._replace(sha256="b" * 64), ClaimDecision.CONFIRM),
+            "caller, owner: store, host, tool",
+            id="an unconfirmed other hash",
+        ),
+        pytest.param(
+            PAGE | listed(OF_UPSTREAM._replace(key="url-1", sha256=None)),
+            "page, everybody: store, host, tool",
+            id="nothing to check peers with",
+        ),
+        pytest.param(DIRECT | {"filename": "../lamp.whl"}, "tool", id="a name with a path"),
+        pytest.param(DIRECT | {"only_stored": True}, "tool", id="only if stored"),
+        pytest.param(PLAIN_UV | PYPI | {"digest_key": ""}, "own index", id="no digest"),
+        pytest.param(
+            PLAIN_UV | PYPI | {"only_stored": True}, "own index", id="a digest that is not stored"
+        ),
+        pytest.param(
+            IMAGE | UPSTREAM | {"is_on_upstreams_page": True}, "own index", id="a file of upstream"
+        ),
+        pytest.param(
+            IMAGE | UPSTREAM | {"is_replaced": True}, "own index", id="a replaced upstream"
+        ),
+        pytest.param(
+            IMAGE | LISTED | {"is_metadata": True},
+            "FileNotFound",
+            id="metadata that is not offered",
+        ),
+    ],
+)
+def test_one_fact_that_changes_the_plan(facts: Facts, plan: str) -> None:
+    assert outline(facts) == plan

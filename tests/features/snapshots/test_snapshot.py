@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from tests.ipfs.stores import multihashes
@@ -22,6 +23,7 @@ from tests.timeouts import patient
 
 from dpip import settings
 from dpip.__main__ import main
+from dpip.base.errors import DiskFull
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content
 from dpip.features.published.following.fallback_files import fallback_files
@@ -29,6 +31,7 @@ from dpip.features.published.following.subscribed import PublishedIndex
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.own_index import publish
 from dpip.features.published.tree import FILE_LIST
+from dpip.features.snapshots import importing
 from dpip.features.snapshots.snapshot import (
     Snapshot,
     SnapshotFile,
@@ -505,3 +508,23 @@ def test_archives_are_not_held_in_memory(use: Use, tmp_path: Path) -> None:
     finally:
         tracemalloc.stop()
     assert peak < len(large.content) / 2
+
+
+@pytest.mark.parametrize(("old", "new"), [('"sha256":"', '"sha256":"../'), ('"sha256"', '"md5"')])
+def test_a_page_needs_a_plain_hash_for_each_file(
+    use: Use, tmp_path: Path, old: str, new: str
+) -> None:
+    def forge(tree: Path) -> None:
+        page = tree / "lamp" / "index.json"
+        page.write_text(page.read_text().replace(old, new))
+
+    chunked_anew(tmp_path, forge)
+    assert "no SHA-256" in use(tmp_path / "other.car", code=1)
+
+
+def test_a_snapshot_that_would_fill_the_disk_is_not_unpacked(
+    use: Use, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    export(tmp_path / "a.car", [LAMP])
+    monkeypatch.setattr(importing, "shutil", Mock(disk_usage=lambda _: Mock(free=1)))
+    assert "no space left" in use(tmp_path / "a.car", code=DiskFull.exit_code)

@@ -5,15 +5,17 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
+from tests.systems import needs_symlinks, not_on_windows
 
 from dpip.base.errors import OutputNotWritable
 from dpip.features.prefetch.reading.search import WHEELHOUSE_LIST, find
 from dpip.features.snapshots.wheelhouse import Wheelhouse
 from dpip.features.snapshots.wheelhouse_folder import write_wheelhouse
 from dpip.home import prepare
-from dpip.store.archives.content_store import NotInStore, opened
+from dpip.store.archives.content_store import NotInStore, StoreDamaged, opened
 
 LAMP, DESK, PYTHON = "lamp-1.0.tar.gz", "desk-1.0.tar.gz", "python/20250115/cpython.tar.gz"
 Write = Callable[..., None]
@@ -88,3 +90,31 @@ def test_its_requirements_are_not_taken_for_a_project(write: Write, folder: Path
     for each in (folder, folder.parent):
         (each / "requirements.txt").write_text("lamp")
     assert [each.folder for each in find([folder.parent]).projects] == [folder.parent]
+
+
+def test_a_damaged_copy_replaces_no_wheelhouse(write: Write, folder: Path, tmp_path: Path) -> None:
+    write(DESK)
+    before = contents(folder)
+    (stored,) = (tmp_path / "home").rglob(LAMP)
+    stored.write_text(DESK)
+    with pytest.raises(StoreDamaged):
+        write(LAMP)
+    assert contents(folder) == before
+
+
+@needs_symlinks
+@pytest.mark.parametrize("name", [LAMP, "python"])
+def test_a_link_is_the_users_even_if_it_leads_to_the_same_content(
+    write: Write, folder: Path, tmp_path: Path, name: str
+) -> None:
+    write(LAMP, PYTHON)
+    (folder / name).symlink_to((folder / name).rename(tmp_path / "moved"))
+    with pytest.raises(OutputNotWritable):
+        write(DESK)
+
+
+@not_on_windows("files have no modes there")
+@pytest.mark.parametrize(("private", "mode"), [(True, 0o600), (False, 0o644)])
+def test_private_packages_are_for_their_owner(tmp_path: Path, private: bool, mode: int) -> None:
+    write_wheelhouse(Wheelhouse({}), tmp_path, Mock(), lambda *_: None, private=private)
+    assert (tmp_path / WHEELHOUSE_LIST).stat().st_mode & 0o777 == mode

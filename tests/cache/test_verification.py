@@ -1,0 +1,131 @@
+"""A finished download is compared with each hash that is known of it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from tests.simple.fixture_index import wheel
+
+from dpip.cache.files.files import Files
+from dpip.cache.files.partial_download import PartWriter, download_id
+from dpip.cache.files.verification import verify
+from dpip.simple.repository import UpstreamInvalid
+from dpip.store.catalog.digest_paths import DIGEST_KEY, DigestPath
+from dpip.store.catalog.file_records import PUBLIC_URLS, FileRecord
+
+LAMP, FORGED = wheel("lamp", "1.0"), wheel("lamp", "1.0", size=9)
+BLAKE2B = hashlib.blake2b(LAMP.content, digest_size=32).hexdigest()
+BY_DIGEST = (
+    f"https://files.example/packages/{BLAKE2B[:2]}/{BLAKE2B[2:4]}/{BLAKE2B[4:]}/{LAMP.filename}"
+)
+
+
+@pytest.mark.parametrize(
+    ("known", "wrong"),
+    [
+        pytest.param({"sha256": LAMP.sha256}, FORGED.content, id="sha256"),
+        pytest.param(
+            {"other_hashes": f"md5={hashlib.md5(LAMP.content).hexdigest()}"},
+            FORGED.content,
+            id="md5",
+        ),
+        pytest.param(
+            {"key": DIGEST_KEY + BLAKE2B, "url": BY_DIGEST, "index_url": PUBLIC_URLS},
+            FORGED.content,
+            id="digest in the URL",
+        ),
+        pytest.param({}, LAMP.content[:-30], id="no hash"),
+    ],
+)
+def test_other_bytes_are_refused(tmp_path: Path, known: dict[str, Any], wrong: bytes) -> None:
+    record = FileRecord("url-1", LAMP.filename, "lamp", "https://files.example/")._replace(**known)
+    transfer = Mock(record=record, path=tmp_path / "part", is_from_origin=False)
+
+    def check(content: bytes) -> None:
+        transfer.path.write_bytes(content)
+        asyncio.run(verify(transfer, Mock(sha256=hashlib.sha256(content).hexdigest(), blake2b="")))
+
+    check(LAMP.content)
+    with pytest.raises(UpstreamInvalid):
+        check(wrong)
+
+
+@pytest.mark.parametrize(
+    ("on_disk", "kept"),
+    [
+        (b"firstsecond", b"firstsecond"),
+        (b"firstsecXnd", b"first"),
+        (b"firstsec", b"first"),
+        (b"firstsecond\0\0", b"firstsecond"),
+    ],
+)
+def test_a_download_resumes_only_after_bytes_that_were_written_whole(
+    tmp_path: Path, on_disk: bytes, kept: bytes
+) -> None:
+    part = tmp_path / "a.part"
+
+    async def append(data: bytes) -> None:
+        writer = PartWriter(part, lambda _: None)
+        await writer.resume()
+        await writer.write(data)
+        await writer.close()
+
+    asyncio.run(append(b"first"))
+    asyncio.run(append(b"second"))
+    part.write_bytes(on_disk)
+    asyncio.run(append(b"1"))
+    asyncio.run(append(b"2"))
+    assert part.read_bytes() == kept + b"12"
+
+
+def test_claims_of_different_hosts_share_no_download() -> None:
+    places = [("", "a"), ("https://extra.example/", "a"), (PUBLIC_URLS, "a"), (PUBLIC_URLS, "b")]
+    assert (
+        len({download_id(FileRecord("key", "", "", url, index_url=index)) for index, url in places})
+        == 4
+    )
+
+
+@pytest.mark.parametrize(
+    ("sha256", "is_complete"),
+    [(LAMP.sha256, True), (None, True), (FORGED.sha256, False)],
+    ids=["right", "none", "wrong"],
+)
+def test_a_file_that_cannot_be_stored_ends_only_with_the_right_hash(
+    sha256: str | None, is_complete: bool
+) -> None:
+    async def chunks() -> AsyncIterator[bytes]:
+        yield LAMP.content[:9]
+        yield LAMP.content[9:]
+
+    async def receive() -> None:
+        with contextlib.suppress(UpstreamInvalid):
+            async for chunk in files._checked(
+                FileRecord("key", LAMP.filename, "lamp", "", sha256), []
+            ):
+                received.extend(chunk)
+
+    received, downloader = bytearray(), Mock(editions=AsyncMock())
+    fetcher = Mock(open_file=lambda _: contextlib.nullcontext(Mock(chunks=chunks())))
+    files = Files(Mock(), downloader, lambda _: fetcher, offline=False)
+    asyncio.run(receive())
+    assert (received == LAMP.content) == is_complete
+    assert downloader.editions.increment.called != is_complete, (
+        "no client may resume after wrong bytes"
+    )
+
+
+def test_a_stored_file_that_cannot_be_read_does_not_stand_in_for_a_url() -> None:
+    contents = Mock(files=Mock(find=Mock(side_effect=OSError)))
+    assert asyncio.run(
+        Files(contents, Mock(), Mock(), offline=False).is_other_than(
+            LAMP.sha256, DigestPath(BLAKE2B, LAMP.filename)
+        )
+    )

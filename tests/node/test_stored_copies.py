@@ -1,0 +1,76 @@
+"""When a stored copy may answer for a URL, or bring a deleted file back."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from tests.features.guard.guarded_home import EXTRA, OLD, GuardedHome
+from tests.simple.fixture_index import wheel
+
+from dpip.node.index.deleted_files import restorable_files
+from dpip.node.relay.errors import NotForPackages
+from dpip.node.relay.files import direct_urls
+from dpip.simple.repository import (
+    AccessDenied,
+    FileNotFound,
+    NoResponse,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+)
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
+
+
+@pytest.mark.parametrize(
+    ("error", "is_public", "had_credentials", "is_used"),
+    [
+        (FileNotFound("gone"), False, False, True),
+        (FileNotFound("hidden"), False, True, False),
+        (AccessDenied("no", status=403), True, False, True),
+        (AccessDenied("no", status=403), False, False, False),
+        (AccessDenied("no", status=401), True, False, False),
+        (UpstreamUnavailable("busy", retry_after=1), False, False, True),
+        (NoResponse("down"), False, False, True),
+        (UpstreamUnavailable("bad certificate"), False, False, False),
+        (UpstreamInvalid("nonsense", retry_after=0), False, False, False),
+    ],
+)
+def test_a_copy_does_not_get_around_a_refusal_of_its_host(
+    monkeypatch: pytest.MonkeyPatch,
+    error: Exception,
+    is_public: bool,
+    had_credentials: bool,
+    is_used: bool,
+) -> None:
+    monkeypatch.setattr(direct_urls, "last_content", Mock(return_value=Mock(sha256=OLD.sha256)))
+    monkeypatch.setattr(direct_urls, "has_had_credentials", lambda *_: had_credentials)
+    connections = Mock(sends_credentials=lambda _: False, is_down=lambda _: False)
+    connections.health().wait_for = AsyncMock(side_effect=error)
+    urls, copy = direct_urls.DirectUrls(Mock(), Mock(), Mock(), connections), None
+    with contextlib.suppress(NotForPackages):
+        copy = asyncio.run(urls.usable_copy(Mock(url=EXTRA + OLD.filename), is_public=is_public))
+    assert (copy is not None) == is_used
+
+
+@pytest.mark.parametrize(
+    ("then", "now", "count"),
+    [
+        (DEFAULT_SOURCE, DEFAULT_SOURCE, 1),
+        (DEFAULT_SOURCE, EXTRA, 0),
+        (PRIVATE, PRIVATE, 0),
+        (TEAM, TEAM, 0),
+    ],
+)
+def test_a_deleted_file_returns_only_to_the_index_that_had_it(
+    tmp_path: Path, then: str, now: str, count: int
+) -> None:
+    deleted, other = wheel("wick", "1"), wheel("wick", "2")
+    with GuardedHome(tmp_path) as home:
+        home.state.set_route("wick", then)
+        home.put_page(deleted, other)
+        home.note_download(deleted)
+        home.put_page(other)
+        assert len(restorable_files(home.catalog, "wick", now)) == count
