@@ -1,7 +1,7 @@
 """Plants faults in the safety code, one at a time, and prints those that no test notices.
 
 The tests are collected once, and run once to see which mutants each of them reaches. Then a fork
-of this process runs the quickest of those tests for each mutant. Results are appended to a
+of this process runs a few of those tests for each mutant. Results are appended to a
 journal, so a later run tries only new tests and new mutants. See docs/development/tests.md.
 """
 
@@ -17,6 +17,7 @@ import itertools
 import json
 import os
 import pkgutil
+import re
 import resource
 import shutil
 import signal
@@ -113,6 +114,15 @@ class Journal:
                     self.tried[entry["mutant"]].update(entry["tests"])
             self._position = file.tell()
 
+    def relevance(self) -> dict[tuple[str, str], float]:
+        """Rate each test for each module: high if it reaches mutants that few others do."""
+        ratings: dict[tuple[str, str], float] = defaultdict(float)
+        for mutant, tests in self.reaching.items():
+            module = mutant.split()[0]
+            for test in tests:
+                ratings[test, module] += 1 / len(tests)
+        return ratings
+
 
 def _skip_at_a_process(event: str, arguments: tuple[Any, ...]) -> None:
     if event == "subprocess.Popen" and not str(arguments[0]).endswith("git"):
@@ -140,6 +150,7 @@ class Runner:
         self._journal = journal
         self._budget = budget
         self._tests: dict[str, pytest.Function] = {}
+        self._relevance: dict[tuple[str, str], float] = {}
         self._passed = True
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
@@ -158,6 +169,7 @@ class Runner:
             while new := [test for test in tests if test not in self._journal.seconds]:
                 _in_fork(self._record, new)
                 self._journal.read()
+        self._relevance = self._journal.relevance()
         for mutant in self._mutants:
             if mutant not in self._journal.killed and (tests := self._tests_for(mutant)):
                 code = _in_fork(self._try, mutant, tests)
@@ -174,7 +186,7 @@ class Runner:
                 os._exit(1)
 
     def _tests_for(self, mutant: str) -> list[str]:
-        """Choose among the tests that reach a mutant: the quickest, from many test functions."""
+        """Choose among the tests that reach a mutant: quick, relevant and varied ones."""
         seconds = self._journal.seconds
         untried = self._journal.reaching[mutant] - self._journal.tried[mutant]
         cases: Counter[object] = Counter()
@@ -182,7 +194,7 @@ class Runner:
         for test in sorted(untried & self._tests.keys(), key=seconds.__getitem__):
             function = self._tests[test].function
             cases[function] += 1
-            cost[test] = seconds[test] * cases[function]
+            cost[test] = seconds[test] * cases[function] / self._relevance[test, mutant.split()[0]]
         chosen: list[str] = []
         left = self._budget
         for test in sorted(cost, key=cost.__getitem__):
@@ -240,7 +252,7 @@ def main() -> int:
     listed = subjects()
     parser = argparse.ArgumentParser(prog="python -m tests.mutation", description=__doc__)
     parser.add_argument("--subject", nargs="+", choices=listed, default=list(listed))
-    parser.add_argument("--match", default="", help="only mutants with this text in their name")
+    parser.add_argument("--match", type=re.compile, default="", help="a pattern for the mutants")
     parser.add_argument("--tests", nargs="+", help="run these instead of the nearest tests")
     parser.add_argument("--seconds", type=float, default=1, help="of tests for each mutant")
     parser.add_argument("--journal", type=int, help=argparse.SUPPRESS)
@@ -254,7 +266,7 @@ def main() -> int:
     nearest = set()
     for title in options.subject:
         lines = importer.mutants[title]
-        chosen[title] = {mutant: lines[mutant] for mutant in lines if options.match in mutant}
+        chosen[title] = {mutant: lines[mutant] for mutant in lines if options.match.search(mutant)}
         nearest |= {f"tests/{path}" for path in listed[title].tests}
 
     journal = Journal(options.journal)
