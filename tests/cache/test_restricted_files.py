@@ -13,12 +13,14 @@ from typing import Any
 from unittest.mock import DEFAULT, AsyncMock, Mock, patch
 
 import pytest
+from tests.features.private.test_packages import NOW, upload
 from tests.ipfs.disk.conftest import Adder
 from tests.simple.fixture_index import wheel
 
 from dpip.cache.files import restricted_files
 from dpip.cache.files.restricted_files import PrivateFiles, PublicBlocks, PublicCopies, ReaderBlocks
 from dpip.cache.sharing import UpstreamSharing
+from dpip.features.private.packages import PrivatePackages
 from dpip.home import Home
 from dpip.ipfs.cid import CID, DAG_PB, RAW
 from dpip.ipfs.errors import ContentMismatch
@@ -31,7 +33,7 @@ from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.store.archives.content_store import StoreDamaged, opened
 from dpip.store.archives.owner_files import OwnerFiles
 from dpip.store.catalog.catalog import Catalog
-from dpip.store.catalog.file_records import FileRecord
+from dpip.store.catalog.file_records import FileRecord, record_on_disk
 from dpip.store.catalog.records import PageRecord
 from dpip.store.databases import Databases
 
@@ -260,3 +262,33 @@ def test_an_index_that_has_needed_credentials_stays_restricted(
     assert running.is_restricted() == after
     running.restore()
     assert UpstreamSharing(settings).is_restricted() == after
+
+
+@pytest.mark.parametrize("reason", ["upload", "mark", "found on disk", "owner"])
+def test_each_address_of_a_hidden_file_is_hidden(tmp_path: Path, reason: str) -> None:
+    sha256 = upload().sha256
+    root, profile, recipe = (CID.of(data) for data in (b"root", b"profile", b"recipe"))
+    archive = Mock(sha256=sha256, root=root, profile=profile, recipe=recipe)
+    archives = Mock(
+        published_as=lambda _: None, find_all=lambda hashes: [archive] * (sha256 in hashes)
+    )
+    with Databases(tmp_path) as databases:
+        if reason == "upload":
+            PrivatePackages(databases.state).add_file(upload(), NOW)
+        elif reason == "found on disk":
+            databases.state.set_route("tool", "private")
+            databases.catalog.put_unlisted_file(record_on_disk(sha256, "tool-1.tar.gz")).result()
+        files = PrivateFiles.of(databases, archives)
+        files.scan_blocks()
+        if reason == "mark":
+            asyncio.run(files.mark([sha256]))
+        elif reason == "owner":
+            files.owner_files.add(sha256)
+        files.scan_blocks()
+        assert all(map(files.is_private_block, (root, profile, recipe)))
+
+
+def test_a_page_of_a_former_route_is_no_public_listing(catalog: Catalog, tmp_path: Path) -> None:
+    page = Project("tool", (File("tool-1.tar.gz", "u", {"sha256": A}),))
+    catalog.put_page(PageRecord("tool", 1.0, source="https://company.example/"), page).result()
+    assert private_files_by(catalog, tmp_path, {}).public_listing(A) is None

@@ -4,18 +4,26 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 from pathlib import Path
-from unittest.mock import AsyncMock, Mock
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 from tests.features.guard.guarded_home import EXTRA, OLD, GuardedHome
+from tests.node.access.asking import request
 from tests.simple.fixture_index import wheel
 
 from dpip.node.index.deleted_files import restorable_files
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.files import direct_urls
+from dpip.node.relay.pages import PageAddress, ToolClient
+from dpip.node.relay.relay import Relay
+from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.repository import (
     AccessDenied,
+    CredentialsRequired,
     FileNotFound,
     NoResponse,
     UpstreamInvalid,
@@ -74,3 +82,51 @@ def test_a_deleted_file_returns_only_to_the_index_that_had_it(
         home.note_download(deleted)
         home.put_page(other)
         assert len(restorable_files(home.catalog, "wick", now)) == count
+
+
+def test_a_client_certificate_counts_as_credentials() -> None:
+    asked = request(path="/at/index.example/simple/", raw_path=b"/at/index.example/simple/")
+    for certificate in ("", "client.pem"):
+        context = Mock(scheme="https", connection=Mock(client_certificate=certificate))
+        assert ToolRequest(asked, context).has_credentials == bool(certificate)
+
+
+@pytest.mark.parametrize("has_password", [False, True])
+def test_a_page_whose_links_have_a_password_is_not_stored(has_password: bool) -> None:
+    address = PageAddress(EXTRA, "lamp")
+    asked = MagicMock(url=address.url, has_password_in=lambda _: has_password)
+    assert (
+        ToolClient(MagicMock(), MagicMock(), MagicMock(), asked, address, nearest=None).may_store(
+            MagicMock()
+        )
+        != has_password
+    )
+
+
+@pytest.mark.parametrize(
+    "change",
+    [{}, {"url": "https://other.example/"}, {"has_credentials": True}, {"accepts_json": False}],
+)
+def test_a_stored_page_answers_only_the_same_request(change: dict[str, Any]) -> None:
+    address = PageAddress(EXTRA, "lamp")
+    same = {"url": address.url, "accepts_json": True, "has_credentials": False}
+    client = ToolClient(
+        MagicMock(),
+        MagicMock(),
+        MagicMock(sends_credentials=lambda _: False),
+        MagicMock(url=address.url, accepts_json=True),
+        address,
+        nearest=None,
+    )
+    assert client.can_use(MagicMock(response=SimpleNamespace(**same | change))) == (not change)
+
+
+def test_a_member_passes_the_pages_of_its_team_to_readers_only() -> None:
+    parts: dict[str, Any] = {field.name: Mock() for field in dataclasses.fields(Relay)}
+    parts["index"].named_sources = {"team": Mock(path_at=lambda _: "/private/acme/")}
+    with pytest.raises(CredentialsRequired):
+        asyncio.run(
+            Relay(**parts).answer_without_proxy(
+                Mock(is_reader=False), request(), "team.example/private/acme/"
+            )
+        )

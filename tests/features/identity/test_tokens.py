@@ -3,23 +3,39 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
+from starlette.requests import Request
+from tests.node.access.asking import request
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.features.identity import protocol
 from dpip.features.identity.protocol import IdentityRefused
 from dpip.features.identity.rules import VerifiedIdentity
+from dpip.features.identity.server.service import IdentityService
 from dpip.features.identity.server.tokens import LIFETIME, IdentityTokens
-from dpip.features.identity.server.trust import add_trust_rule, remove_trust_rule, trust_rules
+from dpip.features.identity.server.trust import (
+    NoSuchTrustRule,
+    People,
+    add_trust_rule,
+    remove_trust_rule,
+    trust_rules,
+)
+from dpip.features.identity.server.verifier import IdTokenVerifier
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.removals import readmit_person, remove_person
+from dpip.settings import Settings
 from dpip.simple.upload import token_digest
 from dpip.store.databases import Databases
 from dpip.store.state.owner_log import Step
+from dpip.store.state.postgres.model import DatabaseUnavailable
 
 ISSUER = "https://login.example"
 ALICE = VerifiedIdentity(ISSUER, "1", "Alice@acme.example")
@@ -28,9 +44,9 @@ JOB = VerifiedIdentity(ISSUER, "3", "release", is_person=False)
 
 
 class Server(Databases):
-    def trust(self, name: str, project: str) -> None:
+    def trust(self, name: str, project: str, group: str = "staff") -> None:
         fields = {"name": name, "issuer": ISSUER, "client_id": "dpip", "projects": [project]}
-        add_trust_rule(self, fields | {"claims": {"groups": name}}, "owner")
+        add_trust_rule(self, fields | {"claims": {"groups": group}}, "owner")
 
     def issue(
         self, holder: VerifiedIdentity, may_upload: bool = False, renew: str | None = None
@@ -73,7 +89,7 @@ def test_two_rules_cannot_have_one_name(server: Server) -> None:
 
 def test_a_rule_that_matches_strangers_is_not_stored(server: Server) -> None:
     with pytest.raises(UsageError):
-        server.trust("*", "other")
+        server.trust("all", "other", "*")
 
 
 @pytest.mark.parametrize(
@@ -146,6 +162,7 @@ def test_each_removal_ends_a_persons_tokens_for_good(server: Server) -> None:
 @pytest.mark.parametrize("new_name", ["other@acme.example", f"chosen{ALICE.suffix}"])
 def test_a_new_name_does_not_escape_a_removal(server: Server, new_name: str) -> None:
     server.issue(ALICE)
+    server.issue(msgspec.structs.replace(ALICE, name=f"first.{new_name}"))
     secret = server.issue(msgspec.structs.replace(ALICE, name=new_name))
     remove_person(server, ALICE.name, "owner")
     assert server.projects(secret) is None
@@ -193,3 +210,55 @@ def test_only_a_valid_token_of_a_job_has_a_rule(server: Server) -> None:
     assert (tokens.rule_of_job(secret), tokens.rule_of_job(server.issue(BOB))) == ("staff", None)
     remove_trust_rule(server, "staff", "owner")
     assert tokens.rule_of_job(secret) is None
+
+
+def test_a_rule_is_removed_by_its_own_name(server: Server) -> None:
+    with pytest.raises(NoSuchTrustRule):
+        remove_trust_rule(server, "other", "owner")
+
+
+@pytest.mark.parametrize("issuer", [ISSUER, "https://also-trusted.example"])
+def test_a_rule_holds_for_its_own_issuer_only(
+    server: Server, monkeypatch: pytest.MonkeyPatch, issuer: str
+) -> None:
+    claims = {"iss": issuer, "sub": "1", "aud": "dpip", "groups": "staff"}
+    monkeypatch.setattr(IdTokenVerifier, "verify", AsyncMock(return_value=claims))
+    service = IdentityService(
+        Mock(stored=server, settings=Settings(home=server.home.root)),
+        IdentityTokens(server.state),
+        AsyncMock(),
+    )
+    mint: Any = next(route for route in service.routes if route.path == protocol.MINT_PATH).build(
+        Mock()
+    )
+    asked = Request(
+        request().scope,
+        AsyncMock(return_value={"type": "http.request", "body": b'{"token": "signed"}'}),
+    )
+    with contextlib.suppress(IdentityRefused):
+        asyncio.run(mint(asked))
+    assert bool(People(server.state).known()) == (issuer == ISSUER)
+
+
+def test_a_token_that_is_burnt_on_one_server_ends_on_all(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dpip.features.identity.server.tokens.LEASE", 0)
+    shared = Mock(wraps=server.state, is_in_postgres=True, database=Mock(failure=None))
+    burning, asked, idle = (IdentityTokens(shared) for _ in range(3))
+    secret = server.issue(JOB)
+    digest = token_digest(secret)
+
+    def accepting() -> list[IdentityTokens]:
+        asyncio.run(asked.refresh(digest))
+        asyncio.run(idle.maintain())
+        return [each for each in (burning, asked, idle) if each.permissions(digest)]
+
+    assert accepting() == [asked, idle]
+    shared.transaction_for_notes.side_effect = DatabaseUnavailable("down")
+    assert accepting() == [asked, idle]
+    with pytest.raises(DatabaseUnavailable):
+        asyncio.run(burning.refresh(digest))
+    shared.transaction_for_notes.side_effect = None
+    asyncio.run(burning.burn(secret))
+    assert accepting() == []

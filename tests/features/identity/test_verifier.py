@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
@@ -14,10 +15,19 @@ from jwt.algorithms import ECAlgorithm
 from tests.features.identity.issuer import Issuer
 from tests.timeouts import patient
 
+from dpip.base.invitation import Invitation
 from dpip.features.identity.client.callback import CallbackServer
-from dpip.features.identity.protocol import IdentityRefused, SignInFailed, SignInUnavailable
+from dpip.features.identity.client.stored import SignInFile, StoredSignIn
+from dpip.features.identity.json_client import MAX_RESPONSE
+from dpip.features.identity.protocol import (
+    IdentityRefused,
+    ProviderChoice,
+    SignInFailed,
+    SignInUnavailable,
+)
 from dpip.features.identity.provider import ProviderMetadata, discover
 from dpip.features.identity.server.verifier import IdTokenVerifier
+from dpip.simple.upload import token_digest
 
 
 @pytest.fixture
@@ -106,3 +116,36 @@ def test_a_callback_needs_the_last_state_and_the_right_issuer() -> None:
         assert server.code_in({"code": "1"}) == "1"
         assert isinstance(server.code_in({"code": "1", "iss": "other"}), SignInFailed)
         assert isinstance(server.code_in({}), SignInFailed)
+
+
+def test_an_endless_answer_is_cut_off(issuer: Issuer) -> None:
+    issuer.metadata["padding"] = "x" * MAX_RESPONSE
+    with pytest.raises(SignInUnavailable, match="too large"):
+        discover(issuer.url)
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_a_key_is_not_believed_for_ever(
+    issuer: Issuer, monkeypatch: pytest.MonkeyPatch, is_down: bool
+) -> None:
+    verifier, token = (
+        IdTokenVerifier(patient()),
+        issuer.sign({"sub": "1", "aud": "dpip", "exp": 2**40}),
+    )
+    asyncio.run(verifier.verify(token, [issuer.url]))
+    issuer.replace_key()
+    issuer.is_down = is_down
+    later = time.time() + 3600 * (25 if is_down else 2)
+    monkeypatch.setattr(time, "time", lambda: later)
+    with pytest.raises(SignInUnavailable if is_down else IdentityRefused):
+        asyncio.run(verifier.verify(token, [issuer.url]))
+
+
+def test_a_stored_sign_in_is_for_its_own_team(tmp_path: Path) -> None:
+    invitation, file = Invitation("https://team.example", "key", "token"), SignInFile(tmp_path)
+    provider = ProviderChoice("https://login.example", "dpip")
+    file.replace(StoredSignIn(token_digest(invitation.text), provider, "secret", "alice", 1, 2))
+    assert file.read(invitation._replace(url="https://other.example")) is None
+    assert file.read(invitation)
+    file.replace(None)
+    assert file.read(invitation) is None

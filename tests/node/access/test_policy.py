@@ -16,10 +16,11 @@ from starlette.responses import Response
 from tests.node.access.asking import STRANGER, request, with_token
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import CROSS_SITE
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import this_process
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
-from dpip.node.access.policy import Access, Policy, View
+from dpip.node.access.policy import Access, Policy, Route, View
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.tokens import TokenSource
 from dpip.node.interfaces.rules import ReleaseRules
@@ -46,9 +47,9 @@ class Gate:
         self.access = PackageAccess(
             Settings(home=home), Mock(), self.index, owner=owner, tokens=[OneToken()]
         )
-        self.load_rules = AsyncMock()
+        self.load_rules, self.pages, self.rules = AsyncMock(), AsyncMock(), ReleaseRules()
         self.policy = Policy(
-            self.access, owner, Mock(), rules=ReleaseRules(), before_packages=[self.load_rules]
+            self.access, owner, self.pages, rules=self.rules, before_packages=[self.load_rules]
         )
 
         def session(secret: str) -> dict[str, str]:
@@ -173,3 +174,59 @@ def test_wrong_credentials_are_refused_instead_of_getting_public_packages(gate: 
     gate.callers["malformed"] = request({"authorization": "Other x", "cookie": cookie})
     answers = asyncio.run(gate.ask_all(gate.policy.with_valid_credentials(AsyncMock())))
     assert gate.callers.keys() - answers.keys() == {"revoked token", "malformed"}
+
+
+@pytest.mark.parametrize("is_private", [False, True])
+def test_upstream_is_asked_about_a_quarantine_unless_the_name_is_private(
+    gate: Gate, monkeypatch: pytest.MonkeyPatch, is_private: bool
+) -> None:
+    monkeypatch.setattr(gate.rules, "has_quarantine", lambda _: True)
+    gate.index.is_private = lambda _: is_private
+    gate.answers(Access.FILES)
+    assert gate.pages.update.called != is_private
+
+
+def test_another_site_starts_no_download(gate: Gate) -> None:
+    scope: dict[str, Any] = {CROSS_SITE: True}
+    serve = AsyncMock()
+    asyncio.run(gate.access.file(serve, request(**scope), PUBLIC, "acme-1.tar.gz"))
+    assert serve.call_args.args[1].only_stored
+    gate.index.private_files.public_listing = Mock(side_effect=AssertionError)
+    with pytest.raises(FileNotFound):
+        asyncio.run(gate.access.file(serve, request(**scope), PRIVATE, "acme-1.tar.gz"))
+
+
+def test_no_block_is_served_before_the_private_ones_are_known(gate: Gate) -> None:
+    gate.index.private_files.scan_blocks.side_effect = DpipError("the store is damaged")
+    assert not gate.answers(Access.BLOCKS)
+
+
+@pytest.mark.parametrize("is_public", [False, True])
+def test_private_blocks_stay_out_of_shared_caches(gate: Gate, is_public: bool) -> None:
+    gate.access.public_blocks = Mock(has=lambda _: is_public)
+    gate.callers = {"local": request(path=f"/ipfs/f01551220{PRIVATE}")}
+    assert (
+        gate.answers(Access.BLOCKS)["local"].headers["cache-control"].startswith("public")
+        == is_public
+    )
+
+
+def test_only_a_route_that_answers_wrong_credentials_itself_gets_them(gate: Gate) -> None:
+    routes = [
+        Route("/own", ["GET"], Access.OWN_CREDENTIALS, Mock(), refuses_credentials=True),
+        Route("/simple/", ["GET"], Access.PROJECTS, Mock()),
+    ]
+    gate.callers = {route.path: request(with_token("revoked"), path=route.path) for route in routes}
+    assert list(
+        asyncio.run(gate.ask_all(gate.policy.with_valid_credentials(AsyncMock(), routes)))
+    ) == ["/own"]
+
+
+@pytest.mark.parametrize("caller", ["token", "session"])
+def test_a_token_is_looked_up_again_for_each_request(
+    gate: Gate, monkeypatch: pytest.MonkeyPatch, caller: str
+) -> None:
+    refresh = AsyncMock()
+    monkeypatch.setattr(OneToken, "refresh", refresh)
+    asyncio.run(gate.access.check_credentials(gate.callers[caller]))
+    refresh.assert_awaited_once_with(token_digest("valid"))

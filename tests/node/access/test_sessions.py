@@ -68,6 +68,7 @@ def test_a_link_works_once_on_all_servers_of_a_team(tmp_path: Path) -> None:
         ticket = first.ticket()
         assert first.redeem(ticket)
         assert second.redeem(ticket) is None
+        assert second.redeem(f"9{ticket}") is None, "a forged link is new, but not valid"
 
 
 def test_a_members_session_cannot_become_anybody_elses(tmp_path: Path) -> None:

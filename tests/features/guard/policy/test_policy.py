@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from tests.features.guard.guarded_home import (
@@ -23,11 +24,13 @@ from tests.features.guard.guarded_home import (
 from tests.features.guard.records import record
 from tests.simple.fixture_index import wheel
 
+from dpip.features.guard.policy.first_seen import first_seen
 from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.features.guard.policy.policy import GuardPolicy
-from dpip.features.guard.rules import DAY, Action, NoticeKind, PackageBlocked
+from dpip.features.guard.rules import DAY, Action, ListedFile, NoticeKind, PackageBlocked
 from dpip.settings import Settings
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.records import PageRecord
 from dpip.store.quarantine import Quarantine
 
 FRIEND, STRANGER = f"orn:koi-net.node:friend+{'a' * 64}", f"orn:koi-net.node:friend+{'b' * 64}"
@@ -252,3 +255,55 @@ def test_which_urls_a_quarantine_covers(
         bool(guarded.guard.quarantines.of_url("lamp", OLD.filename, url_of(OLD, host), indexes))
         == is_refused
     )
+
+
+def test_an_exception_for_upstream_is_none_for_a_routed_name(tmp_path: Path) -> None:
+    with GuardedHome(tmp_path, cooldown="3d", cooldown_exceptions=(UPSTREAM,)) as home:
+        home.state.set_route("wick", EXTRA)
+        assert [home.guard.rules(name).cooldown for name in ("lamp", "wick")] == [0, 3 * DAY]
+
+
+def test_the_age_of_a_file_outlasts_the_catalog(tmp_path: Path) -> None:
+    emptied = Mock(
+        index_url="", arrivals=lambda _: {}, page_record=lambda name: PageRecord(name, 1.0)
+    )
+    first = [ListedFile("old", OLD.sha256), ListedFile("hashed later", "url-1")]
+    assert first_seen(tmp_path, emptied, "lamp", first) == {}
+    later = [
+        ListedFile("old", "url-2"),
+        ListedFile("hashed later", ACME.sha256),
+        ListedFile("new", YOUNG.sha256),
+    ]
+    assert list(first_seen(tmp_path, emptied, "lamp", later)) == ["new"]
+
+
+def test_a_quarantine_of_another_process_holds_after_a_reload(guarded: GuardedHome) -> None:
+    policy = GuardPolicy(guarded.policy.settings, guarded.state)
+    guarded.quarantine(OLD)
+    policy.reload()
+    assert policy.has_blocks
+
+
+def test_upstream_cannot_quarantine_a_private_project(guarded: GuardedHome) -> None:
+    guarded.put_page(ACME)
+    guarded.note_download(ACME)
+    guarded.quarantine(ACME)
+    guarded.quarantine(ACME, index=EXTRA)
+    assert not guarded.refuses(ACME)
+
+
+def test_a_blocked_hash_is_found_by_its_name_on_an_extra_index(guarded: GuardedHome) -> None:
+    wick = wheel("wick", "1.0")
+    guarded.put_page(wick, index=EXTRA)
+    guarded.policy.add(entry(wick.sha256))
+    with pytest.raises(PackageBlocked):
+        guarded.guards.check_filename(wick.filename, "", (), "")
+
+
+def test_a_name_that_only_an_extra_index_has_may_be_a_secret(guarded: GuardedHome) -> None:
+    for name in ("lamp", "wick", "numpy"):
+        guarded.put_page(wheel(name, "1.0"), index=EXTRA)
+    guarded.quarantine(wheel("oil", "1.0"), index=EXTRA)
+    guarded.quarantine(wheel("desk", "1.0"))
+    names = ["", "lamp", "wick", "numpy", "oil", "desk", "unknown"]
+    assert list(filter(guarded.guards.is_only_on_extra_index, names)) == ["wick", "oil"]

@@ -118,3 +118,16 @@ def test_the_gateway_withholds_a_blocked_file_by_each_of_its_addresses(
         for read in (blocks.get, blocks.size):
             with pytest.raises(NotFound):
                 read(cid)
+
+
+def test_nothing_is_served_before_the_feeds_have_been_tried(
+    guarded: GuardedHome, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(guarded.policy, "wait_for_feeds", AsyncMock(side_effect=TimeoutError))
+    gateway: Any = BlockedContent(guarded.guard, Mock(), bool).wrap(AsyncMock())
+    with pytest.raises(TimeoutError):
+        offered(guarded, WithheldFiles(guarded.guards))
+    with pytest.raises(TimeoutError):
+        guarded.refuses(OLD)
+    with pytest.raises(TimeoutError):
+        asyncio.run(gateway(request()))

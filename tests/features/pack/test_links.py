@@ -1,0 +1,48 @@
+"""A packed program links only to wheels that anybody can fetch and check."""
+
+from __future__ import annotations
+
+import io
+from typing import Any
+from unittest.mock import Mock
+
+import msgspec
+import pytest
+
+from dpip.features.pack.wheels import WheelReader
+from dpip.installer.download import AnonymousClient
+from dpip.resolver.search.facts import CandidateFile
+
+PUBLIC = CandidateFile(
+    "lamp-1-py3-none-any.whl",
+    "https://files.example/a",
+    "wheel",
+    "0" * 64,
+    index="https://index.example/",
+)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {},
+        {"sha256": None},
+        {"kind": "sdist"},
+        {"url": "https://files.example/a?token=secret"},
+        {"url": "https://me:secret@files.example/a"},
+        {"url": "https://files.example/login"},
+        {"url": "file:///a"},
+        {"url": "http://localhost:4747/a"},
+    ],
+)
+def test_which_wheels_get_a_link(monkeypatch: pytest.MonkeyPatch, change: dict[str, Any]) -> None:
+    def answer(_client: object, url: str, *_: object) -> io.BytesIO:
+        return io.BytesIO(b"<html>" if url.endswith("login") else b"PK")
+
+    monkeypatch.setattr(AnonymousClient, "open", answer)
+    reader = WheelReader(
+        Mock(config=Mock(offline=False)), include=False, local_url="http://localhost:4747"
+    )
+    assert reader._link(Mock(url="", file=msgspec.structs.replace(PUBLIC, **change))) == (
+        "" if change else PUBLIC.url
+    )
