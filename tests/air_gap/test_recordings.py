@@ -208,3 +208,18 @@ def test_a_tool_with_a_cache_of_its_own_is_told_how_to_empty_it(world: World) ->
     # With a warm cache, the real pixi fetches as little as this one.
     commands = "ln -s /bin/true .venv/bin/pixi; dpip prefetch -- pixi install"
     assert "run `pixi clean cache --pypi`" in world.connected("connected").run(commands)
+
+
+def test_a_source_archive_at_a_url_gets_the_advice_to_build_without_its_password(
+    world: World,
+) -> None:
+    connected, index = with_hidden_needs(world)
+    [archive] = index.projects["lamp"]
+    world.network.hosts[FORGE] = lambda _request: Response(200, archive.content)
+    line = f"lamp @ https://me:{PASSWORD}@{FORGE}/{archive.filename}"
+    assert PASSWORD not in connected.run(f"{HOUSE} --with '{line}'", fails=True)
+    connected.write({"requirements.txt": line})
+    create = f"{HOUSE} --include-private"
+    connected.run(advice_in(connected.run(create, fails=True)))
+    assert "It is complete\n" in connected.run(create)
+    assert pins_in(world) == ["desk==1.0", "lamp==1.0"]

@@ -194,7 +194,9 @@ class Runner:
         for test in sorted(untried & self._tests.keys(), key=seconds.__getitem__):
             function = self._tests[test].function
             cases[function] += 1
-            cost[test] = seconds[test] * cases[function] / self._relevance[test, mutant.split()[0]]
+            cost[test] = (
+                seconds[test] * cases[function] / self._relevance[test, mutant.split(maxsplit=1)[0]]
+            )
         chosen: list[str] = []
         left = self._budget
         for test in sorted(cost, key=cost.__getitem__):

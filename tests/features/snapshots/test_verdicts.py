@@ -170,3 +170,26 @@ def test_the_files_of_a_trial_must_allow_the_very_python(
     save_recording(tmp_path / "home", Path(), recording)
     assert "It is complete\n" in create("--python", "3.9")
     assert "was recorded, but requires Python >=3.9.2" in create("--python", "3.9.1", code=1)
+
+
+def test_the_hint_names_the_files_that_work_and_templates_do_not_count() -> None:
+    Path("requirements.txt").write_text("lamp")
+    Path("{{cookiecutter.name}}").mkdir()
+    Path("{{cookiecutter.name}}/pyproject.toml").write_text("{% if docs %}")
+    Path("old-requirements.txt").write_text("lamp==0.1")
+    said = create("--with", "lamp", code=1)
+    assert said.endswith("name only the others as arguments: requirements.txt\n")
+    assert "cookiecutter" not in said
+
+
+def test_a_build_on_this_machine_is_no_advice_for_another_platform() -> None:
+    Path("setup.py").write_text("setup(install_requires=computed())")
+    assert "on such a machine" not in create(code=1)
+    assert "on such a machine" in create("--platform", "windows", code=1)
+
+
+def test_a_wheelhouse_needs_its_python_only_on_the_closed_machine() -> None:
+    Path("pyproject.toml").write_text("[project]\nname = 'a'\ndependencies = ['lamp']\n[tool.uv]")
+    Path(".python-version").write_text("3.98")
+    assert "It is complete\n" in create()
+    assert "add --python 3.98 if" in create("--format", "car", "-o", "a.car")

@@ -50,6 +50,12 @@ def shown_url(url: str) -> str:
     return without_credentials(url).partition("?")[0]
 
 
+def without_secrets(text: str) -> str:
+    """Return a text in which the URLs have no credentials and no query."""
+    # The user of `ssh://git@host` is no secret, and the URL does not work without it.
+    return re.sub(r"(?<=://)(?!git@)[^\s/]*@|\?\S+", "", text)
+
+
 def is_on_web(location: str) -> bool:
     """Return whether a path or a URL begins with http:// or https://."""
     return location.lower().startswith(("http://", "https://"))

@@ -15,7 +15,7 @@ from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json, add_targets, add_with
-from dpip.cli.output import print_result
+from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
 from dpip.client import control
 from dpip.client.environments.target_environment import users_path
@@ -197,7 +197,9 @@ def _build(
             doing = f"installing a copy of {task.project} with Python {task.python}"
             sys.stderr.write(f"dpip: {printable(doing)}\n")
         trial = TrialInstall(task, plan, pythons.program(task.python), node, features)
-        save_recording(loaded.home, working_directory(task.project.path), trial.run())
+        with Progress("installing with and without the network", quiet=quiet):
+            recording = trial.run()
+        save_recording(loaded.home, working_directory(task.project.path), recording)
     return fetched
 
 

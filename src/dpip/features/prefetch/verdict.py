@@ -58,8 +58,8 @@ def verdict_on(plan: Plan, source: InstallFrom, *, brings_python: bool = False) 
     if brings_python:
         ignored.add(ConcernKind.NO_PYTHON)
     if source is InstallFrom.WHEELHOUSE:
-        # It is installed from a requirements file of its own.
-        ignored |= {ConcernKind.NO_LOCK, ConcernKind.REMOTE_FILE}
+        # It is installed from a requirements file of its own, which names its Python.
+        ignored |= {ConcernKind.NO_LOCK, ConcernKind.NO_PYTHON, ConcernKind.REMOTE_FILE}
     if source is InstallFrom.THIS_HOME:
         # These are about what leaves the home, and with it the pages and the rules.
         ignored |= {ConcernKind.WITHDRAWN, ConcernKind.MAY_BE_BLOCKED}

@@ -6,6 +6,8 @@ a complete snapshot has no warning that people would learn to ignore.
 
 from __future__ import annotations
 
+import shlex
+from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
@@ -73,10 +75,46 @@ def refuse_if_incomplete(installs: Sequence[JudgedInstall], *, has_store_failed:
     elif any(not x.remedy and x not in task.needs.concerns for task, x in problems):
         # That would not help with an error in a file.
         hints.append("--exclude NAME makes the snapshot without that package")
-    if len({each.task.project.folder for each in installs}) > 1:
-        hints.append("to leave a project out, name the files of the others as arguments")
+    hints += _hints_about_builds(problems)
+    if others := _files_without_problems(installs, problems):
+        hints.append(f"to leave those files out, name only the others as arguments: {others}")
     message = f"the snapshot would be incomplete:{_listed(problems)}"
     raise IncompleteSnapshot(message, hint="; ".join(hints))
+
+
+def _hints_about_builds(problems: Sequence[tuple[InstallTask, Concern]]) -> list[str]:
+    hints = []
+    for task, concern in problems:
+        # For a source archive at a URL, only the resolver's report says so.
+        if "known only after a build" in concern.reason and not concern.remedy:
+            command = task.project.build_command([task.python])
+            hints.append(f"`{command}` finds the dependencies, by running their code")
+        elif "--build" not in concern.remedy:
+            continue
+        platform = platform_of(task.target)
+        if platform != platform_of(current_target()):
+            hints.append(
+                f"for {platform}, run --build and this command on such a machine, or name a file"
+                " that lists the dependencies"
+            )
+    return list(dict.fromkeys(map(printable, hints)))
+
+
+def _files_without_problems(
+    installs: Sequence[JudgedInstall], problems: Sequence[tuple[InstallTask, Concern]]
+) -> str:
+    """Return their paths as arguments; "" if leaving files out would not help."""
+    if not all(_is_of_file(task) for task, _ in problems):
+        return ""
+    failed = {task.project for task, _ in problems}
+    read = [each.task for each in installs if each.has_known_dependencies]
+    projects = dict.fromkeys(task.project for task in read if _is_of_file(task))
+    quoted = [shlex.quote(str(each.path)) for each in projects if each not in failed]
+    return printable(" ".join(shortened(quoted)))
+
+
+def _is_of_file(task: InstallTask) -> bool:
+    return not (task.project.is_additions or task.project.requirement or task.downloads)
 
 
 def warnings(installs: Sequence[JudgedInstall], request: PrefetchRequest) -> Iterator[str]:
@@ -87,6 +125,11 @@ def warnings(installs: Sequence[JudgedInstall], request: PrefetchRequest) -> Ite
         for concern in verdict.doubts:
             if concern.kind in {ConcernKind.WITHDRAWN, ConcernKind.MAY_BE_BLOCKED}:
                 risks.append(concern)
+            elif concern.kind is ConcernKind.NO_PYTHON:
+                remedy = (
+                    f"add --python {task.python} if the closed machine has it, or --with-python"
+                )
+                doubts.append((task, replace(concern, remedy=remedy)))
             elif concern.kind is not ConcernKind.UNBUILT:
                 doubts.append((task, concern))
     # These are about a file that the snapshot has, and must not be lost in a shortened list.
@@ -128,8 +171,7 @@ def _places_of(
         return request.places  # Their projects decide the Pythons for --with.
     paths = list(dict.fromkeys(task.project.path for task in tasks))
     for task, _, _ in installs:
-        is_file = not (task.project.is_additions or task.project.requirement or task.downloads)
-        if is_file and task.project.path not in paths:
+        if _is_of_file(task) and task.project.path not in paths:
             return paths
     return request.places
 
@@ -175,5 +217,10 @@ def _can_be_tried(task: InstallTask) -> bool:
 
 def _listed(concerns: Iterable[tuple[InstallTask, Concern]]) -> str:
     """Return concerns with their files, each on a new, indented line."""
-    lines = dict.fromkeys(printable(f"{task.project}: {concern}") for task, concern in concerns)
-    return "".join(f"\n  {line}" for line in shortened([*lines]))
+    lines = []
+    for task, concern in concerns:
+        line = str(concern)
+        if not line.startswith(f"{task.project} "):
+            line = f"{task.project}: {line}"
+        lines.append(printable(line))
+    return "".join(f"\n  {line}" for line in shortened(list(dict.fromkeys(lines))))

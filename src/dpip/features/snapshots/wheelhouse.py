@@ -167,6 +167,10 @@ class Wheelhouse:
                 f" compiler and header files there: {', '.join(built)}. To build them beforehand,"
                 " see `pip wheel` in the guide to snapshots"
             )
+            for each in self.requirements:
+                if each.packages.is_production and each.source_archives != built:
+                    needed = ", ".join(each.source_archives) or "none"
+                    yield f"note: of those, {each.name} needs {needed}"
         if (local or built) and (unmet := sorted(set(self._unmet_build_constraints()))):
             yield (
                 "warning: give pip your build constraints on the closed machine too, because the"

@@ -17,6 +17,7 @@ from dpip.features.prefetch.concerns import Concern, ConcernKind, missing, uncer
 from dpip.features.prefetch.planning.locked import chosen_files
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage
 from dpip.features.prefetch.planning.solver import applying
+from dpip.features.prefetch.reading.tools import advice_to_lock
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import IndexOrder
 from dpip.resolver.inputs import is_project, parse_dependency
@@ -216,7 +217,11 @@ def _after_failed_trial(plan: Plan, trial: Trial, task: InstallTask) -> Plan:
         # It has tried to install the excluded packages too, so it says nothing about the rest.
         return plan
     remedy = f"{_remedy(task)} once that is fixed, or `dpip prefetch --forget`"
-    return plan.with_concerns([uncertain(f"at the last --build, {trial.failure}", remedy)])
+    requirements = task.needs.requirements
+    if trial.command and requirements and requirements.universal is not None:
+        # It has failed only offline, where the tool had to lock for all other platforms too.
+        remedy = f"{advice_to_lock(task.project.path)}, so that it need not resolve offline"
+    return plan.with_concerns([uncertain(f"--build has failed: {trial.failure}", remedy)])
 
 
 def _after_partial_trial(plan: Plan, trial: Trial, task: InstallTask) -> Plan:

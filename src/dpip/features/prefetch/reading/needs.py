@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.base.http.urls import without_secrets
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.index_rules import ToolIndexes
 from dpip.features.prefetch.reading.pythons import minor
@@ -63,7 +64,7 @@ class LocalProject:
 
     def __str__(self) -> str:
         if self.requirement:
-            return f"{self.path} {self.requirement}"
+            return f"{self.path} {without_secrets(self.requirement)}"
         if not self.is_additions:
             return str(self.path)
         if self.path == Path():

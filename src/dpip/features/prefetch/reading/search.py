@@ -50,9 +50,9 @@ class FoundFiles(NamedTuple):
 def find(places: Iterable[Path]) -> FoundFiles:
     """Return the projects below folders, and files that are given by name.
 
-    Hidden folders, virtual environments and wheelhouses are skipped. So is what the user may not
-    read, such as the volume of a database, with one warning. Raises UsageError for a place that
-    does not exist, cannot be read or has too many folders.
+    Hidden folders, templates, virtual environments and wheelhouses are skipped. So is what the user
+    may not read, such as the volume of a database, with one warning. Raises UsageError for a place
+    that does not exist, cannot be read or has too many folders.
     """
     projects: dict[Path, LocalProject] = {}
     scripts: list[Path] = []
@@ -144,6 +144,8 @@ def is_skipped(folder: Path) -> bool:
     """Return whether a folder is hidden, or has something else than the files of projects."""
     if folder.name in IGNORED or folder.name.startswith("."):
         return True
+    if "{{" in folder.name:
+        return True  # A template of cookiecutter or copier, whose files are not valid yet.
     # Unlike `Path.is_file`, this raises no error in a folder that cannot be read.
     return any(map(os.path.isfile, (folder / ENVIRONMENT, folder / WHEELHOUSE_LIST)))
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.http.pip_config import PipMissing, pip_index, public_index_url
-from dpip.base.http.urls import index_root
+from dpip.base.http.urls import index_root, without_secrets
 from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
 from dpip.tools import Tool, is_lock, tool_of_file
 from dpip.tools.files import read_toml, table
@@ -74,7 +74,7 @@ def build_command(
         words += map(str, places)
     for option, values in (("--python", pythons), ("--with", requirements)):
         for value in dict.fromkeys(values):
-            words += [option, value]
+            words += [option, without_secrets(value)]
     return shlex.join(words)
 
 

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from dpip.base.errors import DpipError, NotRunning, UsageError
 from dpip.base.git_sources import repository_name
 from dpip.base.http.pip_config import environment_python
-from dpip.base.http.urls import path_of
+from dpip.base.http.urls import path_of, without_secrets
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.places import PYTHON
 from dpip.base.system.programs import find_program
@@ -280,7 +280,7 @@ def _run(command: Sequence[str | Path], folder: Path, environ: Mapping[str, str]
     lines = [line for line in lines if line] or [f"exit code {code}"]
     reason = next(filter(_ERROR.search, reversed(lines)), lines[-1])
     # It is stored, and a URL may have a password or a token.
-    return re.sub(r"(?<=://)[^\s/]*@|\?\S+", "", reason)[:MAX_REASON]
+    return without_secrets(reason)[:MAX_REASON]
 
 
 def _copy(task: InstallTask, target: Path) -> Path:
