@@ -258,6 +258,15 @@ def test_a_target_is_replaced_only_on_request(tmp_path: Path, upgrades: bool, te
     assert read(target) == {"lamp.py": text, "wick.py": "new"}
 
 
+def test_a_target_is_rolled_back_after_one_package_has_arrived(root: Path) -> None:
+    destination = Destination("target", root / "lib", SCHEME)
+    with failing_to_add("wick"), staging(destination.root) as transaction:
+        tree = write(transaction.folder / "tree", package("lamp", 2) | package("wick", 2))
+        order = InstallationOrder(["both"], [])
+        place_in_target(transaction, destination, order, {"both": tree}, upgrades=True)
+    assert read(root) == OLD
+
+
 @needs_symlinks
 def test_a_link_in_a_target_is_left_to_pip(root: Path) -> None:
     (root / "lamp.py").symlink_to("pyvenv.cfg")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from tests.systems import needs_symlinks, not_on_windows
@@ -36,9 +35,9 @@ def write(tmp_path: Path, folder: Path) -> Iterator[Write]:
             (tmp_path / "file").write_text(name)
             archives.files.put(tmp_path / "file", sha256(name), Path(name).name)
 
-        def write(*names: str) -> None:
+        def write(*names: str, private: bool = False) -> None:
             house = Wheelhouse({name: sha256(name) for name in names})
-            write_wheelhouse(house, folder, archives, lambda *_: None, private=False)
+            write_wheelhouse(house, folder, archives, lambda *_: None, private=private)
 
         yield write
 
@@ -115,6 +114,9 @@ def test_a_link_is_the_users_even_if_it_leads_to_the_same_content(
 
 @not_on_windows("files have no modes there")
 @pytest.mark.parametrize(("private", "mode"), [(True, 0o600), (False, 0o644)])
-def test_private_packages_are_for_their_owner(tmp_path: Path, private: bool, mode: int) -> None:
-    write_wheelhouse(Wheelhouse({}), tmp_path, Mock(), lambda *_: None, private=private)
-    assert (tmp_path / WHEELHOUSE_LIST).stat().st_mode & 0o777 == mode
+def test_private_packages_are_for_their_owner(
+    write: Write, folder: Path, private: bool, mode: int
+) -> None:
+    write(LAMP, private=private)
+    for name in (LAMP, WHEELHOUSE_LIST):
+        assert (folder / name).stat().st_mode & 0o777 == mode

@@ -185,6 +185,18 @@ def test_a_pin_keeps_what_a_cbor_node_links_to(
     assert disk.has(child)
 
 
+def test_a_pin_by_the_old_form_of_a_cid_keeps_the_recipe(
+    archives: Archives, add: Adder, clock: Clock
+) -> None:
+    archive = add(wheel("lamp", "1", size=1_100_000).content)
+    assert archive.recipe is not None
+    # A CIDv0, which begins with Qm, is only the multihash.
+    archives.pins.add(CID(archive.root.multihash), "mine")
+    clock.now += 7200
+    collect(archives, released=[(archive.root, PIN), (archive.recipe, PIN)])
+    assert archives.store.has(archive.recipe)
+
+
 def test_only_settled_blocks_have_the_shorter_grace(disk: DiskBlockstore, clock: Clock) -> None:
     settled, of_running_import = fill(disk, [b"settled", b"new"])
     clock.now += 600

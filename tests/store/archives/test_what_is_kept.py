@@ -12,6 +12,7 @@ import pytest
 from tests.features.guard.guarded_home import ACME, OLD, YOUNG, GuardedHome
 from tests.node.nodes import dpip
 from tests.store.homes import add_to_cache, add_uploads
+from tests.systems import needs_symlinks
 
 from dpip.home import Home
 from dpip.store.archives.content_store import Limit, opened
@@ -20,6 +21,7 @@ from dpip.store.archives.pinned_content import PinnedContent, PinnedFile
 from dpip.store.archives.team_bucket import TeamUploadStore
 from dpip.store.archives.team_pins import TeamPins
 from dpip.store.databases import Databases
+from dpip.store.state.prefetched import keep_prefetched, prefetched_names
 from dpip.store.state.restores import note_restore
 from dpip.store.state.sql import insert_into
 
@@ -49,6 +51,19 @@ def test_gc_removes_only_what_its_options_name(
         for is_there in (archives.has, home.catalog.is_stored):
             assert [each for each in (ACME, OLD, YOUNG) if is_there(each.sha256)] == [ACME, *cached]
         assert home.home.repositories.exists() == bool(cached)
+
+
+@needs_symlinks
+def test_the_files_of_a_linked_lock_file_stay_as_long_as_the_link(tmp_path: Path) -> None:
+    lock, target = tmp_path / "uv.lock", tmp_path / "generation-1"
+    target.touch()
+    lock.symlink_to(target)
+    with Databases(tmp_path / "home") as databases:
+        keep_prefetched(databases.state, "install", lock, [OLD.filename], replace=True)
+        target.unlink()
+        assert prefetched_names(databases.state) == {OLD.filename}
+        lock.unlink()
+        assert prefetched_names(databases.state) == set()
 
 
 def test_the_record_of_an_upload_is_never_forgotten(tmp_path: Path) -> None:

@@ -275,6 +275,7 @@ def test_the_age_of_a_file_outlasts_the_catalog(tmp_path: Path) -> None:
         ListedFile("new", YOUNG.sha256),
     ]
     assert list(first_seen(tmp_path, emptied, "lamp", later)) == ["new"]
+    assert "old" in first_seen(tmp_path, emptied, "lamp", [ListedFile("old", "0" * 64)]), "replaced"
 
 
 def test_a_quarantine_of_another_process_holds_after_a_reload(guarded: GuardedHome) -> None:
