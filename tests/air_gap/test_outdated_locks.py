@@ -1,4 +1,4 @@
-"""dpip calls a poetry.lock or a Pipfile.lock outdated exactly when its tool does."""
+"""dpip calls a lock file outdated exactly when its tool does."""
 
 from __future__ import annotations
 
@@ -37,3 +37,40 @@ def test_the_tool_agrees(world: World, tool: str, text: str) -> None:
     connected.run(CHECK[tool], fails=True)
     [task] = read([connected.project / lock], ["3.12"])
     assert doubts(task.needs) == [f"{project} has changed since it was locked"]
+
+
+REWRITTEN_BY_UV = """
+dependencies = [
+    "Desk >=0.1.0, <99, !=0.5.*",
+    "saw>0.1-RC1; platform_system == 'Windows'",
+    "saw<99; python_version >= '3.8'",
+    "never; python_version < '3'",
+    "member[More_Tools]>=1",
+]
+optional-dependencies = { Big_One = ["saw>=0.2"], all = ["a[big-one]"], empty = [] }
+[dependency-groups]
+Lint_It = ["saw"]
+dev = [{ include-group = "Lint_It" }, "a[all]"]
+new = ["desk"]
+[tool.uv]
+dev-dependencies = ["desk<98"]
+override-dependencies = ["saw<97"]
+dependency-groups.new.requires-python = ">=3.13"
+workspace.members = ["member"]
+sources.member.workspace = true
+"""
+
+
+def test_uv_agrees(world: World) -> None:
+    connected, text = world.connected("connected"), PROJECT + REWRITTEN_BY_UV
+    member = PROJECT.replace("'a'", "'member'") + "optional-dependencies.More_Tools = ['saw']"
+    (connected.project / "member").mkdir()
+    connected.write({"pyproject.toml": text, "member/pyproject.toml": member})
+    connected.run("uv lock")
+    for task in read([connected.project], ["3.9", "3.13"]):
+        assert task.needs.concerns == ()
+
+    connected.write({"pyproject.toml": text.replace("saw>=0.2", "saw>=0.3")})
+    connected.run("uv lock --check", fails=True)
+    [task] = read([connected.project], ["3.12"])
+    assert doubts(task.needs) == ["requirements of a have changed since it was locked: saw"]

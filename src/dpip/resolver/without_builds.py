@@ -11,6 +11,7 @@ files of other tools, and `BuildSystem`, for what a pyproject.toml says about it
 
 from __future__ import annotations
 
+import os
 import re
 from itertools import islice
 from pathlib import Path
@@ -32,8 +33,10 @@ from dpip.resolver.metadata import records
 from dpip.resolver.metadata.isolated_build import BuildSystem
 from dpip.resolver.metadata.local_archives import wheel_metadata
 from dpip.resolver.names import file_version, wheel_name
+from dpip.resolver.project.files import ProjectFiles, repository_of
 from dpip.resolver.project.pip_settings import with_pip_settings
 from dpip.resolver.project.reader import (
+    PROJECT_FILES,
     ProjectReader,
     dependencies_of,
     folder_of,
@@ -49,7 +52,6 @@ from dpip.simple.archive_metadata import read_source
 if TYPE_CHECKING:
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.project.files import ProjectFiles
     from dpip.resolver.search.facts import Requirement
 
 __all__ = [
@@ -62,6 +64,7 @@ __all__ = [
     "not_fetched",
     "read_everything",
     "read_lock",
+    "working_directory",
 ]
 
 MAX_PARTS = 200
@@ -109,8 +112,7 @@ def read_everything(
         parts += [([each], []) for each in extras]
         parts += [([], [each]) for each in groups]
         parts = parts if len(parts) <= MAX_PARTS else parts[:2]
-    # The files in requirements/ are installed from the folder above.
-    directory = path.absolute().parents[path.absolute().parent.name == "requirements"]
+    directory = working_directory(path)
     results = []
     for extras, groups in parts:
         reader = ProjectReader(files, directory, {}, keep_going=True)
@@ -128,6 +130,50 @@ def read_everything(
         local = _LocalPackages(reader, directory, target, with_archives=with_archives)
         results.append((inputs, local.replace()))
     return results
+
+
+def working_directory(path: Path) -> Path:
+    """Return the absolute folder from which a file is installed.
+
+    That is usually its own, or the one above requirements/. But the paths in a requirements file
+    start at the working directory, so they show which is meant: `.[docs]` in docs/requirements.txt
+    is the project above.
+
+    Args:
+        path: Any file that names packages. It need not exist.
+    """
+    usual = own = path.absolute().parent
+    if own.name == "requirements":
+        usual = own.parent
+    if path.suffix not in {".txt", ".in"} or _has_valid_paths(path, usual):
+        return usual
+    real = usual.resolve()
+    top = repository_of(real, real.parent)
+    for folder in (own, *real.parents):
+        if folder.resolve().is_relative_to(top) and _has_valid_paths(path, folder):
+            return folder
+    return usual
+
+
+def _has_valid_paths(path: Path, directory: Path) -> bool:
+    """Return whether all local requirements of a file can be installed from a folder."""
+    text_of = ProjectFiles().includes()
+    reader = requirements_txt.RequirementsReader(text_of, str(directory), {}, keep_going=True)
+    try:
+        urls = [each.requirement.url for each in reader.read(str(path)).requirements]
+        for url in urls:
+            if folder := folder_of(url):
+                if not _has_project(folder):
+                    return False
+            elif url.startswith("file:") and not path_of(url).is_file():
+                return False
+    except (UsageError, OSError, ValueError):
+        return False
+    return True
+
+
+def _has_project(folder: Path) -> bool:
+    return any(os.path.lexists(folder / name) for name in PROJECT_FILES)
 
 
 def not_fetched(url: str, *, is_git: bool = False) -> str:
@@ -185,6 +231,8 @@ class _LocalPackages:
         self.reader, self.inputs, self.target = reader, reader.inputs, target
         self.seen: set[tuple[str, tuple[str, ...]]] = set()
         self.folders: dict[Path, None] = {}
+        self.urls: dict[str, str] = {}
+        """Those of the local projects and wheels so far, by name."""
         # As in pip, a folder is looked for beside the file first. The reader has done that.
         named = map(Path, self.inputs.find_links)
         places = [each if each.is_dir() else directory / each for each in named]
@@ -245,7 +293,10 @@ class _LocalPackages:
         if source is not None and source.problem:
             inputs.not_on_index.append(f"{source.origin}: {wanted.name}: {source.problem}")
             return True
-        url = url or (source.url if source else self._take_wheel(wanted))
+        if source is not None:
+            url = source.url
+        elif not url:
+            url = self.urls.get(wanted.name) or self._take_wheel(wanted)
         if not url or self._keeps(url):
             return False
         inputs.excluded.append(wanted.name)
@@ -256,14 +307,24 @@ class _LocalPackages:
 
     def _follow(self, url: str, written: str, given: UserRequirement) -> None:
         if folder := folder_of(url):
+            if not _has_project(folder):
+                raise UsageError(f"{given.origin}: {written} has no pyproject.toml or setup.py")
             self.folders[folder] = None
-            self.reader.add_dependencies(folder, given.requirement.extras)
+            self._remember(self.reader.add_dependencies(folder, given.requirement.extras), url)
         elif url.startswith("file:") and wheel_name(path_of(url).name) and path_of(url).is_file():
             self._add_wheel(path_of(url), given)
         elif self.with_archives and url.startswith("git+"):
             self.inputs.repositories.append(replace(given.requirement, url=url))
         else:
             self.inputs.not_on_index.append(not_fetched(written, is_git=url.startswith("git+")))
+
+    def _remember(self, name: str, url: str) -> None:
+        """Let a name stand for a local package, also where its extras were asked for earlier."""
+        if not name or name in self.urls:
+            return
+        self.urls[name] = url
+        named = [each for each in self.inputs.requirements if each.requirement.name == name]
+        self.inputs.requirements += [each for each in named if each.requirement.extras]
 
     def _take_wheel(self, wanted: Requirement) -> str:
         """Return the URL of the newest wheel in --find-links that meets a requirement, or ""."""
@@ -284,6 +345,8 @@ class _LocalPackages:
         record = records.from_text(wheel_metadata(path, path.name), path.name)
         self.inputs.excluded.append(record.name)
         self.inputs.local_wheels.append(record.name)
+        if record.name not in self.inputs.linked:
+            self._remember(record.name, file_url(path))
         for each in record.requires:
             meanings = {
                 algebra.given_extra(algebra.from_text(each.marker), extra)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -65,6 +67,35 @@ def test_hidden_dependencies_get_no_line_and_fail_if_they_were_asked_for() -> No
     Path("docs").mkdir()
     Path("docs/requirements.txt").write_text("lamp")
     assert re.findall(r"-r house/(.*)", create()) == ["requirements-docs.txt"]
+
+
+def test_a_yanked_release_that_another_file_could_get_is_named(index: FixtureIndex) -> None:
+    index.add("lamp", replace(wheel("lamp", "3.0"), yanked="broken"))
+    for name, line in {"any": "lamp", "pinned": "lamp==3.0", "safe": "lamp!=3.0"}.items():
+        Path(f"requirements-{name}.txt").write_text(line)
+    said = dpip("snapshot", "create").stderr
+    assert re.findall(r"may take it for (\S+)", said) == ["requirements-any.txt"]
+    assert "It is complete" not in said
+
+
+def test_what_differs_from_the_users_files_is_named(index: FixtureIndex) -> None:
+    desk = wheel("desk", "1.0", requires=["lamp", "rug"])
+    index.add("desk", desk)
+    sha256 = hashlib.sha256(desk.content).hexdigest()
+    Path("requirements.txt").write_text(f"desk==1.0 --hash=sha256:{sha256}")
+    Path("pyproject.toml").write_text("[tool.uv]\noverride-dependencies = ['lamp<2', 'desk<2']")
+    said = create("--exclude", "rug", "--exclude", "typo")
+    assert "it has hashes, but does not list lamp, which" in said
+    assert re.findall(r"pip takes (.*), but uv's", said) == ["lamp 2.0"]
+    assert "left out of the snapshot: rug\n" in said
+    assert "no project asks for it: typo\n" in said
+
+
+def test_a_block_of_a_locked_package_is_listed_once() -> None:
+    Path("requirements.txt").write_text("lamp")
+    assert dpip("resolve", "-r", "requirements.txt", "-o", "pylock.toml").returncode == 0
+    assert dpip("block", "lamp", "--why", "it flickers").returncode == 0
+    assert create("pylock.toml", code=1).count("it flickers") == 1
 
 
 def test_a_short_version_of_python_is_a_current_one() -> None:

@@ -39,7 +39,6 @@ from dpip.features.prefetch.reading.tasks import (
     read_projects,
     with_trials,
 )
-from dpip.features.prefetch.reading.tools import working_directory
 from dpip.features.prefetch.recordings import forget_recordings, load_recordings, save_recording
 from dpip.features.prefetch.report import OfflineAnswer
 from dpip.features.prefetch.running.command import record
@@ -48,6 +47,7 @@ from dpip.features.prefetch.stored.packages import offline_packages, team_snapsh
 from dpip.features.prefetch.verdict import Completeness, InstallFrom, Verdict, verdict_on
 from dpip.features.team.status import TEAM_STATUS, ensure_current
 from dpip.home import Home
+from dpip.resolver.without_builds import working_directory
 
 if TYPE_CHECKING:
     import argparse

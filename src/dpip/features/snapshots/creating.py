@@ -32,6 +32,7 @@ from dpip.features.prefetch.verdict import Completeness, InstallFrom, verdict_on
 from dpip.features.published import kubo
 from dpip.features.published.commands import following
 from dpip.features.snapshots import verdicts
+from dpip.features.snapshots.across_plans import about_yanked, left_out, yanked_releases
 from dpip.features.snapshots.common import (
     PrivateInSnapshot,
     coverage_of,
@@ -282,8 +283,6 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
             f"no requirements found in {', '.join(str(each.absolute()) for each in args.places)}",
             hint="name a lock file, a requirements file, or the folder of a project",
         )
-    if args.exclude:
-        sys.stderr.write(f"warning: left out of the snapshot: {', '.join(args.exclude)}\n")
     tasks = targets = read.tasks
     if not targets:
         # A Python without a project is for the same machines as a package without one.
@@ -295,11 +294,16 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
 
     fetched = fetch(tasks, config, quiet=args.quiet)
     print_commits(fetched.commits)
-    installs = []
-    for task, plan in zip(tasks, fetched.plans, strict=True):
+    installs, yanked = [], []
+    if args.format != "wheelhouse":
+        # The requirements files of a wheelhouse leave no choice.
+        yanked = yanked_releases(fetched.plans)
+    for task, alone in zip(tasks, fetched.plans, strict=True):
+        plan = alone.with_concerns(about_yanked(task, alone, yanked))
         verdict = verdict_on(plan, _SOURCES[args.format], brings_python=args.with_python)
         installs.append(JudgedInstall(task, plan, verdict))
     verdicts.refuse_if_incomplete(installs, has_store_failed=bool(fetched.not_stored))
+    _warn_of_excluded(args.exclude, installs)
 
     needed = list(fetched.catalog_entries.values())
     seeds = _seeds_to_add(config, needed, targets, args)
@@ -314,6 +318,14 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
         skipped=read.skipped,
         warnings=list(verdicts.warnings(installs, request)),
     )
+
+
+def _warn_of_excluded(names: Sequence[str], installs: Sequence[JudgedInstall]) -> None:
+    needed = set(SEEDS).union(*(left_out(each.task, each.plan) for each in installs))
+    if excluded := [name for name in names if name in needed]:
+        sys.stderr.write(f"warning: left out of the snapshot: {', '.join(excluded)}\n")
+    if unused := [name for name in names if name not in needed]:
+        sys.stderr.write(f"warning: excluded, but no project asks for it: {', '.join(unused)}\n")
 
 
 def _mention_additions(tasks: Sequence[InstallTask]) -> None:

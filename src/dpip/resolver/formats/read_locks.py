@@ -75,7 +75,11 @@ class Lock(msgspec.Struct, frozen=True):
 
 
 def read(
-    filename: str, text: str, target: Target | None, project: dict[str, Any] | None = None
+    filename: str,
+    text: str,
+    target: Target | None,
+    project: dict[str, Any] | None = None,
+    members: Collection[str] = (),
 ) -> Lock:
     """Read a lock file, whose name says its format (`is_lock`). Raises BadLockFile.
 
@@ -86,6 +90,8 @@ def read(
             environments.
         project: The parsed pyproject.toml beside it. The lock files of poetry 1 do not say what
             the project itself requires.
+        members: The names of those members of a uv workspace that `Lock.production` is for. The
+            default is its root.
     """
     document = parse(filename, text)
     if isinstance(document, UvLock) and document.version != 1:
@@ -98,7 +104,8 @@ def read(
         if target is not None and (repeated := _repeated(lock.packages)):
             lock = replace(lock, alternatives=dict(_alternatives(document, target, repeated)))
         if target is not None:
-            lock = replace(lock, production=_production(document, lock, target, project or {}))
+            production = _production(document, lock, target, project or {}, members)
+            lock = replace(lock, production=production)
     except (ValueError, RecursionError) as error:
         # A marker may be nested too deeply, or have a number that is too long.
         raise BadLockFile(f"{filename} is invalid: {error}") from None
@@ -178,6 +185,7 @@ def _production(
     lock: Lock,
     target: Target,
     project: dict[str, Any],
+    members: Collection[str],
 ) -> tuple[LockedPackage, ...] | None:
     """Return `Lock.production`, which is a part of the packages of `lock`."""
     needed: Iterable[UvPackage | _MarkedPackage]
@@ -186,7 +194,7 @@ def _production(
             local = [each for each in document.packages if each.source.folder is not None]
             has_parts = any(each.optional_dependencies or each.dev_dependencies for each in local)
             has_parts |= bool(document.manifest.dependency_groups)
-            needed = _production_of_uv(document, local, target)
+            needed = _production_of_uv(document, local, target, members)
         case Pylock():
             has_parts = bool(document.extras or document.dependency_groups)
             named = {"extras": "", "dependency_groups": str(document.default_groups)}
@@ -209,10 +217,14 @@ def _production(
     return tuple(each for each in lock.packages if each in chosen and not _is_local(each))
 
 
-def _production_of_uv(lock: UvLock, local: list[UvPackage], target: Target) -> list[UvPackage]:
+def _production_of_uv(
+    lock: UvLock, local: list[UvPackage], target: Target, members: Collection[str]
+) -> list[UvPackage]:
     """Return what `uv sync --no-default-groups` installs."""
     roots = [each for each in local if each.source.folder == "."]
-    if not roots:
+    if members:
+        roots = [each for each in local if each.name in members]
+    elif not roots:
         # The root of the workspace is no project.
         roots = [each for each in local if each.name in lock.manifest.members]
     wanted = [UvDependency(each.name, each.version, each.source) for each in roots]

@@ -266,8 +266,10 @@ class ProjectReader:
         self._projects.clear()
         return inputs
 
-    def add_dependencies(self, folder: Path, extras: Collection[str]) -> None:
+    def add_dependencies(self, folder: Path, extras: Collection[str]) -> str:
         """Add the dependencies of a project that is required, with their sources. No build runs.
+
+        Returns the normalized name of the project; "" if only a build can tell it.
 
         Args:
             folder: The folder with the project's pyproject.toml or setup.py.
@@ -288,6 +290,7 @@ class ProjectReader:
         ]
         inputs.sources += (each for each in sources if each not in inputs.sources)
         inputs.requirements += (self._located(each, project, sources) for each in requirements)
+        return name
 
     def _located(
         self, given: UserRequirement, project: ProjectFolder, sources: Iterable[PackageSource]

@@ -67,6 +67,11 @@ class ProjectFolder:
         """Whether only its dependencies are installed."""
         return self.document.find(*UV, "package") is False
 
+    @property
+    def is_managed(self) -> bool:
+        """Whether uv locks it. Otherwise it is left out of the lock file of its workspace."""
+        return self.document.find(*UV, "managed") is not False
+
     @cached_property
     def root(self) -> ProjectFolder:
         """The root of its workspace; itself, if it belongs to none."""

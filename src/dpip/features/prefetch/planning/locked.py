@@ -125,6 +125,9 @@ def _plan_listed(
     if lacking and view.is_offline:
         return plan + _lacking(package, f"{lacking[0].filename} is not stored")
     why = _why_no_file(view, package, task)
+    if not offered and view.why_withheld(package.name):
+        # A package without files would be checked against the same rules once more.
+        return _lacking(package, why)
     own = locked_files(package, choices, task.target, formats)
     if not own or own[0] in lacking:
         return plan + _lacking(package, why)

@@ -64,6 +64,8 @@ class Plan:
     builds: tuple[BuildNeeds, ...] = ()
     looked_up: tuple[str, ...] = ()
     """The names for which the tool will ask its indexes."""
+    left_out: tuple[str, ...] = ()
+    """The excluded names that a resolved package or a requirement has asked for."""
     proved_by: str = ""
     """The command of a trial install that has succeeded without the network."""
 
@@ -80,6 +82,7 @@ class Plan:
             commits=_united(each.commits for each in parts),
             builds=_united(each.builds for each in parts),
             looked_up=_united(each.looked_up for each in parts),
+            left_out=_united(each.left_out for each in parts),
             proved_by=max((each.proved_by for each in parts), default=""),
         )
 

@@ -181,14 +181,14 @@ def _shown_by_builds(
 
 def _wanted_extras(pin: Pin, request: ResolveRequest, pins: Sequence[Pin]) -> list[str]:
     """Return the extras that are asked of a pin. Before its build, it seems not to have them."""
-    wanted = _all_requirements(request, pins)
+    wanted = all_requirements(request, pins)
     return [extra for each in wanted if each.name == pin.name for extra in each.extras]
 
 
 def _with_named_prereleases(request: ResolveRequest, pins: Sequence[Pin]) -> ResolveRequest:
     """Allow the pre-releases of each package that has a specifier such as `>=2.0rc1`."""
     releases, names = request.releases, set()
-    for each in _all_requirements(request, pins):
+    for each in all_requirements(request, pins):
         with suppress(InvalidSpecifier):
             is_undecided = releases.allows_prereleases(each.name) is None
             if is_undecided and SpecifierSet(each.specifier).prereleases:
@@ -196,7 +196,8 @@ def _with_named_prereleases(request: ResolveRequest, pins: Sequence[Pin]) -> Res
     return replace(request, releases=replace(releases, every=releases.every | names))
 
 
-def _all_requirements(request: ResolveRequest, pins: Sequence[Pin]) -> Iterator[Requirement]:
+def all_requirements(request: ResolveRequest, pins: Sequence[Pin]) -> Iterator[Requirement]:
+    """Yield what a request and its pins require on its target, with the constraints."""
     given = (each.requirement for each in (*request.requirements, *request.constraints))
     yield from applying(given, (), request.target)
     for pin in pins:

@@ -9,10 +9,15 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
+from dpip.base.units import short_list
 from dpip.features.prefetch import platforms
-from dpip.features.prefetch.concerns import Concern, ConcernKind, unsolved
+from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage
-from dpip.features.prefetch.planning.solver import git_requirements
+from dpip.features.prefetch.planning.solver import (
+    all_requirements,
+    git_requirements,
+    lists_everything,
+)
 from dpip.features.prefetch.reading.pythons import whole_version
 from dpip.features.prefetch.reading.tools import advice_to_lock
 from dpip.resolver import Solution
@@ -78,7 +83,7 @@ class RequirementsPlanner:
             )
             remedy = advice_to_lock(self.task.project.path)
             plan = plan.with_concerns([Concern(ConcernKind.NO_LOCK, reason, remedy)])
-        return plan
+        return plan.with_concerns([*_about_hashes(wanted, pins), *_about_uv_pip(wanted, pins)])
 
     def plan_build(self, build: BuildNeeds) -> Plan:
         """Plan the environment of a build."""
@@ -110,11 +115,13 @@ class RequirementsPlanner:
             if not more:
                 break
             from_git += more
+        required = {each.name for each in (*all_requirements(for_indexes, pins), *from_git)}
         plan = Plan(
             packages=tuple(map(self._package_of, pins)),
             concerns=tuple(unsolved(each) for each in results if isinstance(each, str)),
             # A package with a source is looked for there alone.
             looked_up=tuple(pin.name for pin in pins if not (pin.written or pin.url)),
+            left_out=tuple(sorted(self.task.excluded & required)),
         )
         if plan.concerns:
             return _Resolved(of_git + plan, (), is_solved=False)
@@ -178,6 +185,36 @@ class RequirementsPlanner:
             files |= platforms.wheels_for_all_versions(pin.files, newest)
         inside = fragment(pin.url).get("subdirectory", "")
         return PlannedPackage(pin.name, pin.version, frozenset(files), inside)
+
+
+def _about_hashes(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern]:
+    """Yield a doubt if a file with hashes lacks dependencies, as when it is for another system."""
+    request = wanted.everything
+    if not lists_everything(request):
+        return
+    listed = {each.name for each in all_requirements(request, ())}
+    # pip-compile leaves these out, because environments usually have them.
+    listed |= {"pip", "setuptools"}
+    if added := sorted({pin.name for pin in pins if not pin.url} - listed):
+        yield uncertain(
+            f"it has hashes, but does not list {short_list(added)}, which dpip has added",
+            "compile it again for this platform and Python, because pip would refuse it",
+        )
+
+
+def _about_uv_pip(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern]:
+    """Yield a doubt for each of pip's choices that the settings of uv do not allow."""
+    versions = {pin.name: pin.version for pin in pins}
+    for limit in wanted.limits_of_uv_pip:
+        version = versions.get(limit.name)
+        if version is None or not wanted.everything.target.matches(limit.marker):
+            continue
+        with suppress(InvalidSpecifier):
+            if not SpecifierSet(limit.specifier).contains(version, prereleases=True):
+                yield uncertain(
+                    f"pip takes {limit.name} {version}, but uv's settings say {limit.specifier}",
+                    "for `uv pip`, name the result of `uv pip compile` instead",
+                )
 
 
 def _needed_elsewhere(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[str]:

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 MAX_FOLDERS = 200
 MAX_FILES = 200
 _LISTS = frozenset({".txt", ".in", ".pip"})
+_INCLUDE = re.compile(r"(?m)^[ \t]*(?:-[rc]|--requirement|--constraint)[ \t=]*(\S+)")
 _PROSE = frozenset({".md", ".rst"})
 
 
@@ -31,7 +32,19 @@ def build_inputs(folder: Path) -> list[Path]:
     code = [folder / name for name in (*BUILD_FILES, "hatch_build.py")]
     # A module beside setup.py may do the reading for it.
     code += [path for path in _named_in(code, folder) if path == folder / f"{path.stem}.py"]
-    return _named_in(code, folder)
+    return _with_includes(_named_in(code, folder), folder)
+
+
+def _with_includes(named: list[Path], folder: Path) -> list[Path]:
+    """Add the files in lines such as `-r base.txt`, which a build may follow as pip does."""
+    paths = list(named)
+    for path in paths:  # grows meanwhile
+        for name in _INCLUDE.findall(text_of(path))[:MAX_FILES]:
+            for start in (path.parent, folder):
+                included = Path(os.path.normpath(start / name))
+                if len(paths) < 2 * MAX_FILES and included not in paths:
+                    paths.append(included)
+    return paths
 
 
 def _named_in(code: Iterable[Path], folder: Path) -> list[Path]:

@@ -6,15 +6,16 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from packaging.specifiers import SpecifierSet
+from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
 from dpip.client.command.project_indexes import project_indexes
-from dpip.features.prefetch.concerns import Concern, ConcernKind, unbuilt
+from dpip.features.prefetch.concerns import Concern, ConcernKind, missing, unbuilt, uncertain
 from dpip.features.prefetch.reading.indexes import with_extra_indexes
 from dpip.features.prefetch.reading.lock_hashes import has_project_changed
 from dpip.features.prefetch.reading.needs import IndexSettings, Needs
+from dpip.features.prefetch.reading.pythons import minor, without_stand_ins
 from dpip.features.prefetch.reading.settings import (
     is_package,
     settings_for,
@@ -22,6 +23,7 @@ from dpip.features.prefetch.reading.settings import (
     with_settings,
 )
 from dpip.features.prefetch.reading.tools import advice_to_lock, tool_of
+from dpip.features.prefetch.reading.uv_lock import changes_since_locking, computed_projects
 from dpip.resolver.inputs import (
     PROJECT_FILE,
     ProjectFolder,
@@ -31,25 +33,30 @@ from dpip.resolver.inputs import (
     sources_of_project,
 )
 from dpip.resolver.project_files import declared_indexes
-from dpip.resolver.without_builds import read_lock
-from dpip.tools.files import read_toml
+from dpip.resolver.without_builds import Lock, read_lock
+from dpip.tools.files import array, read_toml, rows, table
 from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
+    from dpip.features.prefetch.reading.needs import LocalProject
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.project_files import ProjectFiles
     from dpip.resolver.search.facts import Requirement
-    from dpip.resolver.without_builds import Lock
 
 
-def needs_of_lock(path: Path, files: ProjectFiles, target: Target, pip: Inputs) -> Needs:
+def needs_of_lock(project: LocalProject, files: ProjectFiles, target: Target, pip: Inputs) -> Needs:
     """Return what a lock file needs. `pip` has the settings of pip that count. Raises DpipError."""
+    path = project.path
     tool, settings = tool_of(path), settings_for(path, files, pip)
-    lock = read_lock(path.name, files.text(path), target, read_toml(path.with_name(PROJECT_FILE)))
+    beside = read_toml(path.with_name(PROJECT_FILE))
+    lock = read_lock(path.name, files.text(path), target, beside, project.members)
+    if concern := _about_target(path, target):
+        # The folders keep the members of its workspace from being resolved by themselves.
+        return Needs(Lock((), lock.folders), concerns=(concern,))
     indexes = IndexSettings()
     if not tool.lock_names_indexes:
         indexes = with_extra_indexes(indexes, [each.url for each in project_indexes(path.parent)])
@@ -58,19 +65,64 @@ def needs_of_lock(path: Path, files: ProjectFiles, target: Target, pip: Inputs) 
         unbuilt(f"the build of {name} may fetch more", name, name) for name in lock.source_archives
     ]
     if tool.locks_again and path.name == tool.lock_name:
-        reasons = _why_outdated(path, files, lock, settings, target)
+        reasons = list(_why_outdated(path, files, lock, settings, target))
+        if tool is UV and not reasons:
+            reasons += changes_since_locking(path, files, target)
         concerns += (Concern(ConcernKind.OUTDATED_LOCK, x, advice_to_lock(path)) for x in reasons)
     if has_project_changed(path):
         reason = f"{tool.project_file} has changed since it was locked"
         concerns.append(Concern(ConcernKind.OUTDATED_LOCK, reason, advice_to_lock(path)))
+    computed: list[str] = []
+    if path.name == UV.lock_name:
+        computed += computed_projects(path, files)
+    for name in computed:
+        reason = f"only a build can tell whether the dependencies of {name} are still as locked"
+        command = project.build_command([minor(target.python)])
+        concerns.append(uncertain(reason, f"run `{command}`, which runs its code"))
 
     built = [path.parent / name for name in lock.folders if name not in lock.virtual]
     if tool.lock_omits_project and is_package(path, files):
         built.append(path.parent)
     needs = Needs(
-        lock, local_archives=lock.local_archives, indexes=indexes, concerns=tuple(concerns)
+        lock,
+        local_archives=lock.local_archives,
+        indexes=indexes,
+        concerns=tuple(concerns),
+        has_computed_dependencies=bool(computed),
     )
     return with_builds(with_settings(needs, tool, settings, pip), built, files)
+
+
+def _about_target(path: Path, target: Target) -> Concern | None:
+    """Return why a lock file is not for a target. It then lacks what only that target needs."""
+    document = read_toml(path)
+    metadata = table(document, "metadata")
+    # As uv and pylock.toml, poetry, and pdm write it.
+    written = [document.get("requires-python"), metadata.get("python-versions")]
+    written += [each.get("requires_python") for each in rows(metadata, "targets")]
+    pythons = [str(each) for each in written if each]
+    if pythons and not any(_admits(each, target.python) for each in pythons):
+        python = without_stand_ins(target.python, target)
+        return missing(
+            f"it is locked for Python {' or '.join(pythons)}, and not for {python}",
+            f"choose another --python, or allow {python} in the project and lock it again",
+        )
+    markers = list(map(str, array(document, "supported-markers") + array(document, "environments")))
+    if markers and not any(map(target.matches, markers)):
+        return missing(
+            f"it is locked only for {' or '.join(markers)}",
+            "choose another --platform or --python, or add this one to the project's"
+            " `environments` and lock it again",
+        )
+    return None
+
+
+def _admits(versions: str, python: str) -> bool:
+    """Return False if a Python is known not to be among some versions. poetry has other forms."""
+    try:
+        return SpecifierSet(versions.replace("^", ">=")).contains(python, prereleases=True)
+    except InvalidSpecifier:
+        return True
 
 
 def _why_outdated(

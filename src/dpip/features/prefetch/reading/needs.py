@@ -43,6 +43,8 @@ class LocalProject:
     """The value of `--with`. It is read like a requirements file with this one line."""
     is_additions: bool = False
     """Whether `path` is a folder, which stands for the commands that were recorded in it."""
+    members: tuple[str, ...] = ()
+    """If this is the uv.lock of a workspace, and only some members were asked for: their names."""
 
     @property
     def folder(self) -> Path:
@@ -87,6 +89,8 @@ class Requirements:
     extras: tuple[str, ...] = ()
     universal: str | None = None
     """The `requires-python` of a project whose tool resolves for all platforms and versions."""
+    limits_of_uv_pip: tuple[Requirement, ...] = ()
+    """The constraints and overrides that would apply if `uv pip` installed a file of pip."""
 
 
 class LocalBuild(NamedTuple):
@@ -165,6 +169,8 @@ class Needs:
     builds: tuple[LocalBuild, ...] = ()
     local_archives: tuple[str, ...] = ()
     """The names of the packages that come from a file on this machine, and are not fetched."""
+    not_from_index: frozenset[str] = frozenset()
+    """The names for which its requirements need no index, such as those of local projects."""
     indexes: IndexSettings = field(default_factory=IndexSettings)
     limits: ToolLimits = field(default_factory=ToolLimits)
     concerns: tuple[Concern, ...] = ()
@@ -172,6 +178,8 @@ class Needs:
     """The git dependencies that a command finds in the files that it names."""
     remote_hosts: frozenset[str] = frozenset()
     """The hosts of the requirements files that are included by URL."""
+    has_computed_dependencies: bool = False
+    """Whether only a build can tell if the lock file is up to date."""
     digest: str = ""
     """Changes with the files and the settings that decide the install."""
 

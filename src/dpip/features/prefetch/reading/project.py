@@ -68,7 +68,7 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
 
     texts = {*files.texts.values(), *pip_files.texts.values(), *remote_texts.values()}
     texts.update(_texts_beside([project.folder, *(build.folder for build in needs.builds)]))
-    if needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES):
+    if needs.has_computed_dependencies or needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES):
         for build in needs.builds:
             texts.update(_digests_of_inputs(build.folder))
     settings = [indexes.default, *indexes.extra, indexes.of_tool.rule.strategy, str(ignored)]
@@ -87,7 +87,7 @@ def _read(project: LocalProject, files: ProjectFiles, target: Target, pip: Input
     path = project.path
     try:
         if is_lock(path.name):
-            return needs_of_lock(path, files, target, pip)
+            return needs_of_lock(project, files, target, pip)
         return needs_of_requirements(project, files, target, pip)
     except DpipError as error:
         reason = error.message

@@ -13,6 +13,7 @@ from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, uns
 from dpip.features.prefetch.reading.index_rules import index_roots
 from dpip.features.prefetch.reading.indexes import credentials_in, with_extra_indexes
 from dpip.features.prefetch.reading.needs import IndexSettings, Needs, Requirements
+from dpip.features.prefetch.reading.other_installer import about_settings_of_pip, limits_of_uv_pip
 from dpip.features.prefetch.reading.pdm_cutoff import apply_pdm_cutoff
 from dpip.features.prefetch.reading.pythons import minor
 from dpip.features.prefetch.reading.settings import (
@@ -32,6 +33,7 @@ from dpip.resolver.inputs import (
     to_request,
 )
 from dpip.resolver.without_builds import read_everything
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -71,8 +73,9 @@ def needs_of_requirements(
         for inputs in parts:
             apply_pdm_cutoff(path.parent, os.environ, inputs)
     needs = Needs(
-        requirements=_requirements(path, files, parts, target),
+        requirements=_requirements(project, files, parts, target),
         local_archives=tuple(everything.local_wheels),
+        not_from_index=frozenset(everything.excluded),
         indexes=_indexes(parts),
         concerns=tuple(_concerns(project, files, target, everything)),
     )
@@ -83,15 +86,18 @@ def needs_of_requirements(
 
 
 def _requirements(
-    path: Path, files: ProjectFiles, parts: Sequence[Inputs], target: Target
+    local: LocalProject, files: ProjectFiles, parts: Sequence[Inputs], target: Target
 ) -> Requirements | None:
     """Return the requests for the results of `read_everything`."""
+    path = local.path
     everything, *others = parts
     if not (everything.requirements or everything.repositories):
         return None
     found = Requirements(to_request(everything, target), tuple(everything.repositories))
     if tool_of(path).project_file:
         found = replace(found, universal=",".join(everything.requires_python.values()))
+    elif not local.requirement:
+        found = replace(found, limits_of_uv_pip=tuple(limits_of_uv_pip(path)))
     if not others:
         return found
     project = ProjectFolder(path.parent, files)
@@ -128,6 +134,9 @@ def _concerns(
             yield from _hidden_dependencies(
                 project, target, f"dpip does not read the groups in tool.{tool.name}.{key}"
             )
+    yield from about_settings_of_pip(project.path, files)
+    if tool is UV and is_project(project.path) and inputs.requirements:
+        yield from _about_workspace(project.path, files)
     if not inputs.no_index:
         # The tool may prefer a release on an index, and uv fails if one of them does not answer.
         for name in inputs.linked:
@@ -136,13 +145,21 @@ def _concerns(
             )
 
 
+def _about_workspace(path: Path, files: ProjectFiles) -> Iterator[Concern]:
+    """Yield a doubt if a project's workspace has other members, which uv resolves with it."""
+    project = ProjectFolder(path.parent, files)
+    if project.is_managed and project.root.members.keys() - {project.name}:
+        yield uncertain(
+            "its workspace has no lock file, and the other members may limit its versions",
+            advice_to_lock(path),
+        )
+
+
 def _hidden_dependencies(project: LocalProject, target: Target, reason: str) -> Iterator[Concern]:
     """Yield the concerns for a file whose dependencies only its own tool can find."""
     path = project.path
     if path.name == tool_of(path).project_file:
         remedy = advice_to_lock(path)
-        if project.is_named:
-            remedy += f", and name {tool_of(path).lock_name} instead"
         yield Concern(ConcernKind.HIDDEN_DEPENDENCIES, reason, remedy)
         # This remains after a trial install has found the dependencies.
         yield Concern(ConcernKind.NO_LOCK, "there is no lock file", remedy)

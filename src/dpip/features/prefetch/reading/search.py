@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import re
 import sys
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -16,13 +18,17 @@ from dpip.features.prefetch.reading.needs import LocalProject
 from dpip.features.prefetch.reading.pythons import ENVIRONMENT
 from dpip.features.prefetch.reading.unread import is_never_read
 from dpip.resolver.inputs import (
+    PROJECT_FILE,
     PROJECT_FILES,
+    ProjectFolder,
     is_script,
 )
+from dpip.resolver.project_files import ProjectFiles
 from dpip.simple.model import is_valid_name
-from dpip.tools import is_lock
+from dpip.tools import TOOLS, is_lock
 from dpip.tools.files import text_of
 from dpip.tools.pipenv import PIPENV
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -57,16 +63,17 @@ def find(places: Iterable[Path]) -> FoundFiles:
     projects: dict[Path, LocalProject] = {}
     scripts: list[Path] = []
     unreadable: list[Path] = []
+    reader = ProjectFiles()
     for place in places:
         _require_readable(place)
         if not place.is_dir():
             if not is_never_read(place):
-                projects[_key(place)] = _given_by_name(place)
+                _add(projects, _as_locked(_given_by_name(place), reader))
             continue
         for folder, files in _walk(place, unreadable):
             for path in map(folder.joinpath, _named(folder, files)):
                 if is_readable(path):
-                    projects.setdefault(_key(path), LocalProject(path, place))
+                    _add(projects, _as_locked(LocalProject(path, place), reader))
                 else:
                     unreadable.append(path)
             if len(scripts) < MAX_SCRIPTS:
@@ -82,6 +89,39 @@ def projects_among(skipped: Iterable[Path]) -> list[LocalProject]:
     # Unlike `Path.is_dir`, this raises no error.
     paths = [x for x in skipped if x.name == "requirements" or not os.path.isdir(x)]  # noqa: PTH112
     return [LocalProject(path) for path in paths]
+
+
+def _add(projects: dict[Path, LocalProject], new: LocalProject) -> None:
+    """Add a file, which several arguments or several members of a workspace may lead to."""
+    key = _key(new.path)
+    known = projects.get(key, new)
+    members: tuple[str, ...] = ()
+    if known.members and new.members:
+        members = tuple(sorted({*known.members, *new.members}))
+    if new.is_named:
+        known = new
+    projects[key] = replace(known, members=members)
+
+
+def _as_locked(project: LocalProject, files: ProjectFiles) -> LocalProject:
+    """Return the lock file from which a project is installed; without one, the project itself."""
+    path = project.path
+    for tool in TOOLS:
+        if tool.project_file == path.name and is_lock(tool.lock_name):
+            lock = path.with_name(tool.lock_name)
+            if is_readable(lock):
+                return replace(project, path=lock)
+    if path.name != PROJECT_FILE:
+        return project
+    # An invalid file is reported when it is read.
+    with suppress(UsageError, OSError, ValueError, RuntimeError):
+        member = ProjectFolder(path.parent, files)
+        lock = member.root.folder / UV.lock_name
+        if member.is_managed and is_readable(lock):
+            if not path.is_absolute():
+                lock = Path(os.path.relpath(lock))
+            return LocalProject(lock, is_named=project.is_named, members=(member.name,))
+    return project
 
 
 def _key(path: Path) -> Path:
@@ -161,6 +201,8 @@ def _named(folder: Path, files: Sequence[str]) -> list[str]:
     texts = [name for name in files if name.endswith(".txt")]
     # Once such a file is compiled, the result is what gets installed.
     texts += [name for name in files if name.endswith(".in") and f"{name[:-3]}.txt" not in texts]
+    # Only the name tells: a file such as base.txt is often installed and also included with `-c`.
+    texts = [name for name in texts if "constraint" not in name]
     if folder.name != "requirements":
         texts = [name for name in texts if "requirements" in name]
     unlocked = [name for name in (PIPENV.project_file, *PROJECT_FILES[:2]) if name in files][:1]

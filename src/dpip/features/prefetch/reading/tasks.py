@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from pathlib import Path
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 from dpip.base.errors import UsageError
+from dpip.cli.text import printable
 from dpip.client.command.project_indexes import credentials_in_variables, user_indexes
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain
@@ -28,10 +30,11 @@ from dpip.features.prefetch.reading.needs import (
 from dpip.features.prefetch.reading.project import needs_of
 from dpip.features.prefetch.reading.pythons import ENVIRONMENT, Pythons, minor, whole_version
 from dpip.features.prefetch.reading.search import find
-from dpip.features.prefetch.reading.tools import tool_of, working_directory
+from dpip.features.prefetch.reading.tools import tool_of
 from dpip.features.prefetch.reading.unread import unread_files, unread_script
 from dpip.resolver.inputs import is_project
 from dpip.resolver.markers import environment
+from dpip.resolver.without_builds import working_directory
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -111,7 +114,7 @@ def read_projects(
     usual = list({task.python: task.target.python for task in tasks}.values())
     for requirement in dict.fromkeys(request.requirements):
         tasks += _tasks_of(_project_of_argument(requirement), request, usual, pythons, remote)
-    tasks = _without_workspace_members(tasks)
+    tasks = _without_dependent_projects(_without_workspace_members(tasks))
 
     commands: list[Recording] = []
     for folder in folders_in(request.places, recordings):
@@ -188,6 +191,45 @@ def _without_workspace_members(tasks: Sequence[InstallTask]) -> list[InstallTask
         for task in tasks
         if not (is_project(task.project.path) and task.project.folder.resolve() in locked)
     ]
+
+
+def _without_dependent_projects(tasks: Sequence[InstallTask]) -> list[InstallTask]:
+    """Leave out the found projects that need the other local packages of a file that installs them.
+
+    Resolved alone, such a project would ask an index for those, and might get a stranger's.
+    """
+    installing: dict[Path, list[InstallTask]] = {}
+    for task in tasks:
+        for folder in _built_folders(task):
+            installing.setdefault(folder, []).append(task)
+    left_out: dict[LocalProject, LocalProject] = {}
+    for task in tasks:
+        if task.project.is_named or not is_project(task.project.path):
+            continue
+        for other in installing.get(task.project.folder.resolve(), ()):
+            if other.project not in left_out and _depends_on(task, other):
+                left_out.setdefault(task.project, other.project)
+    for project, whole in left_out.items():
+        line = f"note: {project} counts only as {whole} installs it, with the other packages there"
+        sys.stderr.write(f"{printable(line)}\n")
+    return [task for task in tasks if task.project not in left_out]
+
+
+def _built_folders(task: InstallTask) -> set[Path]:
+    return {build.folder.resolve() for build in task.needs.builds}
+
+
+def _depends_on(task: InstallTask, other: InstallTask) -> bool:
+    """Return whether a task may ask an index for a package that another has from elsewhere."""
+    if task.project == other.project:
+        return False
+    others = _built_folders(other) - _built_folders(task) - {task.project.folder.resolve()}
+    if others and other.needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES):
+        return True  # Their names, or what they require, are known only after a build.
+    if task.needs.requirements is None:
+        return False
+    given = task.needs.requirements.everything.requirements
+    return any(each.requirement.name in other.needs.not_from_index for each in given)
 
 
 def _credentials_in_variables(places: Sequence[Path]) -> Mapping[str, tuple[str, str]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from contextlib import suppress
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.http.pip_config import PipMissing, pip_index, public_index_url
 from dpip.base.http.urls import index_root, without_secrets
 from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
+from dpip.resolver.without_builds import working_directory
 from dpip.tools import Tool, is_lock, tool_of_file
 from dpip.tools.files import read_toml, table
 from dpip.tools.uv_settings import settings_of_uv
@@ -48,7 +50,8 @@ def install_commands(path: Path, extras: Sequence[str]) -> list[tuple[str, ...]]
         # For a name that has a source of uv, pip would install a stranger's package.
         sources = table(read_toml(folder / PROJECT_FILE), "tool", "uv", "sources")
         pip = ("uv", "pip") if sources else ("pip",)
-        return [(*pip, "install", "-r", str(path.absolute().relative_to(folder)))]
+        relative = os.path.relpath(path.parent.resolve() / path.name, folder.resolve())
+        return [(*pip, "install", "-r", relative)]
     groups = [f"--group={name}" for name in table(read_toml(path), "dependency-groups")]
     plain = ("pip", "install", "-e", ".")
     wide = (*plain[:-1], f".[{','.join(extras)}]" if extras else ".", *groups)
@@ -78,12 +81,6 @@ def build_command(
     return shlex.join(words)
 
 
-def working_directory(path: Path) -> Path:
-    """Return the folder from which a file is installed."""
-    folder = path.absolute().parent
-    return folder.parent if folder.name == "requirements" else folder
-
-
 def default_index(tool: Tool, folder: Path, environ: Mapping[str, str]) -> str:
     """Return the index that a tool asks last."""
     named = tool.default_indexes(folder.absolute(), environ)
@@ -108,7 +105,7 @@ def ignored_settings(path: Path, environ: Mapping[str, str]) -> Iterator[tuple[s
             and tool.project_file
             and value
             and key != "python"
-            and _is_deciding(key)
+            and is_deciding(key)
         ):
             yield f"the variable {name}", value
     if not tool.project_file:
@@ -117,7 +114,7 @@ def ignored_settings(path: Path, environ: Mapping[str, str]) -> Iterator[tuple[s
     read = folder / (PROJECT_FILE if path.name == tool.lock_name else path.name)
     for place, document in tool.settings_beside(read, environ).items():
         for key, value in {**document, **table(document, "installer")}.items():
-            if key != "python" and _is_deciding(key):
+            if key != "python" and is_deciding(key):
                 yield f"{key} in {place}", value
     project = table(read_toml(folder / PROJECT_FILE), "tool", tool.name)
     for keys in tool.keys_that_fetch_more:
@@ -126,16 +123,18 @@ def ignored_settings(path: Path, environ: Mapping[str, str]) -> Iterator[tuple[s
 
 
 def _of_uv_pip(folder: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
-    """Yield the settings with which `uv pip`, installing pip's files, asks more places."""
+    """Yield the settings with which `uv pip`, installing pip's files, asks for other files."""
     documents = settings_of_uv((), folder, environ).files
-    if value := environ.get("UV_FIND_LINKS"):
-        yield "the variable UV_FIND_LINKS", value
+    for name in ("UV_FIND_LINKS", "UV_CONSTRAINT", "UV_OVERRIDE"):
+        if value := environ.get(name):
+            yield f"the variable {name}", value
     for path, document in documents.items():
         if value := table(document, "pip").get("find-links", document.get("find-links")):
             yield f"find-links in {path}", value
 
 
-def _is_deciding(key: str) -> bool:
+def is_deciding(key: str) -> bool:
+    """Return whether a setting, by its name, changes which files a tool asks for."""
     key = key.replace("_", "-")
     if key == "index-strategy":
         return False  # `index_rules.py` reads it.

@@ -35,11 +35,12 @@ from dpip.features.prefetch.reading.conda import is_environment_file
 from dpip.features.prefetch.reading.files import RemoteIncludes, files_of
 from dpip.features.prefetch.reading.pythons import ENVIRONMENT
 from dpip.features.prefetch.reading.search import is_readable
-from dpip.features.prefetch.reading.tools import install_commands, working_directory
+from dpip.features.prefetch.reading.tools import install_commands
 from dpip.features.prefetch.recordings import RecordedFile, Recording, Trial, digest_of
 from dpip.features.prefetch.running.observed import installed_in, observed_files, wheels_in
 from dpip.resolver.inputs import ProjectFolder
 from dpip.resolver.project_files import ProjectFiles, repository_of
+from dpip.resolver.without_builds import working_directory
 from dpip.tools import package_tool
 
 if TYPE_CHECKING:

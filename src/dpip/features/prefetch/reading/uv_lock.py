@@ -1,0 +1,169 @@
+"""Compares local projects with what uv.lock has recorded of them.
+
+uv locks again if the members of a workspace, their versions or their requirements have changed,
+even if the locked packages would still do. It does not record the requirements as they are written:
+it rewrites markers, drops the versions of what comes from a path or a URL, and may expand extras
+that include each other. So this compares what the two mean on each of the common systems.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import lru_cache
+from typing import TYPE_CHECKING
+
+from packaging.specifiers import InvalidSpecifier, SpecifierSet
+
+from dpip.base.errors import UsageError
+from dpip.base.units import short_list
+from dpip.resolver.inputs import (
+    DynamicProject,
+    ProjectFolder,
+    dependencies_of,
+    dependency_group,
+    group_names,
+)
+from dpip.resolver.markers import environment
+from dpip.resolver.search.facts import Requirement
+from dpip.simple.filenames import parse_version
+from dpip.tools.files import array, read_toml, rows, table
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from pathlib import Path
+
+    from dpip.resolver.markers.environment import Target
+    from dpip.resolver.project_files import ProjectFiles
+    from dpip.tools.files import Table
+
+_FOLDERS = ("editable", "virtual", "directory")
+_PLACES = (*_FOLDERS, "git", "url", "path")
+
+
+def changes_since_locking(path: Path, files: ProjectFiles, target: Target) -> Iterator[str]:
+    """Yield each change for which uv would update a uv.lock. Raises UsageError."""
+    root, manifest = ProjectFolder(path.parent, files), table(read_toml(path), "manifest")
+    if not root.document.data:
+        return  # The lock file was copied without its project.
+    members = {name for name, each in root.members.items() if each.is_managed} | {root.name}
+    locked = list(_local_projects(path, files))
+    new = members - {str(package["name"]) for _, package in locked} - {""}
+    gone = set(map(str, array(manifest, "members"))) - members
+    if names := sorted(new | gone):
+        yield f"projects were added or removed since it was locked: {short_list(names)}"
+
+    for project, package in locked:
+        name, version = package["name"], package.get("version")
+        current = project.document.get(str, "project", "version")
+        if current and version and parse_version(current) != parse_version(version):
+            yield f"{name} has the version {current}, but was locked as {version}"
+        if not project.name or not _has_own_metadata(package, manifest):
+            continue
+        changed, metadata = set[str](), table(package, "metadata")
+        with suppress(UsageError, InvalidSpecifier):
+            for system in (target, *_common_systems(target.python)):
+                if name in members:
+                    changed.update(_in_groups(project, table(metadata, "requires-dev"), system))
+                changed.update(_in_dependencies(project, rows(metadata, "requires-dist"), system))
+        if changed:
+            listed = short_list(sorted(changed))
+            yield f"requirements of {name} have changed since it was locked: {listed}"
+
+
+def computed_projects(path: Path, files: ProjectFiles) -> Iterator[str]:
+    """Yield the names of the local projects in a uv.lock whose dependencies a build computes."""
+    for project, package in _local_projects(path, files):
+        try:
+            dependencies_of(project)
+        except DynamicProject:
+            yield package["name"]
+        except UsageError:
+            continue  # uv reports an invalid file itself.
+
+
+def _local_projects(path: Path, files: ProjectFiles) -> Iterator[tuple[ProjectFolder, Table]]:
+    for package in rows(read_toml(path), "package"):
+        for kind, folder in table(package, "source").items():
+            if kind in _FOLDERS:
+                yield ProjectFolder(path.parent / folder, files), package
+
+
+def _has_own_metadata(package: Table, manifest: Table) -> bool:
+    """Return whether the lock file has a project's requirements as the project gave them."""
+    if any(each.get("name") == package["name"] for each in rows(manifest, "dependency-metadata")):
+        return False
+    # The table is left out if it is empty, but also by some versions of uv.
+    edges = {"dependencies", "optional-dependencies", "dev-dependencies"}
+    return "metadata" in package or edges.isdisjoint(package)
+
+
+@lru_cache(maxsize=16)
+def _common_systems(python: str) -> tuple[Target, ...]:
+    return tuple(environment.target(python, name) for name in ("linux", "macos", "windows"))
+
+
+def _in_groups(project: ProjectFolder, locked: Table, system: Target) -> Iterator[str]:
+    """Yield the names whose requirements differ in a dependency group."""
+    groups = group_names(project.document)
+    for group in {*groups, *locked}:
+        now = []
+        if group in groups:
+            now = [each.requirement for each in dependency_group(project.document, group)[0]]
+        then = map(_requirement, rows(locked, group))
+        yield from _differing(_applying(now, system), _applying(then, system))
+
+
+def _in_dependencies(project: ProjectFolder, locked: list[Table], system: Target) -> Iterator[str]:
+    """Yield the names whose requirements differ in the dependencies, or with an extra."""
+    own, parts = dependencies_of(project)
+    recorded = list(map(_requirement, locked))
+    now, then = {}, {}
+    for extra, given in parts.items():
+        now[extra] = _applying([each.requirement for each in (*parts[""], *given)], system, extra)
+        then[extra] = _applying(recorded, system, extra)
+    for extra in parts:
+        yield from _differing(_expanded(now, extra, own), _expanded(then, extra, own))
+    # These may be of an extra that was removed.
+    names = {each.requirement.name for given in parts.values() for each in given}
+    yield from {each.name for each in recorded} - names
+
+
+def _requirement(row: Table) -> Requirement:
+    return Requirement(
+        row["name"],
+        specifier=str(row.get("specifier", "")),
+        extras=tuple(array(row, "extras")),
+        marker=str(row.get("marker", "")),
+        url=next((str(row[key]) for key in _PLACES if key in row), ""),
+    )
+
+
+def _applying(given: Iterable[Requirement], system: Target, extra: str = "") -> list[Requirement]:
+    return [each for each in given if system.matches(each.marker, extra)]
+
+
+def _expanded(parts: Mapping[str, list[Requirement]], extra: str, own: str) -> list[Requirement]:
+    """Return the requirements of an extra, with those that it includes by the project's name."""
+    requirements, extras = [], [extra]
+    for name in extras:  # grows meanwhile
+        for each in parts.get(name, ()):
+            if each.name == own:
+                extras += [other for other in each.extras if other not in extras]
+            else:
+                requirements.append(each)
+    return requirements
+
+
+def _differing(now: Sequence[Requirement], then: Sequence[Requirement]) -> set[str]:
+    direct = {each.name for each in then if each.url}
+
+    def demands(requirements: Sequence[Requirement]) -> set[tuple[str, object]]:
+        found: set[tuple[str, object]] = set()
+        for each in requirements:
+            found.update((each.name, extra) for extra in ("", *each.extras))
+            if each.name not in direct:
+                found.update((each.name, clause) for clause in SpecifierSet(each.specifier))
+        return found
+
+    new_urls = {each.name for each in now if each.url} - direct
+    return new_urls | {name for name, _ in demands(now) ^ demands(then)}
