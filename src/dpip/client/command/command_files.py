@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.base.output import is_stream
 from dpip.client.command.lock_files import LockSummary, LockText, summary_of
 from dpip.resolver.project_files import (
     ProjectFiles,
@@ -114,7 +115,7 @@ def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str])
     folders = dict.fromkeys((folder, line.project))
     paths = dict.fromkeys(each / name for name in _names(line) for each in folders)
     # Whatever is read from a pipe or from standard input would be missing for the tool.
-    regular = [path for path in paths if os.path.isfile(path) and not _is_device(path)]  # noqa: PTH113
+    regular = [path for path in paths if os.path.isfile(path) and not is_stream(path)]  # noqa: PTH113
     pdm_locks = {Path(name).name for name in named_locks(line)}
     for path in regular[:MAX_FILES]:
         files = ProjectFiles()
@@ -128,10 +129,6 @@ def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str])
             elif path.suffix != ".toml":
                 _add_requirements(contents, path, files, folder, environ)
     return contents
-
-
-def _is_device(path: Path) -> bool:
-    return path.parts[:2] in {("/", "dev"), ("/", "proc")}
 
 
 def _names(command: CommandLine) -> Iterator[str]:

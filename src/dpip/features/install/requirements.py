@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base import toml
+from dpip.base.output import is_stream
 from dpip.features.install.options import FOR_TAGS, FallbackToPip, GivenOption, parse_argv
 from dpip.resolver.formats.requirements_txt import logical_lines, parse_requirement, split_argv
 from dpip.resolver.installing import applies
@@ -118,7 +119,7 @@ class WantedPackages:
 
     def _add_file(self, path: str, *, is_constraint: bool, depth: int = 0) -> None:
         # What is read from a pipe would be missing for pip, should it have to do the job.
-        if path.startswith(("/dev/", "/proc/", "file:")) or path.endswith((".toml", "]")):
+        if is_stream(Path(path)) or path.startswith("file:") or path.endswith((".toml", "]")):
             raise FallbackToPip("a requirements file is no plain file")
         if depth > MAX_DEPTH:
             raise FallbackToPip("requirements files include each other too deeply")
