@@ -10,6 +10,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -130,6 +131,18 @@ def on_stop_request(loop: asyncio.AbstractEventLoop, callback: Callable[[], obje
     else:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, callback)
+
+
+def sigterm_as_interrupt() -> contextlib.ExitStack:
+    """Return a context in which SIGTERM raises KeyboardInterrupt, so that `finally` blocks run.
+
+    Otherwise each job that times out would leave its temporary files behind.
+    """
+    stack = contextlib.ExitStack()
+    if threading.current_thread() is threading.main_thread():
+        previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
+        stack.callback(signal.signal, signal.SIGTERM, previous)
+    return stack
 
 
 def _stop_event(pid: int) -> str:

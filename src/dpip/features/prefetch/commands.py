@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.system.processes import sigterm_as_interrupt
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json, add_targets, add_with
 from dpip.cli.output import Progress, print_result
@@ -197,7 +198,10 @@ def _build(
             doing = f"installing a copy of {task.project} with Python {task.python}"
             sys.stderr.write(f"dpip: {printable(doing)}\n")
         trial = TrialInstall(task, plan, pythons.program(task.python), node, features)
-        with Progress("installing with and without the network", quiet=quiet):
+        with (
+            sigterm_as_interrupt(),
+            Progress("installing with and without the network", quiet=quiet),
+        ):
             recording = trial.run()
         save_recording(loaded.home, working_directory(task.project.path), recording)
     return fetched

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import json
-import signal
 import sys
-import threading
-from contextlib import ExitStack
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from dpip.base import output
+from dpip.base.system.processes import sigterm_as_interrupt
 from dpip.base.units import counted, format_size
 from dpip.cli import team_pins
 from dpip.cli.output import Progress, print_result
@@ -29,7 +27,7 @@ if TYPE_CHECKING:
 
 def run_backup(home: Path, args: argparse.Namespace) -> int:
     """Write a backup, and say what it lacks; returns the exit code."""
-    with _sigterm_as_interrupt(), Progress("backing up", unit="B") as progress:
+    with sigterm_as_interrupt(), Progress("backing up", unit="B") as progress:
         manifest = backup(home, args.file, packages_only=args.packages_only, progress=progress.show)
     if manifest.left_out:
         sys.stderr.write(
@@ -67,15 +65,6 @@ def run_restore(home: Path, args: argparse.Namespace) -> int:
     if restored.team_waits:
         sys.stderr.write(f"warning: {WAITING}\nhint: {RESUME_HINT}\n")
     return 0
-
-
-def _sigterm_as_interrupt() -> ExitStack:
-    """Clean up after SIGTERM, or each job that times out would leave a large hidden file."""
-    stack = ExitStack()
-    if threading.current_thread() is threading.main_thread():
-        previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
-        stack.callback(signal.signal, signal.SIGTERM, previous)
-    return stack
 
 
 def _token_lines(tokens: list[TokenName]) -> list[str]:
