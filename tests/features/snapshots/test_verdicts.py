@@ -224,3 +224,17 @@ def test_a_wheelhouse_needs_its_python_only_on_the_closed_machine() -> None:
     Path(".python-version").write_text("3.98")
     assert "It is complete\n" in create()
     assert "add --python 3.98 if" in create("--format", "car", "-o", "a.car")
+
+
+@pytest.mark.parametrize("name", ["requirements.txt", "pylock.toml"])
+def test_what_only_an_early_release_of_the_python_needs_is_named(
+    index: FixtureIndex, name: str
+) -> None:
+    index.add("desk", wheel("desk", "1.0", requires=["lamp; python_full_version < '3.11.3'"]))
+    Path("requirements.txt").write_text("desk")
+    lock = "resolve --universal --python-version 3.11 -r requirements.txt -o pylock.toml"
+    assert dpip(*lock.split()).returncode == 0
+    assert "early releases of Python 3.11 also need lamp" in create(name, "--python", "3.11")
+    assert "It is complete\n" in create(name, "--python", "3.12")
+    assert "It is complete\n" in create(name, "--python", "3.11.2")
+    assert pins() == ["desk==1.0", "lamp==2.0"]

@@ -26,6 +26,8 @@ class ConcernKind(enum.Enum):
     """The tool would first make a lock file, which takes the metadata of other platforms too."""
     OUTDATED_LOCK = enum.auto()
     """The tool would first update its lock file, or refuse it."""
+    EARLY_PYTHON = enum.auto()
+    """The first releases of the Python version need more packages than a current one."""
     NO_PYTHON = enum.auto()
     """The tool would have to download the project's Python."""
     REMOTE_FILE = enum.auto()

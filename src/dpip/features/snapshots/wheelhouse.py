@@ -159,7 +159,8 @@ class Wheelhouse:
             yield (
                 f"note: local projects and archives are not included: {', '.join(local)}. Copy"
                 " them, and install each one last, with `pip install --no-index --find-links"
-                f" {shlex.quote(folder.as_posix())} --no-deps PATH`"
+                f" {shlex.quote(folder.as_posix())} --no-deps PATH`. A project that takes its"
+                " version from git needs its .git folder for that"
             )
         if built := _built_among(package for plan in plans for package in plan.packages):
             yield (

@@ -18,7 +18,11 @@ from dpip.features.prefetch.planning.solver import (
     git_requirements,
     lists_everything,
 )
-from dpip.features.prefetch.reading.pythons import whole_version
+from dpip.features.prefetch.reading.pythons import (
+    about_early_release,
+    early_release_of,
+    whole_version,
+)
 from dpip.features.prefetch.reading.tools import advice_to_lock
 from dpip.resolver import Solution
 from dpip.resolver.inputs import fragment
@@ -83,6 +87,7 @@ class RequirementsPlanner:
             )
             remedy = advice_to_lock(self.task.project.path)
             plan = plan.with_concerns([Concern(ConcernKind.NO_LOCK, reason, remedy)])
+        plan = plan.with_concerns(_about_early_python(wanted.everything, pins))
         return plan.with_concerns([*_about_hashes(wanted, pins), *_about_uv_pip(wanted, pins)])
 
     def plan_build(self, build: BuildNeeds) -> Plan:
@@ -200,6 +205,18 @@ def _about_hashes(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern
             f"it has hashes, but does not list {short_list(added)}, which dpip has added",
             "compile it again for this platform and Python, because pip would refuse it",
         )
+
+
+def _about_early_python(request: ResolveRequest, pins: Sequence[Pin]) -> list[Concern]:
+    early = early_release_of(request.target)
+    if early is None:
+        return []
+
+    def required_on(target: Target) -> set[str]:
+        changed = structs.replace(request, target=target, constraints=())
+        return {each.name for each in all_requirements(changed, pins)}
+
+    return about_early_release(request.target, required_on(early) - required_on(request.target))
 
 
 def _about_uv_pip(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern]:

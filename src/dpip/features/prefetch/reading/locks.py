@@ -15,7 +15,12 @@ from dpip.features.prefetch.concerns import Concern, ConcernKind, missing, unbui
 from dpip.features.prefetch.reading.indexes import with_extra_indexes
 from dpip.features.prefetch.reading.lock_hashes import has_project_changed
 from dpip.features.prefetch.reading.needs import IndexSettings, Needs
-from dpip.features.prefetch.reading.pythons import minor, without_stand_ins
+from dpip.features.prefetch.reading.pythons import (
+    about_early_release,
+    early_release_of,
+    minor,
+    without_stand_ins,
+)
 from dpip.features.prefetch.reading.settings import (
     is_package,
     settings_for,
@@ -72,6 +77,12 @@ def needs_of_lock(project: LocalProject, files: ProjectFiles, target: Target, pi
     if has_project_changed(path):
         reason = f"{tool.project_file} has changed since it was locked"
         concerns.append(Concern(ConcernKind.OUTDATED_LOCK, reason, advice_to_lock(path)))
+    if early := early_release_of(target):
+        # A lock file need not allow that Python at all.
+        with suppress(UsageError):
+            on_early = read_lock(path.name, files.text(path), early, beside).packages
+            more = {each.name for each in on_early} - {each.name for each in lock.packages}
+            concerns += about_early_release(target, more)
     computed: list[str] = []
     if path.name == UV.lock_name:
         computed += computed_projects(path, files)

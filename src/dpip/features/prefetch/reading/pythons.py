@@ -15,13 +15,16 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from msgspec import structs
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.version import Version
 
 from dpip.base.errors import UsageError
 from dpip.base.system.places import PYTHON, uv_data
 from dpip.base.system.programs import find_program
+from dpip.base.units import short_list
 from dpip.client.environments.target_environment import users_path
+from dpip.features.prefetch.concerns import Concern, ConcernKind
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers.environment import current_target
 from dpip.resolver.project_files import ProjectFiles, repository_of
@@ -64,6 +67,28 @@ def whole_version(python: str) -> str:
 def without_stand_ins(message: str, target: Target) -> str:
     """Return a message about a target with its Python as the user knows it."""
     return message.replace(target.python, target.python.removesuffix(_CURRENT))
+
+
+def early_release_of(target: Target) -> Target | None:
+    """Return a target with 3.11.1 in place of "a current 3.11"; None if it has a whole version.
+
+    Distributions stay on such releases for years: Debian 12 has 3.11.2, where redis needs one more
+    package. It is not 3.11.0, because uv rounds markers about pre-releases of Python to that.
+    """
+    if not target.python.endswith(_CURRENT):
+        return None
+    variables = {**target.variables, "python_full_version": f"{minor(target.python)}.1"}
+    return structs.replace(target, variables=variables)
+
+
+def about_early_release(target: Target, more_names: set[str]) -> list[Concern]:
+    """Return a doubt if there are packages that only `early_release_of` a target needs."""
+    if not more_names:
+        return []
+    python = minor(target.python)
+    reason = f"early releases of Python {python} also need {short_list(sorted(more_names))}"
+    remedy = f"name the whole version that will install it, as in --python {python}.2"
+    return [Concern(ConcernKind.EARLY_PYTHON, reason, remedy)]
 
 
 class Pythons:
