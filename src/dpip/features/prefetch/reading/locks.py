@@ -71,7 +71,7 @@ def needs_of_lock(project: LocalProject, files: ProjectFiles, target: Target, pi
     ]
     if tool.locks_again and path.name == tool.lock_name:
         reasons = list(_why_outdated(path, files, lock, settings, target))
-        if tool is UV and not reasons:
+        if tool.reads_uv_settings and not reasons:
             reasons += changes_since_locking(path, files, target)
         concerns += (Concern(ConcernKind.OUTDATED_LOCK, x, advice_to_lock(path)) for x in reasons)
     if has_project_changed(path):

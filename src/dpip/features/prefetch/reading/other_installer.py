@@ -30,7 +30,9 @@ if TYPE_CHECKING:
 
 def about_settings_of_pip(path: Path, files: ProjectFiles) -> Iterator[Concern]:
     """Yield a doubt if pip has settings for a project that is uv's only because uv is installed."""
-    if path.name != PROJECT_FILE or tool_of(path) is not UV or not is_package(path, files):
+    if path.name != PROJECT_FILE or not tool_of(path).reads_uv_settings:
+        return
+    if not is_package(path, files):
         return
     if ProjectFolder(path.parent, files).root.document.find("tool", UV.name) is not None:
         return

@@ -33,7 +33,6 @@ from dpip.resolver.inputs import (
     to_request,
 )
 from dpip.resolver.without_builds import read_everything
-from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -135,7 +134,7 @@ def _concerns(
                 project, target, f"dpip does not read the groups in tool.{tool.name}.{key}"
             )
     yield from about_settings_of_pip(project.path, files)
-    if tool is UV and is_project(project.path) and inputs.requirements:
+    if tool.reads_uv_settings and is_project(project.path) and inputs.requirements:
         yield from _about_workspace(project.path, files)
     if not inputs.no_index:
         # The tool may prefer a release on an index, and uv fails if one of them does not answer.
