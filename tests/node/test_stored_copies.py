@@ -11,11 +11,12 @@ from typing import Any
 from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
-from tests.features.guard.guarded_home import EXTRA, OLD, GuardedHome
+from tests.features.guard.guarded_home import EXTRA, OLD, YOUNG, GuardedHome
 from tests.node.access.asking import request
 from tests.simple.fixture_index import wheel
+from tests.store.homes import add_to_cache
 
-from dpip.node.index.deleted_files import restorable_files
+from dpip.node.index.deleted_files import kept_files, restorable_files
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.files import direct_urls
 from dpip.node.relay.pages import PageAddress, ToolClient
@@ -30,6 +31,7 @@ from dpip.simple.repository import (
     UpstreamUnavailable,
 )
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
+from dpip.store.archives.content_store import opened
 
 
 @pytest.mark.parametrize(
@@ -129,4 +131,31 @@ def test_a_member_passes_the_pages_of_its_team_to_readers_only() -> None:
             Relay(**parts).answer_without_proxy(
                 Mock(is_reader=False), request(), "team.example/private/acme/"
             )
+        )
+
+
+@pytest.mark.parametrize(
+    ("reason", "is_kept"),
+    [("pin", True), ("prefetch", True), ("only stored", False), ("pin of another name", False)],
+)
+def test_a_deleted_file_returns_only_if_the_user_has_asked_to_keep_it(
+    tmp_path: Path, reason: str, is_kept: bool
+) -> None:
+    with GuardedHome(tmp_path) as home, opened(tmp_path) as archives:
+        add_to_cache(
+            tmp_path, dataclasses.replace(OLD, filename="a-1.zip") if "another" in reason else OLD
+        )
+        archive = archives.add(OLD.sha256, split=False)
+        if "pin" in reason:
+            archives.pins.add(archive.root, "mine")
+        home.note_download(OLD)
+        home.put_page(YOUNG)
+        deleted = restorable_files(home.catalog, "lamp", DEFAULT_SOURCE)
+        assert (
+            bool(
+                kept_files(
+                    home.catalog, archives, deleted, [OLD.filename] if reason == "prefetch" else []
+                )
+            )
+            == is_kept
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -10,7 +11,9 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 from tests.features.guard.guarded_home import EXTRA, OLD, UPSTREAM, YOUNG, GuardedHome, project_with
+from tests.simple.fixture_index import wheel
 
+from dpip.base.errors import DiskFull
 from dpip.cache.pages.quarantines import update_quarantine
 from dpip.simple.model import Project
 from dpip.store.catalog.records import PageRecord
@@ -98,3 +101,29 @@ def test_which_page_ends_a_quarantine(
         assert [each for each in (OLD, YOUNG) if home.refuses(each)] == (
             still_refused or [OLD, YOUNG]
         )
+
+
+@pytest.mark.parametrize("retry", [Quarantines.flush, Quarantines.reload])
+def test_a_quarantine_holds_on_a_full_disk_and_is_saved_later(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, retry: Callable[[Quarantines], None]
+) -> None:
+    with GuardedHome(tmp_path) as home:
+        home.quarantine(wheel("wick", "1"))
+        home.quarantine(OLD, index=EXTRA)
+        with monkeypatch.context() as patch:
+            patch.setattr(home.state, "even_if_full", Mock(side_effect=DiskFull("no space")))
+            home.quarantine(OLD)
+            home.quarantines.reload()
+            assert home.refuses(OLD)
+        retry(home.quarantines)
+        assert len(Quarantines(home.state).in_force) == 3
+
+
+def test_extra_indexes_cannot_crowd_out_a_quarantine_of_upstream(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dpip.store.state.quarantine_table.MAX_OF_EXTRA_INDEXES", 0)
+    with GuardedHome(tmp_path) as home:
+        home.quarantine(OLD)
+        home.quarantine(OLD, index=EXTRA)
+        assert [each.source for each in home.quarantines.in_force] == ["upstream"]

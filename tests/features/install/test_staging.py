@@ -444,3 +444,24 @@ def test_a_python_of_the_system_is_left_to_pip(
     with contextlib.suppress(FallbackToPip):
         chosen = destination_of(command).kind
     assert chosen == kind
+
+
+def test_a_repair_of_a_target_keeps_what_pip_has_built_on(tmp_path: Path) -> None:
+    target = tmp_path / "target"
+    with killed_afterwards(target) as transaction:
+        trees = {"lamp": write(transaction.folder / "tree", package("lamp", 1))}
+        place_in_target(
+            transaction,
+            Destination("target", target, SCHEME),
+            InstallationOrder(["lamp"], []),
+            trees,
+            upgrades=False,
+        )
+    write(target, {"oil-1.dist-info/RECORD": ""})
+    assert "lamp/v1.py" in repaired(target)
+
+
+def test_a_record_cannot_name_a_folder_above_the_packages(root: Path) -> None:
+    info = write(root / "lib/site/evil-1.dist-info", {"RECORD": "..,,\n"})
+    scheme = Scheme(".", "lib/site", "lib/site", "bin")
+    assert not files_of(info, Destination("environment", root, scheme), ".pyc").paths

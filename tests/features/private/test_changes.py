@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.base.errors import UsageError
+from dpip.base.errors import DpipError, UsageError
 from dpip.features.private import changes, yanks
 from dpip.features.private.packages import ImportedFile, NoSuchFile, PrivatePackages, YankRefused
 from dpip.features.private.public_names import check_route
@@ -197,3 +197,42 @@ def test_a_token_yanks_only_what_it_may_upload(server: Server, subject: str) -> 
     assert yanks.yank(
         server.packages, request, "ci", TokenPermissions("ci", frozenset(["acme"]))
     ).changed == [ACME]
+
+
+def test_a_loss_is_reported_for_its_own_file_until_that_is_mended_or_deleted(
+    server: Server,
+) -> None:
+    for sha256 in ("acme", "other", "patched"):
+        server.state.record_loss(sha256, "missing")
+    server.state.forget_loss("patched")
+    server.packages.delete([ACME], "me")
+    assert [loss.sha256 for loss in server.state.lost_uploads()] == ["other"]
+    assert [each.sha256 for each in server.state.listed_uploads()] == ["other", "patched"]
+
+
+def test_a_name_that_was_given_back_takes_no_uploads(server: Server) -> None:
+    changes.give_back_project(server, "acme", "me", delete=True)
+    assert server.state.uploaded_names() == ["other"]
+    with pytest.raises(UploadForbidden):
+        check_route(server.state, "acme")
+    with pytest.raises(FileExists):
+        server.packages.check_file("acme", ACME, "other bytes")
+
+
+def test_a_yank_of_one_file_leaves_the_rest_of_its_release(server: Server) -> None:
+    made = Distribution("acme-1-py3-none-any.whl", "acme", "1", True, b"", None)
+    server.packages.add_file(Upload(made, Path(), 1, "wheel", "me"), NOW)
+    result = yanks.yank(server.packages, yanks.YankRequest(ACME), "me")
+    assert (result.changed, result.not_yanked) == ([ACME], [made.filename])
+    with pytest.raises(YankRefused):
+        yanks.yank(server.packages, yanks.YankRequest(ACME, None), "ci", TokenPermissions("ci"))
+
+
+def test_a_damaged_table_of_the_state_is_noticed(tmp_path: Path) -> None:
+    with Server(tmp_path) as server:
+        assert not server.state.has_decisions()
+        server.state.set_route("acme", PRIVATE)
+        assert server.state.has_decisions()
+        server.state.write("DROP TABLE routes")
+        with pytest.raises(DpipError):
+            server.state.check()

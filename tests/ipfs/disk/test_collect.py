@@ -15,6 +15,7 @@ from dpip.ipfs.codecs.dagpb import Link, PBNode, encode
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import PIN, Archives
 from dpip.ipfs.disk.garbage import ReachableBlocks, collect, remove_unpinned
+from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import PARTIAL, Pins
 from dpip.ipfs.disk.proofs import can_rebuild
 from dpip.ipfs.disk.store import DiskBlockstore
@@ -229,3 +230,27 @@ def test_clearing_a_name_leaves_other_pins_and_the_automatic_ones(disk: DiskBloc
     assert pins.names_of(cid) == {PIN, "yours"}
     assert [pin.name for pin in pins.except_automatic()] == ["yours"]
     assert pins.named("mine") == pins.named(PIN) == []
+
+
+@pytest.mark.parametrize("reason", ["pinned", "spared", "in use", "no limit", "stopped"])
+def test_what_a_limit_of_size_leaves(archives: Archives, clock: Clock, reason: str) -> None:
+    archive = archives.add(put(archives.files, b"content", "a-1.zip").sha256, split=False)
+    if reason == "pinned":
+        archives.pins.add(archive.root, "mine")
+    if reason != "in use":
+        clock.now += 7200
+    limit, spared = int(reason != "no limit"), [archive.sha256] if reason == "spared" else []
+    assert bool(size_limit.plan_removal(archives, limit, spared=spared).archives) == (
+        reason == "stopped"
+    )
+    size_limit.enforce_limit(archives, limit, spared=spared, stop=lambda: reason == "stopped")
+    assert archives.has(archive.sha256)
+
+
+def test_removing_an_archive_leaves_the_blocks_of_another(archives: Archives) -> None:
+    removed, kept = (
+        archives.add(put(archives.files, data * 2**21, "a-1.zip").sha256, split=False)
+        for data in (b"1", b"2")
+    )
+    archives.remove(removed.sha256)
+    assert list(walk(ArchiveBlockstore(archives), kept.root))

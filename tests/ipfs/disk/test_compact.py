@@ -1,15 +1,21 @@
 from __future__ import annotations
 
 import random
+import shutil
 import threading
+from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.stores import delete
 
 from dpip.ipfs.cid import CID
+from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.compaction import compact
+from dpip.ipfs.disk.garbage import collect
+from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.disk.store import DiskBlockstore
 
 
@@ -97,3 +103,28 @@ def test_reads_and_writes_during_compaction(store: DiskBlockstore) -> None:
     assert not failures
     assert store.get(late[0]) == b"written meanwhile"
     store.close()
+
+
+@pytest.mark.parametrize(("free", "packs"), [(2**40, 1), (0, 0)])
+def test_a_compaction_needs_room_and_touches_only_its_own_pack(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, free: int, packs: int
+) -> None:
+    data = [
+        random.Random(number).randbytes(size)
+        for number, size in enumerate([100, 100, 3000, 3000, 3000])
+    ]
+    with closing(DiskBlockstore(tmp_path, pack_size=4000)) as store:
+        cids = [
+            cid
+            for frame in (data[:1], data[1:3], data[3:4], data[4:])
+            for cid in fill(store, frame)
+        ]
+        del cids[2], data[2]
+        for cid in cids:
+            Pins(store).add(cid, "mine")
+        collect(Archives(store), grace=-10)
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: Mock(free=free))
+        assert compact(store).packs == packs
+        assert not store.stray_packs()
+    with closing(DiskBlockstore(tmp_path)) as store:
+        assert list(map(store.get, cids)) == data

@@ -9,16 +9,20 @@ from unittest.mock import Mock
 
 import msgspec
 import pytest
-from tests.features.guard.guarded_home import ACME, OLD, YOUNG, GuardedHome
+from tests.features.guard.guarded_home import ACME, OLD, YOUNG, GuardedHome, project_with
 from tests.node.nodes import dpip
+from tests.simple.fixture_index import wheel
 from tests.store.homes import add_to_cache, add_uploads
 
 from dpip.home import Home
+from dpip.simple.model import File, Project
 from dpip.store.archives.content_store import Limit, opened
-from dpip.store.archives.owner_files import OwnerFiles
-from dpip.store.archives.pinned_content import PinnedContent, PinnedFile
+from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
+from dpip.store.archives.pinned_content import PinnedContent, PinnedFile, add_origin, origins_of
 from dpip.store.archives.team_bucket import TeamUploadStore
 from dpip.store.archives.team_pins import TeamPins
+from dpip.store.catalog.file_records import to_records
+from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.databases import Databases
 from dpip.store.state.restores import note_restore
 from dpip.store.state.sql import insert_into
@@ -93,3 +97,60 @@ def test_marks_reach_other_processes_and_outlast_their_folder(tmp_path: Path) ->
     ours.restore()
     ours.discard(OLD.sha256)
     assert [each for each in hashes if each in ours] == list(OwnerFiles(tmp_path)) == [YOUNG.sha256]
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_the_origin_of_a_pinned_file_reaches_other_servers_without_secrets(
+    tmp_path: Path, is_deleted: bool
+) -> None:
+    file = File(OLD.filename, "https://me:secret@files.example/a?secret", {"sha256": OLD.sha256})
+    with Databases(tmp_path / "first") as first, GuardedHome(tmp_path / "second") as second:
+        page = Project("lamp", (*project_with(YOUNG).files, file))
+        first.catalog.put_page(PageRecord("lamp", 1.0), page).result()
+        for record in to_records(page):
+            first.catalog.put_archive(
+                ArchiveRecord(record.key, record.filename, 1, None, "", 1), record
+            ).result()
+        if is_deleted:
+            first.catalog.put_page(PageRecord("lamp", 2.0), project_with(YOUNG)).result()
+        assert not list(origins_of(first.catalog, OLD.sha256, with_pages=False))
+        (origin,) = origins_of(first.catalog, OLD.sha256, with_pages=True)
+        assert (origin.record.url, origin.is_deleted, origin.upload_time) == (
+            "https://files.example/a",
+            is_deleted,
+            None,
+        )
+        second.put_page(wheel("wick", "2"))
+        record = origin.record._replace(project="wick")
+        add_origin(second.catalog, msgspec.structs.replace(origin, record=record))
+        assert record.key in {each.key for each in second.catalog.known_files("wick")}
+        assert bool(second.catalog.tombstones("wick")) == is_deleted
+
+
+@pytest.mark.parametrize("has_needed_credentials", [False, True])
+def test_pinned_files_have_the_same_audience_on_each_server(
+    tmp_path: Path, has_needed_credentials: bool
+) -> None:
+    files = (
+        PinnedFile("public", "", 1),
+        PinnedFile("owner", "", 1, is_for_owner=True),
+        PinnedFile("readers", "", 1, is_for_readers=True),
+    )
+    hidden_at_once: list[str] = []
+    with Databases(tmp_path) as databases, opened(tmp_path):
+        databases.home.archives.mkdir(exist_ok=True)
+        uploads = Mock(TeamUploadStore, pinned=Mock(), cache=Mock())
+        pins = TeamPins(
+            databases,
+            Mock(has=lambda *_: False),
+            uploads,
+            OwnerFiles(tmp_path),
+            hidden_at_once.extend,
+        )
+        pins._mark_audience(PinnedContent(files, has_needed_credentials=has_needed_credentials))
+    assert (list(OwnerFiles(tmp_path)), list(ReaderFiles(tmp_path)), hidden_at_once) == (
+        ["owner"],
+        ["readers"],
+        ["readers"],
+    )
+    assert Home(tmp_path).upstream_credentials_mark.exists() == has_needed_credentials

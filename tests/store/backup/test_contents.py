@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import tarfile
+from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -23,7 +24,9 @@ from dpip.store.backup import (
     writing,
 )
 from dpip.store.backup.manifest import MANIFEST, Manifest, digest_of
+from dpip.store.backup.of_team import as_single_server
 from dpip.store.backup.restoring import HomeNotEmpty
+from dpip.store.state.state import State
 
 
 def home_with(folder: Path, *names: Path | str) -> Path:
@@ -168,3 +171,15 @@ def test_a_failed_restore_leaves_no_folder(tmp_path: Path) -> None:
     with pytest.raises(BackupFailed):
         restore(crafted(tmp_path, {"../a": b""}), tmp_path / "new" / "home")
     assert not (tmp_path / "new").exists()
+
+
+def test_the_backup_of_a_server_has_the_teams_key_and_not_its_database(tmp_path: Path) -> None:
+    with closing(State(tmp_path / "copy")) as state:
+        state.write("INSERT INTO team_files VALUES ('key', '', ?)", b"of the team")
+        state.write("INSERT INTO cached_database VALUES ('id', 'team', 1, 1, '', 1, 'change', 1)")
+    home = Home(home_with(tmp_path))
+    home.config.write_text('archive_url = "s3://bucket"\ncooldown = "1d"\nport = 1\n')
+    files = as_single_server(home, Home(tmp_path / "copy").state)
+    assert files == {Path("key"): b"of the team", Home.config: b"port = 1\n"}
+    with closing(State(tmp_path / "copy")) as state:
+        assert not state.read("SELECT 1 FROM team_files"), "a backup of packages must have no key"

@@ -123,3 +123,9 @@ def test_lost_names_and_quarantines_come_back_and_the_rest_is_listed(
     ]
     assert "the rule about oil" in str(pending.to_repeat)
     assert "revoking the token leaked" in str(pending.to_repeat)
+
+
+def test_each_further_restore_is_noticed(server: Server) -> None:
+    for number in (3, 4):
+        server.compare_with(marker(number))
+    assert [each.subject for each in server.state.logged(Step.RESTORE)] == ["change 3", "change 4"]
