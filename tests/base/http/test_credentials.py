@@ -9,8 +9,9 @@ import pytest
 
 from dpip.base.http.addresses import is_loopback, is_reader_address
 from dpip.base.http.async_transport import AsyncTransport, is_public
-from dpip.base.http.credentials import Credentials, FixedCredentials, basic
+from dpip.base.http.credentials import Credentials, FixedCredentials, RenewedCredentials, basic
 from dpip.base.http.errors import BadAnswer
+from dpip.base.http.urls import redirected
 
 
 @pytest.mark.parametrize(
@@ -58,3 +59,36 @@ def test_a_redirect_leads_to_no_plain_http_and_takes_no_body_along(
     with pytest.raises(BadAnswer, match="plain http"):
         asyncio.run(transport.request(url, {}))
     assert send.call_count == 3
+
+
+@pytest.mark.parametrize("target", ["file://host/etc/passwd", "ftp://host/a", "http:///a"])
+def test_a_redirect_leads_to_the_web_only(target: str) -> None:
+    with pytest.raises(BadAnswer):
+        redirected("https://index.example/", target)
+
+
+@pytest.mark.parametrize(
+    ("host", "status", "is_asked"),
+    [("index", 401, True), ("other", 401, False), ("index", 200, False)],
+)
+def test_only_the_index_can_make_a_node_open_its_keyring(
+    monkeypatch: pytest.MonkeyPatch, host: str, status: int, is_asked: bool
+) -> None:
+    monkeypatch.setattr(AsyncTransport, "_send", AsyncMock(return_value=Mock(status=status)))
+    credentials = Mock()
+    asyncio.run(
+        AsyncTransport("https://index.example/", credentials=credentials).request(
+            f"https://{host}.example/", {}
+        )
+    )
+    assert credentials.ask_keyring.called == is_asked
+
+
+def test_the_node_learns_that_its_index_gets_credentials() -> None:
+    url, on_use = "https://me:secret@index.example/", Mock()
+    credentials = RenewedCredentials(url, lambda: url, on_use)
+    assert (credentials.find("https://other.example/"), on_use.called) == (None, False)
+    assert (credentials.find("https://index.example/"), on_use.called) == (
+        basic("me", "secret"),
+        True,
+    )

@@ -8,6 +8,7 @@ import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import certifi
@@ -16,6 +17,7 @@ from packaging.markers import default_environment
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.base.errors import DpipError
+from dpip.features.install import preparing
 from dpip.features.install.decision import check_sources
 from dpip.features.install.environment import ExaminedCommand, PipCommand, PipFacts, PythonFacts
 from dpip.features.install.fetching import PipFetcher
@@ -221,3 +223,25 @@ def test_half_a_confirmation_is_none(
         assert not fetcher.confirm(
             CandidateFile(LAMP.filename, "https://files.example/", "wheel", LAMP.sha256)
         )
+
+
+@pytest.mark.parametrize(
+    ("is_confirmed", "record", "is_reused"),
+    [(True, "same", True), (False, "same", False), (True, "other", False)],
+)
+def test_an_unpacked_wheel_needs_a_confirmation_and_the_metadata_that_was_resolved(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    is_confirmed: bool,
+    record: str,
+    is_reused: bool,
+) -> None:
+    for name in ("WheelReuse", "Workers", "Compiler", "script_template", "read_wheel"):
+        monkeypatch.setattr(preparing, name, Mock())
+    monkeypatch.setattr(
+        preparing, "read_unpacked", lambda _: Mock(record=SimpleNamespace(name=record))
+    )
+    fetcher = Mock(confirm=lambda _: is_confirmed)
+    with preparing.Preparation(examined(), Mock(root=tmp_path), tmp_path, fetcher) as preparation:
+        preparation.fetch(Mock(record=SimpleNamespace(name="same")), Mock())
+    assert fetcher.download.called != is_reused

@@ -14,6 +14,7 @@ from tests.timeouts import patient
 from dpip.compose import build
 from dpip.features.peers.blocked_nodes import BlockedNodes
 from dpip.features.peers.events.handlers import EventHandlers
+from dpip.features.peers.events.importer import EventImporter
 from dpip.features.peers.events.index_heads import IndexHeads
 from dpip.features.peers.events.records import ProjectClaim, is_newer
 from dpip.features.peers.events.rids import IpnsName, PypiFile, PypiProject, PypiSignedRule
@@ -157,3 +158,29 @@ def test_a_blocked_node_is_not_heard_through_others(tmp_path: Path) -> None:
 def test_a_message_with_a_wrong_hash_or_shape_goes_no_further(rid: RID, is_verified: bool) -> None:
     handlers = EventHandlers(TRUST, IndexHeads(Mock(), list, int), on_event=Mock(), on_hint=Mock())
     assert handlers.validate(Mock(), Mock(rid=rid, verified=is_verified, contents={})) is not None
+
+
+def test_the_rules_of_the_network_hold_for_trusted_nodes_too() -> None:
+    message = Mock(rid=STRANGER, sender=FRIEND, source=KnowledgeSource.External)
+    assert not TrustPolicy(TRUST, others=Mock(admits=lambda *_: False)).admits(message, facts(None))
+
+
+@pytest.mark.parametrize(
+    ("name", "source", "is_read"),
+    [
+        ("demo", "upstream", True),
+        ("secret", "upstream", False),
+        ("demo", "https://routed.example/", False),
+    ],
+)
+def test_stored_events_change_no_page_that_has_got_another_source(
+    monkeypatch: pytest.MonkeyPatch, name: str, source: str, is_read: bool
+) -> None:
+    records = Mock(project=Mock(return_value=None), forgotten_at=lambda *_: None)
+    monkeypatch.setattr("dpip.features.peers.events.importer.records", records)
+    catalog = Mock(page_record=lambda _: PageRecord(name, 1.0, source=source))
+    importer = EventImporter(
+        catalog=catalog, database=Mock(), cache=Mock(), pages=Mock(), trust=TRUST, loop=Mock()
+    )
+    asyncio.run(importer._import(name))
+    assert records.project.called == is_read

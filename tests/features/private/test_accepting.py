@@ -26,6 +26,7 @@ from dpip.simple.routing import PRIVATE, TEAM, Routes
 from dpip.simple.upload import FileExists, Upload, UploadForbidden
 from dpip.store.archives.content_store import open_uploads
 from dpip.store.archives.owner_files import ReaderFiles
+from dpip.store.archives.uploads import NewFile
 from dpip.store.catalog.records import PageRecord
 from dpip.store.state.routing_table import RoutingTable
 
@@ -136,3 +137,26 @@ def test_an_import_checks_whichever_hash_the_index_lists(tmp_path: Path, algorit
     path.write_bytes(OLD.content)
     with pytest.raises(UpstreamInvalid, match=algorithm):
         importing._verify(path, file)
+
+
+def test_a_file_that_is_uploaded_again_during_its_deletion_stays(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server.upload(ACME)
+    monkeypatch.setattr(server.state, "listed_upload_hashes", set)  # As it was a moment before.
+    server.uploads.release_deleted(server.state)
+    assert server.uploads.find(ACME.sha256)
+    assert server.uploads.cache.find(ACME.sha256) is None
+
+
+@pytest.mark.parametrize("was_there", [False, True])
+def test_a_failed_upload_removes_only_the_file_that_it_has_brought(
+    server: Server, was_there: bool
+) -> None:
+    files = [NewFile(server.write(ACME), ACME.sha256, ACME.filename)]
+    if was_there:
+        with server.uploads.adding(server.state, files):
+            pass
+    with pytest.raises(FileExists), server.uploads.adding(server.state, files):
+        raise FileExists("refused")
+    assert bool(server.uploads.find(ACME.sha256)) == was_there

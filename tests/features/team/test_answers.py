@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -13,9 +14,14 @@ from starlette.requests import Request
 from tests.node.access.asking import request, with_token
 from tests.timeouts import patient
 
+from dpip.base.errors import DiskFull
+from dpip.base.invitation import Invitation
 from dpip.features.team import protocol
+from dpip.features.team.client import TeamClient, TeamError, TeamUnreachable
+from dpip.features.team.membership import Membership
 from dpip.features.team.protocol import AskPage, Nothing, PageAnswer, TokenRefused
 from dpip.features.team.server import TeamServer
+from dpip.features.team.stored_rules import KeptRules
 from dpip.settings import Settings
 from dpip.simple.page import PageResponse
 from dpip.simple.upload import TokenPermissions
@@ -74,3 +80,53 @@ def test_no_question_takes_a_private_name_to_upstream_or_mixes_indexes(
 )
 def test_a_page_that_needed_credentials_is_not_passed_on(stored: dict[str, Any]) -> None:
     assert isinstance(answer(AskPage("lamp", INDEX), **stored), Nothing if stored else PageAnswer)
+
+
+def test_a_server_gets_no_token_before_it_has_proved_its_key(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send = Mock(side_effect=TimeoutError)
+    monkeypatch.setattr("dpip.features.team.client.ask", send)
+
+    async def ask() -> None:
+        client = TeamClient(
+            Invitation("http://127.0.0.1:9", "key", "secret"),
+            Settings(home=tmp_path, timeouts=patient()),
+        )
+        async with contextlib.aclosing(client):
+            await client.ask(protocol.AskRules())
+
+    with pytest.raises(TeamUnreachable):
+        asyncio.run(ask())
+    assert send.called
+    assert not any(call.args[2] for call in send.call_args_list)
+
+
+def member_with(answer: protocol.Answer, teams: Mock) -> tuple[Membership, AsyncMock]:
+    client = Mock(
+        settings=Settings(home=Path(), timeouts=patient()),
+        ask=AsyncMock(return_value=answer),
+        notice_sleep=lambda: False,
+    )
+    teams.configure_mock(kept=lambda: KeptRules(5, 1), of=lambda _: None)
+    return Membership(client, teams, AsyncMock(), AsyncMock(), protocol.MemberReport), client.ask
+
+
+@pytest.mark.parametrize(
+    ("serial", "follows", "is_taken"), [(6, True, True), (5, True, False), (6, False, False)]
+)
+def test_pushed_rules_are_taken_only_if_they_follow_the_members(
+    serial: int, follows: bool, is_taken: bool
+) -> None:
+    teams = Mock()
+    member, ask = member_with(Nothing(), teams)
+    asyncio.run(member.refresh(protocol.RulesAnswer(serial, b"{}", "", follows)))
+    assert (teams.keep.called, ask.called) == (is_taken, not is_taken)
+
+
+def test_a_member_that_cannot_store_new_rules_does_not_go_on_with_the_old_ones() -> None:
+    member, _ = member_with(
+        protocol.RulesAnswer(6, b"{}", ""), Mock(keep=Mock(side_effect=DiskFull("no space")))
+    )
+    with pytest.raises(TeamError, match="cannot be stored"):
+        asyncio.run(member.require_rules())

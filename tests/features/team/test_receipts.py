@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import msgspec
 import pytest
-from tests.features.guard.guarded_home import OLD, YOUNG, GuardedHome, entry
+from tests.features.guard.guarded_home import EXTRA, OLD, YOUNG, GuardedHome, entry
 
+from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.invitation import Invitation
 from dpip.features.guard.policy.store import team_rules, team_serial
 from dpip.features.guard.rules import Action
@@ -18,6 +20,7 @@ from dpip.features.identity.server.trust import add_trust_rule
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team import receipts, recovery
 from dpip.features.team.client import TeamError
+from dpip.features.team.issuer import RulesIssuer
 from dpip.features.team.membership import keep_rules
 from dpip.features.team.protocol import RulesAnswer
 from dpip.features.team.receipts import Receipt
@@ -248,3 +251,26 @@ def test_rules_that_a_member_refuses(
     with pytest.raises(TeamError, match=reason):
         keep_rules(teams, invitation, RulesAnswer(serial, encode_rules(TeamRules(**fields)), ""), 2)
     assert server.state.team_routes() == {"acme": TEAM}
+
+
+def test_what_a_server_passes_on_to_its_members(tmp_path: Path) -> None:
+    friend = f"orn:koi-net.node:friend+{'a' * 64}"
+    with GuardedHome(tmp_path, trusted_nodes=(friend,)) as home:
+        home.state.set_route("wick", EXTRA)
+        for each in (
+            entry("lamp", issuer=friend),
+            entry("acme", issuer=friend),
+            entry("wick"),
+            entry("oil", Action.UNBLOCK),
+        ):
+            home.policy.log.add(each)
+        core = Mock(
+            stored=home, settings=home.policy.settings, defaults=Mock(public_hosts=PublicHosts([]))
+        )
+        issue = RulesIssuer(core, Mock(guard=home.guard, policy=home.policy))._build((), None)
+    assert issue is not None
+    assert issue.rules.routes == {"acme": TEAM, "wick": TEAM}
+    assert {(str(each.subject), each.why, each.by) for each in issue.rules.rule_entries} == {
+        ("lamp", "it steals", ""),
+        ("wick", "it steals", ""),
+    }

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import itertools
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+from tests.node.access.asking import request, with_token
 
 from dpip.features.guard.rules import NoticeKind
-from dpip.features.web.visitors import Visitor, may_describe
+from dpip.features.web.visitors import Visitor, identify, may_describe
+from dpip.ipc.owner import Owner
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, Routes
 
 
@@ -40,3 +43,11 @@ def test_a_page_that_lists_a_hash_does_not_reveal_its_file(source: str, keys: li
     assert [
         key for key in ("public", "private", "owner's") if may_describe(index, source, key)
     ] == keys
+
+
+@pytest.mark.parametrize("is_reader", [False, True])
+def test_the_owner_is_a_reader_with_the_owners_token(tmp_path: Path, is_reader: bool) -> None:
+    core = Mock(owner=Owner(tmp_path))
+    core.access.readers.is_allowed.return_value = is_reader
+    assert not identify(core, request()).is_owner
+    assert identify(core, request(with_token(core.owner.token()))).is_owner == is_reader

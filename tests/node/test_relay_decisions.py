@@ -1,4 +1,4 @@
-"""When a stored copy may answer for a URL, or bring a deleted file back."""
+"""Single decisions of the relay about stored copies, credentials and deleted files."""
 
 from __future__ import annotations
 
@@ -8,15 +8,19 @@ import dataclasses
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock, MagicMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock, call
 
 import pytest
 from tests.features.guard.guarded_home import EXTRA, OLD, YOUNG, GuardedHome
-from tests.node.access.asking import request
+from tests.node.access.asking import request, with_token
 from tests.simple.fixture_index import wheel
 from tests.store.homes import add_to_cache
 
+from dpip.features.guard.rules import PackageBlocked
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import RELAY
 from dpip.node.index.deleted_files import kept_files, restorable_files
+from dpip.node.index.index import Index
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.files import direct_urls
 from dpip.node.relay.pages import PageAddress, ToolClient
@@ -30,7 +34,7 @@ from dpip.simple.repository import (
     UpstreamInvalid,
     UpstreamUnavailable,
 )
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes
 from dpip.store.archives.content_store import opened
 
 
@@ -159,3 +163,43 @@ def test_a_deleted_file_returns_only_if_the_user_has_asked_to_keep_it(
             )
             == is_kept
         )
+
+
+def test_a_request_is_left_to_the_tool_only_if_no_rule_blocks_its_file(tmp_path: Path) -> None:
+    owner, rules = Owner(tmp_path), AsyncMock()
+    rules.check_filename.side_effect = PackageBlocked("it steals")
+    parts: dict[str, Any] = {field.name: AsyncMock() for field in dataclasses.fields(Relay)}
+    parts.update(owner=owner, rules=rules)
+    asked = request(with_token(owner.token()) | {RELAY: "unreadable"})
+    with pytest.raises(PackageBlocked):
+        asyncio.run(Relay(**parts).answer(asked, f"files.example/{OLD.filename}/"))
+    assert rules.mock_calls == [call.wait_until_loaded(), call.check_filename(OLD.filename, "", ())]
+
+
+@pytest.mark.parametrize(("host", "is_sent"), [("files.example", True), ("index.example", False)])
+def test_the_credentials_for_a_file_fetch_no_page_from_another_host(
+    host: str, is_sent: bool
+) -> None:
+    asked = Mock(
+        url=f"https://{host}/simple/lamp/",
+        _target="https://files.example/a.whl",
+        http=request({"cookie": "secret"}),
+    )
+    assert bool(ToolRequest._for_host(asked, b"cookie")) == is_sent
+
+
+@pytest.mark.parametrize(
+    ("name", "is_asked"),
+    [("lamp", True), ("routed", True), ("elsewhere", False), ("acme", False), ("closed", False)],
+)
+def test_an_index_is_asked_only_for_names_that_may_come_from_it(name: str, is_asked: bool) -> None:
+    routes = Routes.from_patterns(
+        {"routed": EXTRA, "elsewhere": "https://other.example/", "acme": PRIVATE}
+    )
+    layers = [
+        Mock(has_closed=AsyncMock(return_value=closed)) for closed in (False, name == "closed")
+    ]
+    assert (
+        asyncio.run(Index.may_ask(Mock(routes=lambda: routes, layers=layers), name, EXTRA))
+        == is_asked
+    )
