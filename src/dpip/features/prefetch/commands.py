@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.system.processes import sigterm_as_interrupt
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json, add_targets, add_with
 from dpip.cli.output import Progress, print_result
@@ -39,7 +40,6 @@ from dpip.features.prefetch.reading.tasks import (
     read_projects,
     with_trials,
 )
-from dpip.features.prefetch.reading.tools import working_directory
 from dpip.features.prefetch.recordings import forget_recordings, load_recordings, save_recording
 from dpip.features.prefetch.report import OfflineAnswer
 from dpip.features.prefetch.running.command import record
@@ -48,6 +48,7 @@ from dpip.features.prefetch.stored.packages import offline_packages, team_snapsh
 from dpip.features.prefetch.verdict import Completeness, InstallFrom, Verdict, verdict_on
 from dpip.features.team.status import TEAM_STATUS, ensure_current
 from dpip.home import Home
+from dpip.resolver.without_builds import working_directory
 
 if TYPE_CHECKING:
     import argparse
@@ -197,7 +198,10 @@ def _build(
             doing = f"installing a copy of {task.project} with Python {task.python}"
             sys.stderr.write(f"dpip: {printable(doing)}\n")
         trial = TrialInstall(task, plan, pythons.program(task.python), node, features)
-        with Progress("installing with and without the network", quiet=quiet):
+        with (
+            sigterm_as_interrupt(),
+            Progress("installing with and without the network", quiet=quiet),
+        ):
             recording = trial.run()
         save_recording(loaded.home, working_directory(task.project.path), recording)
     return fetched

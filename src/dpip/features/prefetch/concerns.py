@@ -26,6 +26,8 @@ class ConcernKind(enum.Enum):
     """The tool would first make a lock file, which takes the metadata of other platforms too."""
     OUTDATED_LOCK = enum.auto()
     """The tool would first update its lock file, or refuse it."""
+    EARLY_PYTHON = enum.auto()
+    """The first releases of the Python version need more packages than a current one."""
     NO_PYTHON = enum.auto()
     """The tool would have to download the project's Python."""
     REMOTE_FILE = enum.auto()
@@ -33,7 +35,7 @@ class ConcernKind(enum.Enum):
     MAY_BE_BLOCKED = enum.auto()
     """A package has blocked releases, and only a build can tell its version."""
     WITHDRAWN = enum.auto()
-    """An index has yanked or deleted a recorded file. A snapshot has no way to say that."""
+    """An index has yanked or deleted a file. A snapshot has no way to say that."""
 
 
 @dataclass(frozen=True, slots=True)
