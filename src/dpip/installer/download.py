@@ -166,6 +166,9 @@ class WheelSources:
     def _from_node(self, url: str, wheel: _Copy) -> bool:
         try:
             return self._has_node and wheel.read_from(self._direct.open(url, timeout=TIMEOUT))
+        except urllib.error.HTTPError as error:
+            error.close()
+            return False
         except NETWORK_ERRORS:
             return False
 
