@@ -72,6 +72,7 @@ def test_every_test_folder_mirrors_a_package() -> None:
         "docs",
         "faults",
         "combinations",
+        "mutation",
         "parity",
         "repository",
         "release",

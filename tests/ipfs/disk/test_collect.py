@@ -1,12 +1,13 @@
 from __future__ import annotations
 
+import random
+
 import pytest
 from tests.ipfs.archive import made
 from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.disk.conftest import Adder, Clock
 from tests.ipfs.stores import multihashes
-from tests.simple.fixture_index import wheel
 
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID, DAG_CBOR, DAG_PB
@@ -151,7 +152,7 @@ def test_a_pin_made_during_the_sweep_is_respected(
 def test_an_archive_that_is_wanted_during_a_collection_stays(
     archives: Archives, add: Adder, clock: Clock, meanwhile: str
 ) -> None:
-    archive, other = (add(wheel(name, "1").content) for name in ("lamp", "wick"))
+    archive, other = (add(made.wheel(year=year)) for year in (2024, 2025))
     assert archive.recipe is not None
     marks = ReachableBlocks(archives.store, frozenset({PIN}))
     archives.pins.add(other.root, "mine")
@@ -189,7 +190,7 @@ def test_a_pin_keeps_what_a_cbor_node_links_to(
 def test_a_pin_by_the_old_form_of_a_cid_keeps_the_recipe(
     archives: Archives, add: Adder, clock: Clock
 ) -> None:
-    archive = add(wheel("lamp", "1", size=1_100_000).content)
+    archive = add(made.wheel({"noise": random.Random(0).randbytes(1_100_000)}))
     assert archive.recipe is not None
     # A CIDv0, which begins with Qm, is only the multihash.
     archives.pins.add(CID(archive.root.multihash), "mine")
@@ -220,7 +221,7 @@ def test_only_lost_archives_without_a_pin_are_forgotten(archives: Archives) -> N
 def test_the_recipe_of_another_file_replaces_no_whole_file(
     archives: Archives, add: Adder, clock: Clock
 ) -> None:
-    archive, other = (add(wheel(name, "1").content) for name in ("lamp", "wick"))
+    archive, other = (add(made.wheel(year=year)) for year in (2024, 2025))
     assert other.recipe is not None
     with archives.store.index.write() as database:
         database.execute("UPDATE archives SET recipe = ?, proof = NULL", (other.recipe.raw,))
