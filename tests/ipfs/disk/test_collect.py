@@ -1,12 +1,13 @@
 from __future__ import annotations
 
+import random
+
 import pytest
 from tests.ipfs.archive import made
 from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.disk.conftest import Adder, Clock
 from tests.ipfs.stores import multihashes
-from tests.simple.fixture_index import wheel
 
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID, DAG_CBOR, DAG_PB
@@ -15,6 +16,7 @@ from dpip.ipfs.codecs.dagpb import Link, PBNode, encode
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import PIN, Archives
 from dpip.ipfs.disk.garbage import ReachableBlocks, collect, remove_unpinned
+from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import PARTIAL, Pins
 from dpip.ipfs.disk.proofs import can_rebuild
 from dpip.ipfs.disk.store import DiskBlockstore
@@ -150,7 +152,7 @@ def test_a_pin_made_during_the_sweep_is_respected(
 def test_an_archive_that_is_wanted_during_a_collection_stays(
     archives: Archives, add: Adder, clock: Clock, meanwhile: str
 ) -> None:
-    archive, other = (add(wheel(name, "1").content) for name in ("lamp", "wick"))
+    archive, other = (add(made.wheel(year=year)) for year in (2024, 2025))
     assert archive.recipe is not None
     marks = ReachableBlocks(archives.store, frozenset({PIN}))
     archives.pins.add(other.root, "mine")
@@ -188,7 +190,7 @@ def test_a_pin_keeps_what_a_cbor_node_links_to(
 def test_a_pin_by_the_old_form_of_a_cid_keeps_the_recipe(
     archives: Archives, add: Adder, clock: Clock
 ) -> None:
-    archive = add(wheel("lamp", "1", size=1_100_000).content)
+    archive = add(made.wheel({"noise": random.Random(0).randbytes(1_100_000)}))
     assert archive.recipe is not None
     # A CIDv0, which begins with Qm, is only the multihash.
     archives.pins.add(CID(archive.root.multihash), "mine")
@@ -219,7 +221,7 @@ def test_only_lost_archives_without_a_pin_are_forgotten(archives: Archives) -> N
 def test_the_recipe_of_another_file_replaces_no_whole_file(
     archives: Archives, add: Adder, clock: Clock
 ) -> None:
-    archive, other = (add(wheel(name, "1").content) for name in ("lamp", "wick"))
+    archive, other = (add(made.wheel(year=year)) for year in (2024, 2025))
     assert other.recipe is not None
     with archives.store.index.write() as database:
         database.execute("UPDATE archives SET recipe = ?, proof = NULL", (other.recipe.raw,))
@@ -241,3 +243,27 @@ def test_clearing_a_name_leaves_other_pins_and_the_automatic_ones(disk: DiskBloc
     assert pins.names_of(cid) == {PIN, "yours"}
     assert [pin.name for pin in pins.except_automatic()] == ["yours"]
     assert pins.named("mine") == pins.named(PIN) == []
+
+
+@pytest.mark.parametrize("reason", ["pinned", "spared", "in use", "no limit", "stopped"])
+def test_what_a_limit_of_size_leaves(archives: Archives, clock: Clock, reason: str) -> None:
+    archive = archives.add(put(archives.files, b"content", "a-1.zip").sha256, split=False)
+    if reason == "pinned":
+        archives.pins.add(archive.root, "mine")
+    if reason != "in use":
+        clock.now += 7200
+    limit, spared = int(reason != "no limit"), [archive.sha256] if reason == "spared" else []
+    assert bool(size_limit.plan_removal(archives, limit, spared=spared).archives) == (
+        reason == "stopped"
+    )
+    size_limit.enforce_limit(archives, limit, spared=spared, stop=lambda: reason == "stopped")
+    assert archives.has(archive.sha256)
+
+
+def test_removing_an_archive_leaves_the_blocks_of_another(archives: Archives) -> None:
+    removed, kept = (
+        archives.add(put(archives.files, data * 2**21, "a-1.zip").sha256, split=False)
+        for data in (b"1", b"2")
+    )
+    archives.remove(removed.sha256)
+    assert list(walk(ArchiveBlockstore(archives), kept.root))
