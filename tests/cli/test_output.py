@@ -16,6 +16,7 @@ from tests.ipfs.disk.conftest import path_of
 
 from dpip.__main__ import main
 from dpip.cli.output import Progress
+from dpip.ipc.admin import STORE_USE
 from dpip.ipfs.disk.archives import Archive
 from dpip.simple.model import File, Project
 from dpip.store.archives.content_store import opened
@@ -81,7 +82,7 @@ def test_gc_takes_the_default_limit_only_from_a_running_node(
     monkeypatch.setattr("dpip.node.maintenance.default_limit.default_limit", lambda **_: 1)
     assert over_limit() == [], "the node may have run with --offline"
     store = {"limit": 0}
-    node = SimpleNamespace(get={"store": store}.get)
+    node = SimpleNamespace(get={STORE_USE: store}.get)
     monkeypatch.setattr("dpip.client.control.admin", lambda _: node)
     assert over_limit() == []
     store["limit"] = 1

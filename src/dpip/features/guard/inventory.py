@@ -1,4 +1,4 @@
-"""Where the copies of a release are: the answer of `dpip who-has`, and the basis of alarms."""
+"""Where the copies of a release are, for `dpip rules who-has` and for alarms."""
 
 from __future__ import annotations
 
