@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import io
-import tarfile
 from contextlib import closing
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from tests.store.backup.packing import pack_with_manifest
 from tests.systems import needs_symlinks, not_on_windows
 
 from dpip.base.system.locks import try_lock
@@ -23,7 +21,6 @@ from dpip.store.backup import (
     restore,
     writing,
 )
-from dpip.store.backup.manifest import MANIFEST, Manifest, digest_of
 from dpip.store.backup.of_team import as_single_server
 from dpip.store.backup.restoring import HomeNotEmpty
 from dpip.store.state.state import State
@@ -37,14 +34,7 @@ def home_with(folder: Path, *names: Path | str) -> Path:
 
 
 def crafted(folder: Path, listed: dict[str, bytes], packed: dict[str, bytes] | None = None) -> Path:
-    manifest = Manifest(
-        datetime.now(UTC), {name: digest_of(io.BytesIO(listed[name])) for name in listed}
-    )
-    with tarfile.open(folder / "backup.tar", "w") as archive:
-        for name, content in {**(packed or listed), MANIFEST: manifest.encode()}.items():
-            header = tarfile.TarInfo(name)
-            header.size = len(content)
-            archive.addfile(header, io.BytesIO(content))
+    pack_with_manifest(folder / "backup.tar", listed, packed)
     return folder / "backup.tar"
 
 
