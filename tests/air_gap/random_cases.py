@@ -371,6 +371,9 @@ def _wheel_like(chance: random.Random, case: Case, model: Archive) -> Archive:
         extras=["red", "big"],
         requires_python=requires_python,
     )
+    if case.tool == "poetry":
+        # It locks a release whose only wheel is for Python 2, and then cannot install it.
+        model = replace(model, filename=made.filename)
     return replace(
         model, content=made.content, metadata=made.metadata, requires_python=requires_python
     )
