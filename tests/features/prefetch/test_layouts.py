@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from tests.features.prefetch.reading import doubts, problems, read
 
+from dpip.features.prefetch.concerns import ConcernKind
 from dpip.features.prefetch.reading.needs import InstallTask
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
 from dpip.features.prefetch.reading.tools import install_commands
@@ -143,6 +144,7 @@ def test_a_lock_file_must_cover_the_target(name: str, text: str) -> None:
         ("<3,>=1.0", " @ https://files.example/ant-1.zip", "locked: ant"),
         ("['Ant", "['gnu @ https://files.example/gnu-1.zip', 'Ant", "locked: gnu"),
         ("['Ant", "['gnu; os_name == \"nt\"', 'Ant", "gnu"),
+        ("'1'", "'1'\nrequires-python = '>=3.12'", "python has changed since it was locked"),
         ("'1'", "'2'", "was locked as 1"),
         ("'parts/*'", "'parts/*', 'new'", "locked: new"),
         ("'parts/*'", "", "locked: api"),
@@ -152,6 +154,37 @@ def test_a_change_makes_uv_lock_outdated(old: str, new: str, doubt: str) -> None
     files = {"pyproject.toml": APP.replace(old, new), "new/pyproject.toml": project("new")}
     [reason] = doubts(tasks(LOCKED | files)["uv.lock"].needs)
     assert reason.endswith(doubt)
+
+
+@pytest.mark.parametrize(
+    ("url", "locked"),
+    [
+        (
+            "https://me:secret@files.example/ant-7+a.zip",
+            "url = 'https://files.example/ant-7%2Ba.zip'",
+        ),
+        (
+            "git+https://git.example/ant.git@fix/7",
+            "git = 'https://git.example/ant.git?rev=fix%2F7'",
+        ),
+        ("git+ssh://git@git.example/ant7", "git = 'ssh://git@git.example/ant7'"),
+    ],
+)
+def test_another_url_makes_uv_lock_outdated(url: str, locked: str) -> None:
+    app = APP.replace("<3,>=1.0", f" @ {url}")
+    files = {"pyproject.toml": app, "uv.lock": LOCK.replace('specifier = ">=1,<3"', locked)}
+    assert doubts(tasks(LOCKED | files)["uv.lock"].needs) == []
+    [reason] = doubts(tasks({"pyproject.toml": app.replace("7", "8")})["uv.lock"].needs)
+    assert reason.endswith("locked: ant")
+
+
+def test_a_root_without_a_project_has_its_groups_in_uv_lock() -> None:
+    lock = "version = 1\nmanifest.dependency-groups.dev = [{ name = 'yak' }]\n"
+    lock += "[[package]]\nname = 'yak'\nversion = '1'"
+    root = "dependency-groups.dev = ['yak']"
+    assert doubts(tasks({"uv.lock": lock, "pyproject.toml": root})["uv.lock"].needs) == []
+    [reason] = doubts(tasks({"pyproject.toml": root.replace("yak", "gnu")})["uv.lock"].needs)
+    assert reason.endswith("locked: gnu, yak")
 
 
 def test_computed_dependencies_need_a_new_trial_when_an_included_file_changes() -> None:
@@ -176,4 +209,6 @@ def test_settings_of_pip_are_not_dropped_silently(monkeypatch: pytest.MonkeyPatc
     assert doubts(tasks({})[name].needs) == [
         "it is resolved for uv, which ignores pip's constraint"
     ]
+    # A trial install, which uses uv, would settle any other doubt.
+    assert tasks({})[name].needs.has_concern(ConcernKind.OTHER_TOOL)
     assert not tasks({name: f"{text}[tool.uv]"})[name].needs.concerns

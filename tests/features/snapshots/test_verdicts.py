@@ -91,6 +91,13 @@ def test_what_differs_from_the_users_files_is_named(index: FixtureIndex) -> None
     assert "no project asks for it: typo\n" in said
 
 
+def test_a_setting_of_uv_pip_is_named_until_all_versions_are_pinned() -> None:
+    Path("requirements.txt").write_text("lamp")
+    assert "which ignores uv's resolution" in create(UV_RESOLUTION="lowest")
+    Path("requirements.txt").write_text("lamp==1.0")
+    assert "It is complete" in create(UV_RESOLUTION="lowest")
+
+
 def test_a_block_of_a_locked_package_is_listed_once() -> None:
     Path("requirements.txt").write_text("lamp")
     assert dpip("resolve", "-r", "requirements.txt", "-o", "pylock.toml").returncode == 0

@@ -22,6 +22,8 @@ class ConcernKind(enum.Enum):
     """Only a build can show all that a package needs."""
     UNCERTAIN = enum.auto()
     """The tool may choose differently, for example because of a setting that dpip ignores."""
+    OTHER_TOOL = enum.auto()
+    """Another tool may install the file and choose differently. No trial install can show that."""
     NO_LOCK = enum.auto()
     """The tool would first make a lock file, which takes the metadata of other platforms too."""
     OUTDATED_LOCK = enum.auto()

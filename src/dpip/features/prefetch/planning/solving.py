@@ -222,6 +222,12 @@ def _about_early_python(request: ResolveRequest, pins: Sequence[Pin]) -> list[Co
 def _about_uv_pip(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern]:
     """Yield a doubt for each of pip's choices that the settings of uv do not allow."""
     versions = {pin.name: pin.version for pin in pins}
+    remedy = "for `uv pip`, name the result of `uv pip compile` instead"
+    for setting in wanted.older_choices_of_uv_pip:
+        given = all_requirements(wanted.everything, ())
+        pinned = {x.name for x in given if "==" in x.specifier and "*" not in x.specifier}
+        if any(pin.name not in pinned and not pin.url for pin in pins):
+            yield uncertain(f"it is resolved for pip, which ignores uv's {setting}", remedy)
     for limit in wanted.limits_of_uv_pip:
         version = versions.get(limit.name)
         if version is None or not wanted.everything.target.matches(limit.marker):
@@ -230,7 +236,7 @@ def _about_uv_pip(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern
             if not SpecifierSet(limit.specifier).contains(version, prereleases=True):
                 yield uncertain(
                     f"pip takes {limit.name} {version}, but uv's settings say {limit.specifier}",
-                    "for `uv pip`, name the result of `uv pip compile` instead",
+                    remedy,
                 )
 
 

@@ -91,6 +91,8 @@ class Requirements:
     """The `requires-python` of a project whose tool resolves for all platforms and versions."""
     limits_of_uv_pip: tuple[Requirement, ...] = ()
     """The constraints and overrides that would apply if `uv pip` installed a file of pip."""
+    older_choices_of_uv_pip: tuple[str, ...] = ()
+    """The settings with which it would take older releases, such as "exclude-newer"."""
 
 
 class LocalBuild(NamedTuple):

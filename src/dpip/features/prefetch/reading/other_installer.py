@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import install_settings
-from dpip.features.prefetch.concerns import uncertain
+from dpip.features.prefetch.concerns import Concern, ConcernKind
 from dpip.features.prefetch.reading.settings import is_package
 from dpip.features.prefetch.reading.tools import advice_to_lock, is_deciding, tool_of
 from dpip.resolver.inputs import PROJECT_FILE, ProjectFolder, parse_dependency
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from dpip.features.prefetch.concerns import Concern
     from dpip.resolver.project_files import ProjectFiles
     from dpip.resolver.search.facts import Requirement
 
@@ -42,11 +41,21 @@ def about_settings_of_pip(path: Path, files: ProjectFiles) -> Iterator[Concern]:
         if is_obeyed and (is_deciding(setting.name) or setting.name == "extra-index-url"):
             names.add(setting.name)
     if names:
-        yield uncertain(
+        yield Concern(
+            ConcernKind.OTHER_TOOL,
             f"it is resolved for uv, which ignores pip's {', '.join(sorted(names))}",
             "for pip, name a requirements file beside it with the line `.` instead; for uv,"
             f" {advice_to_lock(path)}",
         )
+
+
+def older_choices_of_uv_pip(path: Path) -> Iterator[str]:
+    """Yield the names of the settings with which `uv pip` takes older releases than pip does."""
+    settings = settings_of_uv((), path.absolute().parent, os.environ)
+    for key, variable in (("exclude-newer", "UV_EXCLUDE_NEWER"), ("resolution", "UV_RESOLUTION")):
+        value = os.environ.get(variable) or settings.value("pip", key) or settings.value(key)
+        if value and value != "highest":
+            yield key
 
 
 def limits_of_uv_pip(path: Path) -> Iterator[Requirement]:

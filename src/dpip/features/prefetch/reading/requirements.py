@@ -13,7 +13,11 @@ from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, uns
 from dpip.features.prefetch.reading.index_rules import index_roots
 from dpip.features.prefetch.reading.indexes import credentials_in, with_extra_indexes
 from dpip.features.prefetch.reading.needs import IndexSettings, Needs, Requirements
-from dpip.features.prefetch.reading.other_installer import about_settings_of_pip, limits_of_uv_pip
+from dpip.features.prefetch.reading.other_installer import (
+    about_settings_of_pip,
+    limits_of_uv_pip,
+    older_choices_of_uv_pip,
+)
 from dpip.features.prefetch.reading.pdm_cutoff import apply_pdm_cutoff
 from dpip.features.prefetch.reading.pythons import minor
 from dpip.features.prefetch.reading.settings import (
@@ -96,7 +100,11 @@ def _requirements(
     if tool_of(path).project_file:
         found = replace(found, universal=",".join(everything.requires_python.values()))
     elif not local.requirement:
-        found = replace(found, limits_of_uv_pip=tuple(limits_of_uv_pip(path)))
+        found = replace(
+            found,
+            limits_of_uv_pip=tuple(limits_of_uv_pip(path)),
+            older_choices_of_uv_pip=tuple(older_choices_of_uv_pip(path)),
+        )
     if not others:
         return found
     project = ProjectFolder(path.parent, files)

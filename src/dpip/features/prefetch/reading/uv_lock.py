@@ -8,13 +8,16 @@ that include each other. So this compares what the two mean on each of the commo
 
 from __future__ import annotations
 
+import os
 from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.base.errors import UsageError
+from dpip.base.git_sources import GitSource
 from dpip.base.units import short_list
 from dpip.resolver.inputs import (
     DynamicProject,
@@ -22,6 +25,7 @@ from dpip.resolver.inputs import (
     dependencies_of,
     dependency_group,
     group_names,
+    sources_of_project,
 )
 from dpip.resolver.markers import environment
 from dpip.resolver.search.facts import Requirement
@@ -51,6 +55,14 @@ def changes_since_locking(path: Path, files: ProjectFiles, target: Target) -> It
     gone = set(map(str, array(manifest, "members"))) - members
     if names := sorted(new | gone):
         yield f"projects were added or removed since it was locked: {short_list(names)}"
+    if _has_other_pythons(root, str(read_toml(path).get("requires-python", ""))):
+        yield "requires-python has changed since it was locked"
+    # A root without `[project]` is no package. Earlier versions of uv merged its groups.
+    if not root.name and "requirements" not in manifest:
+        groups = table(manifest, "dependency-groups")
+        with suppress(UsageError, InvalidSpecifier):
+            if names := sorted(set(_in_groups(root, groups, target))):
+                yield f"dependency groups have changed since it was locked: {short_list(names)}"
 
     for project, package in locked:
         name, version = package["name"], package.get("version")
@@ -88,6 +100,25 @@ def _local_projects(path: Path, files: ProjectFiles) -> Iterator[tuple[ProjectFo
                 yield ProjectFolder(path.parent / folder, files), package
 
 
+def _has_other_pythons(root: ProjectFolder, locked: str) -> bool:
+    """Return whether the oldest or the newest Python that all members allow is another one now."""
+    projects = [root, *(each for each in root.members.values() if each.is_managed)]
+    written = [each.document.get(str, "project", "requires-python") for each in projects]
+    if not (locked and any(written)):
+        return False  # uv then goes by the Python that it finds.
+    try:
+        now, then = _minor_versions(",".join(written)), _minor_versions(locked)
+    except InvalidSpecifier:
+        return False  # uv reports that itself.
+    return now[:1] != then[:1] or now[-1:] != then[-1:]
+
+
+def _minor_versions(requires_python: str) -> list[int]:
+    """Return each N for which the first or a late release of Python 3.N is allowed."""
+    allowed = SpecifierSet(requires_python)
+    return [n for n in range(30) if f"3.{n}.0" in allowed or f"3.{n}.99" in allowed]
+
+
 def _has_own_metadata(package: Table, manifest: Table) -> bool:
     """Return whether the lock file has a project's requirements as the project gave them."""
     if any(each.get("name") == package["name"] for each in rows(manifest, "dependency-metadata")):
@@ -111,6 +142,7 @@ def _in_groups(project: ProjectFolder, locked: Table, system: Target) -> Iterato
             now = [each.requirement for each in dependency_group(project.document, group)[0]]
         then = map(_requirement, rows(locked, group))
         yield from _differing(_applying(now, system), _applying(then, system))
+        yield from _moved(project, now, rows(locked, group))
 
 
 def _in_dependencies(project: ProjectFolder, locked: list[Table], system: Target) -> Iterator[str]:
@@ -124,8 +156,39 @@ def _in_dependencies(project: ProjectFolder, locked: list[Table], system: Target
     for extra in parts:
         yield from _differing(_expanded(now, extra, own), _expanded(then, extra, own))
     # These may be of an extra that was removed.
-    names = {each.requirement.name for given in parts.values() for each in given}
-    yield from {each.name for each in recorded} - names
+    required = [each.requirement for given in parts.values() for each in given]
+    yield from {each.name for each in recorded} - {each.name for each in required}
+    yield from _moved(project, required, locked)
+
+
+def _moved(project: ProjectFolder, now: list[Requirement], locked: list[Table]) -> Iterator[str]:
+    """Yield the names that were locked at a URL or a git revision which is no longer named."""
+    for row in locked:
+        if "git" in row:
+            repository, _, query = str(row["git"]).partition("#")[0].partition("?")
+            keys = dict(parse_qsl(query))
+            revision = keys.get("rev") or keys.get("tag") or keys.get("branch", "")
+            then = _place(f"git+{repository}@{revision}")
+        elif "url" in row:
+            then = _place(str(row["url"]))
+        else:
+            continue
+        sources = sources_of_project(project, os.environ, group_names(project.document))
+        own = [each for each in sources if each.name == row["name"]]
+        urls = [each.url for each in own] + [each.url for each in now if each.name == row["name"]]
+        if any(each.problem for each in own) or any("${" in url for url in urls):
+            continue  # Only uv knows where these lead.
+        if then not in map(_place, urls):
+            yield row["name"]
+
+
+def _place(url: str) -> tuple[str, str]:
+    """Return the parts of a URL that uv keeps as they are. It drops credentials, for example."""
+    if url.startswith("git+"):
+        source = GitSource.of_requirement(url)
+        return source.location.lower(), source.ref
+    parts = urlsplit(url)
+    return parts.hostname or "", unquote(parts.path)
 
 
 def _requirement(row: Table) -> Requirement:
