@@ -24,6 +24,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("env", PIP_FILE).write_text("[global]\nproxy = http://p.invalid\n")
     Path("proxy.conf").write_text("[global]\nproxy = http://p.invalid\ntimeout = 5\n")
     Path("direct.conf").write_text("[install]\nno_proxy_env = yes\n")
+    Path("sections.conf").write_text("[global]\nno-proxy-env = no\n[install]\nno-proxy-env = 1\n")
     Path("empty.conf").touch()
     Path("outer.txt").write_text("-r inner.txt  # not --proxy\nsix \\\n  --hash=sha256:00\n")
     Path("inner.txt").write_text("--pre --direct\n")
@@ -52,6 +53,9 @@ def found(line: str) -> list[str]:
         ("sh -c '(pip install $(cat names) --no-proxy-env); ls --all'", "no-proxy-env"),
         ("sh -c 'echo $(pip download --no-proxy-env six)'", "no-proxy-env"),
         ("pip download six --log -C --proxy=http://p.invalid", "proxy"),
+        ("uvx --from pip --quiet --offline pip install --direct six", "direct"),
+        ("PIP_CONFIG_FILE=direct.conf PIP_NO_PROXY_ENV= pip install six", "no-proxy-env"),
+        ("PIP_CONFIG_FILE=sections.conf pip install six", "no-proxy-env"),
         ("uvx pip download --no-proxy-env six", "no-proxy-env"),
         ("timeout 60 pip install --proxy '' six", "proxy"),
         ("""sh -c 'cd a&&python -m pip install "--no-proxy-env" six; ls --all'""", "no-proxy-env"),
@@ -79,6 +83,9 @@ def test_bypasses_are_found_wherever_pip_reads_options(line: str, name: str) -> 
         "uv --quiet pip install --system six",
         "sh -c 'X=1 uv pip install --system six && curl --proxy p.invalid a.invalid'",
         "npm install pip --save",
+        "pip install -C --jobs=2 --config-settings --fast=1 .",
+        "PIP_NO_PROXY_ENV=False pip install six",
+        "PIP_PROXY=http://p.invalid pip --python env install six",
         "pip uninstall -y six",
         """sh -c 'pip install $(find dist -name "*.whl") `ls --all`'""",
         "python -m pip show --files six",
@@ -135,3 +142,10 @@ def test_each_command_that_asks_an_index_is_examined(command: str) -> None:
 )
 def test_a_proxy_that_reaches_pip_indirectly(line: str) -> None:
     assert found(line) == ["proxy"]
+
+
+def test_an_unknown_argument_counts_without_asking_pip() -> None:
+    pip = ToolCommand(["pip", "install", "--direct", "six"], Path.cwd(), {"PIP_VERSION": "1"})
+    option = first_unknown(unsafe_options(pip), pip)
+    assert option
+    assert option.shown == "--direct"

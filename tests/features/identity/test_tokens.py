@@ -35,7 +35,7 @@ from dpip.settings import Settings
 from dpip.simple.upload import token_digest
 from dpip.store.databases import Databases
 from dpip.store.state.owner_log import Step
-from dpip.store.state.postgres.model import DatabaseUnavailable
+from dpip.store.state.postgres.model import LEASE, DatabaseUnavailable
 
 ISSUER = "https://login.example"
 ALICE = VerifiedIdentity(ISSUER, "1", "Alice@acme.example")
@@ -262,3 +262,14 @@ def test_a_token_that_is_burnt_on_one_server_ends_on_all(
     shared.transaction_for_notes.side_effect = None
     asyncio.run(burning.burn(secret))
     assert accepting() == []
+
+
+def test_burning_returns_only_when_no_server_trusts_its_copy_any_more(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(asyncio, "sleep", sleep := AsyncMock())
+    shared = Mock(wraps=server.state, is_in_postgres=True, database=Mock(failure=None))
+    asyncio.run(IdentityTokens(shared).burn("a stranger's guess"))
+    sleep.assert_not_awaited()
+    asyncio.run(IdentityTokens(shared).burn(server.issue(JOB)))
+    sleep.assert_awaited_once_with(LEASE)

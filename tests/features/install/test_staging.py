@@ -436,6 +436,7 @@ def test_only_a_package_in_the_destination_is_uninstalled(
         ("--target a", False, "target"),
         ("--prefix a", False, "prefix"),
         ("--user --target a", True, None),
+        ("--prefix a --target b", True, None),
     ],
 )
 def test_a_python_of_the_system_is_left_to_pip(
@@ -474,3 +475,34 @@ def test_a_record_cannot_name_a_folder_above_the_packages(root: Path) -> None:
     info = write(root / "lib/site/evil-1.dist-info", {"RECORD": "..,,\n"})
     scheme = Scheme(".", "lib/site", "lib/site", "bin")
     assert not files_of(info, Destination("environment", root, scheme), ".pyc").paths
+
+
+def test_a_repair_removes_a_new_folder_from_an_earlier_layer_of_an_image(
+    root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with killed_afterwards(root) as transaction:
+        transaction.add(write(transaction.folder / "tree", {"oil/a.py": "", "oil/b/c.py": ""}))
+    (root / "oil/b/c.py").unlink()
+    rename = Path.rename
+
+    def as_in_a_container(path: Path, target: Path) -> Path:
+        if path.name == "oil":
+            raise OSError(errno.EXDEV, "Invalid cross-device link")
+        return rename(path, target)
+
+    monkeypatch.setattr(Path, "rename", as_in_a_container)
+    assert repaired(root) == OLD
+    assert not (root / "oil").exists(), "an empty folder could be imported"
+
+
+def test_the_users_packages_are_repaired_only_outside_a_virtual_environment(
+    root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with killed_afterwards(root) as transaction:
+        upgrade(transaction)
+    monkeypatch.setattr("site.getuserbase", lambda: str(root))
+    python = write(root.with_name("python"), {"pyvenv.cfg": ""})
+    assert not repair([str(python)], {})
+    (python / "pyvenv.cfg").unlink()
+    assert repair([str(python)], {})
+    assert read(root) == OLD

@@ -17,13 +17,21 @@ from tests.systems import needs_symlinks
 
 from dpip.home import Home
 from dpip.simple.model import File, Project
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.archives.content_store import Limit, opened
 from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
-from dpip.store.archives.pinned_content import PinnedContent, PinnedFile, add_origin, origins_of
+from dpip.store.archives.pinned_content import (
+    FileOrigin,
+    PinnedContent,
+    PinnedFile,
+    add_origin,
+    origins_of,
+)
 from dpip.store.archives.team_bucket import TeamUploadStore
 from dpip.store.archives.team_pins import TeamPins
 from dpip.store.catalog.file_records import to_records
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
+from dpip.store.catalog.tombstones import FORMER_SOURCE, NEVER_LISTED, Reason, vouched_mark
 from dpip.store.databases import Databases
 from dpip.store.state.prefetched import keep_prefetched, prefetched_names
 from dpip.store.state.restores import note_restore
@@ -169,3 +177,44 @@ def test_pinned_files_have_the_same_audience_on_each_server(
         ["readers"],
     )
     assert Home(tmp_path).upstream_credentials_mark.exists() == has_needed_credentials
+
+
+@pytest.mark.parametrize(
+    ("reason", "detail", "is_vouched_for", "comes_back"),
+    [
+        pytest.param(Reason.QUARANTINED, "", True, False, id="quarantined"),
+        pytest.param(Reason.REPLACED, "", True, False, id="replaced"),
+        pytest.param(Reason.DELETED, FORMER_SOURCE, True, False, id="of a former source"),
+        pytest.param(Reason.DELETED, NEVER_LISTED, False, False, id="claimed by a lock file"),
+        pytest.param(Reason.DELETED, NEVER_LISTED, True, True, id="vouched for"),
+    ],
+)
+def test_a_pin_brings_back_on_other_servers_only_what_it_would_here(
+    tmp_path: Path, reason: Reason, detail: str, is_vouched_for: bool, comes_back: bool
+) -> None:
+    with GuardedHome(tmp_path) as home:
+        home.note_download(OLD)
+        home.put_page(YOUNG)
+        statement = "UPDATE tombstones SET reason=?, detail=?"
+        home.catalog.write(lambda database: database.execute(statement, (reason, detail))).result()
+        if is_vouched_for:
+            home.catalog.set_mark(vouched_mark(OLD.sha256), "").result()
+        assert bool(list(origins_of(home.catalog, OLD.sha256, with_pages=True))) == comes_back
+
+
+def test_a_server_passes_on_an_origin_that_it_knows_only_from_another(tmp_path: Path) -> None:
+    with GuardedHome(tmp_path / "first") as first, Databases(tmp_path / "new") as new:
+        first.note_download(OLD)
+        (origin,) = origins_of(first.catalog, OLD.sha256, with_pages=True)
+        add_origin(new.catalog, origin)
+        # Without the time of its upload, a cooldown would withhold the file.
+        assert origin.upload_time
+        assert list(origins_of(new.catalog, OLD.sha256, with_pages=True)) == [origin]
+
+
+def test_a_public_file_that_was_pinned_elsewhere_stays_off_a_private_page(tmp_path: Path) -> None:
+    with GuardedHome(tmp_path) as home:
+        home.put_page(wheel("acme", "1"))
+        (record,) = to_records(project_with(wheel("acme", "99")))
+        add_origin(home.catalog, FileOrigin(record, DEFAULT_SOURCE, is_deleted=True))
+        assert not home.catalog.tombstones("acme")

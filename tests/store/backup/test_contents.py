@@ -163,12 +163,17 @@ def test_a_failed_restore_leaves_no_folder(tmp_path: Path) -> None:
     assert not (tmp_path / "new").exists()
 
 
-def test_the_backup_of_a_server_has_the_teams_key_and_not_its_database(tmp_path: Path) -> None:
+def test_the_backup_of_a_server_has_the_teams_key_and_not_its_database(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # SQLite stands in for PostgreSQL.
+    monkeypatch.setattr("dpip.store.backup.of_team.State", lambda _: State(tmp_path / "database"))
     with closing(State(tmp_path / "copy")) as state:
         state.write("INSERT INTO team_files VALUES ('key', '', ?)", b"of the team")
         state.write("INSERT INTO cached_database VALUES ('id', 'team', 1, 1, '', 1, 'change', 1)")
     home = Home(home_with(tmp_path))
-    home.config.write_text('archive_url = "s3://bucket"\ncooldown = "1d"\nport = 1\n')
+    shared = 'database_url = "postgresql://db"\narchive_url = "s3://bucket"\ncooldown = "1d"\n'
+    home.config.write_text(f"{shared}port = 1\n")
     files = as_single_server(home, Home(tmp_path / "copy").state)
     assert files == {Path("key"): b"of the team", Home.config: b"port = 1\n"}
     with closing(State(tmp_path / "copy")) as state:

@@ -10,17 +10,23 @@ from unittest.mock import Mock
 
 import msgspec
 import pytest
-from tests.features.guard.guarded_home import OLD, GuardedHome, entry
+from tests.features.guard.guarded_home import EXTRA, OLD, GuardedHome, entry
 from tests.features.private.test_packages import upload
 
 from dpip.base.errors import DpipError
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team import recovery
+from dpip.ipfs.archive import RemoteStoreError
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.state import owner_log
 from dpip.store.state.owner_log import Step
 from dpip.store.state.postgres import restore_detection
 from dpip.store.state.postgres.markers import Marker
-from dpip.store.state.postgres.restore_detection import RestoreDetector, summarize
+from dpip.store.state.postgres.restore_detection import (
+    RestoreDetector,
+    is_waiting_since,
+    summarize,
+)
 
 
 def marker(number: int, **fields: Any) -> Mock:
@@ -37,7 +43,8 @@ def marker(number: int, **fields: Any) -> Mock:
 class Server(GuardedHome):
     def __init__(self, home: Path) -> None:
         super().__init__(home)
-        self.bucket = Mock()
+        self.bucket, self.position = Mock(), marker(2)
+        self.detector = RestoreDetector(self.bucket, self.snapshot, self.state.transaction)
         self.state.write(
             "CREATE TABLE dpip_changes AS SELECT 2 AS change_number, 'change 2' AS change_id"
         )
@@ -45,16 +52,16 @@ class Server(GuardedHome):
             "CREATE TABLE dpip_copied_from AS SELECT 'former' AS database_id, 7 AS change_number"
         )
 
+    @contextlib.contextmanager
+    def snapshot(self) -> Iterator[Any]:
+        with self.state.transaction() as database:
+            yield database, self.position
+
     def compare_with(
         self, found: Mock, summary: bytes = b'{"issued_at": 9, "routes": {}, "made_public": {}}'
     ) -> recovery.Recovery | None:
-        @contextlib.contextmanager
-        def snapshot() -> Iterator[Any]:
-            with self.state.transaction() as database:
-                yield database, marker(2)
-
         self.bucket.configure_mock(find=Mock(side_effect=[[found]] * 2), read=lambda _: summary)
-        assert RestoreDetector(self.bucket, snapshot, self.state.transaction).update()
+        assert self.detector.update()
         return recovery.pending(self.state)
 
 
@@ -129,3 +136,81 @@ def test_each_further_restore_is_noticed(server: Server) -> None:
     for number in (3, 4):
         server.compare_with(marker(number))
     assert [each.subject for each in server.state.logged(Step.RESTORE)] == ["change 3", "change 4"]
+
+
+def test_the_current_marker_stays_until_the_next_change(server: Server) -> None:
+    first = server.position
+    server.compare_with(first)
+    assert not server.bucket.delete.called
+    server.position = marker(3)
+    server.compare_with(first)
+    assert [call.args[0] for call in server.bucket.write.call_args_list] == [server.position]
+    server.bucket.delete.assert_called_once_with(first)
+
+
+def test_a_thorough_check_counts_the_rows_again(server: Server) -> None:
+    counted = server.position
+    server.bucket.find.return_value = [counted]
+    server.detector.update()
+    server.position = marker(2, rows=9)
+    assert server.detector.update()
+    with pytest.raises(DpipError, match="fewer rows"):
+        server.detector.update(is_thorough=True)
+
+
+def test_one_marker_of_several_shows_that_rows_are_missing(server: Server) -> None:
+    server.bucket.find.return_value = [marker(1), marker(2, rows=11)]
+    assert server.detector.knows_of_more_rows(marker(2))
+
+
+def test_a_bucket_that_is_down_delays_one_change_and_condemns_no_copy(server: Server) -> None:
+    server.bucket.find.side_effect = RemoteStoreError("down")
+    server.detector.update_unless_down()
+    server.detector.update_unless_down()
+    assert server.bucket.find.call_count == 1
+    assert not server.detector.update()
+    assert not server.detector.knows_of_more_rows(marker(2))
+
+
+def test_a_loss_is_recorded_once_and_only_in_the_database_that_was_compared(server: Server) -> None:
+    for compared, lost in ((2, 3), (2, 3), (1, 4)):
+        assert server.detector.merge(marker(compared), marker(lost), None, is_loss=True)
+    assert [each.subject for each in server.state.logged(Step.RESTORE)] == ["change 3"]
+
+
+def test_only_what_the_database_lacks_is_to_be_repeated(server: Server) -> None:
+    server.policy.add(entry("oil", at=1))
+    server.state.write("INSERT INTO team_pins VALUES ('kept', 'a', 1, 0, NULL)")
+    server.state.write("INSERT INTO team_settings VALUES ('other', '[\"ipfs://a\"]')")
+    with server.state.transaction() as database:
+        own = summarize(database, 9)
+    later = msgspec.structs.replace(
+        own, pins=own.pins | {"new (b)": 2}, followed=["ipfs://a"], revoked=["made later too"]
+    )
+    pending = server.compare_with(marker(3), msgspec.json.encode(later))
+    assert pending
+    pin, uploads, index = sorted(pending.to_repeat)
+    assert "the pin new" in pin
+    assert "new uploads" in uploads
+    assert "ipfs://a" in index
+
+
+def test_a_summary_makes_nothing_private_or_quarantined_that_was_not(server: Server) -> None:
+    server.state.set_route("wick", DEFAULT_SOURCE)
+    server.quarantine(OLD, index=EXTRA)
+    server.quarantine(OLD, ended_at=2)
+    with server.state.transaction() as database:
+        summary = summarize(database, 9)
+    assert summary.routes["wick"] == DEFAULT_SOURCE
+    [ended] = summary.quarantines
+    assert [file.sha256 for file in ended.files] == [OLD.sha256]
+
+
+def test_the_team_waits_only_for_a_loss_since_it_was_last_resumed(server: Server) -> None:
+    server.state.write("UPDATE team_recovery SET resumed_at=5")
+    with server.state.transaction() as database:
+        assert not is_waiting_since(database, 9)
+    server.compare_with(marker(3))
+    with server.state.transaction() as database:
+        assert is_waiting_since(database, 9)
+        assert not is_waiting_since(database, 4)

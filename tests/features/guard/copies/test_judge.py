@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, PropertyMock
 
 import pytest
 from tests.features.guard.guarded_home import (
@@ -21,27 +22,35 @@ from tests.features.guard.guarded_home import (
 )
 from tests.simple.fixture_index import sdist, wheel
 
+from dpip.base.errors import DpipError
 from dpip.client.command.command_files import ToolCommand
 from dpip.features.guard.copies import pip_cache
 from dpip.features.guard.copies.copies import Copy, Fault
 from dpip.features.guard.copies.judge import RulesJudge
 from dpip.features.guard.rules import DAY
+from dpip.simple.page import Freshness, Validators
+from dpip.store.catalog.url_contents import UrlContent, note_content, record_at
 
 UNKNOWN = "0" * 64
 
 
-def ask(home: GuardedHome, question: Callable[[RulesJudge], Any]) -> Any:
+def core_of(home: GuardedHome) -> Mock:
+    """Return a node without snapshots, whose every page is that of acme."""
     core = Mock(
         defaults=Mock(load=AsyncMock()), index=Mock(routes=home.routes, has_snapshots=lambda: False)
     )
+    core.defaults.is_at_public_index = lambda location: location.startswith("public.example/")
     core.index.upstream.url = UPSTREAM
     core.pages.writes = AsyncMock()
     core.pages.of_source().get = AsyncMock(
         return_value=Mock(content=Mock(project=project_with(ACME)))
     )
+    return core
 
+
+def ask(home: GuardedHome, question: Callable[[RulesJudge], Any], core: Mock | None = None) -> Any:
     async def run() -> Any:
-        return await asyncio.to_thread(question, RulesJudge(home.guards, core))
+        return await asyncio.to_thread(question, RulesJudge(home.guards, core or core_of(home)))
 
     return asyncio.run(run())
 
@@ -100,6 +109,73 @@ def test_a_copy_with_a_private_name_must_be_on_its_page(guarded: GuardedHome) ->
     assert faults(guarded, "acme 99", is_own_build=True) == []
 
 
+@pytest.mark.parametrize("readable", [Freshness.STORED, Freshness.RECENT, None])
+def test_a_private_copy_passes_only_with_a_page_that_can_be_read(
+    guarded: GuardedHome, readable: Freshness | None
+) -> None:
+    core, damaged = core_of(guarded), Mock()
+    type(damaged).content = PropertyMock(side_effect=DpipError("it is damaged"))
+    pages = {readable: Mock(content=Mock(project=project_with(ACME, wheel("acme", "2.0"))))}
+    core.pages.of_source().get.side_effect = lambda asked: pages.get(asked.freshness, damaged)
+    found = ask(guarded, lambda judge: judge.forbidden([Copy("acme", "1.0", "")]), core)
+    assert bool(found) == (readable is None)
+
+
+def test_only_a_name_that_is_known_to_be_public_is_looked_up(guarded: GuardedHome) -> None:
+    guarded.join_team(cooldown=DAY)
+    urls = {
+        "of-upstream": url_of(OLD),
+        "of-pypi": "https://public.example/a.whl",
+        "seen": "",
+        "requests": "",
+        "secret": "",
+        "of-extra-index": url_of(OLD, EXTRA),
+        "in-folder": "file:///wheels/a.whl",
+    }
+    copies, core = [Copy(name, "1", "", url=url) for name, url in urls.items()], core_of(guarded)
+    copies.append(Copy("six", "1", "", is_own_build=True))
+    ask(guarded, lambda judge: judge.examine(copies, {"seen": url_of(OLD)}, are_new=True), core)
+    asked = {call.args[0].name for call in core.pages.of_source().get.call_args_list}
+    assert asked == {"of-upstream", "of-pypi", "seen", "requests"}
+
+
+@pytest.mark.parametrize("has_hash", [True, False])
+def test_a_missing_page_is_fetched_to_learn_whose_a_blocked_hash_is(
+    guarded: GuardedHome, has_hash: bool
+) -> None:
+    bad, core = wheel("wick", "1.0"), core_of(guarded)
+    guarded.policy.add(entry(bad.sha256))
+    core.pages.of_source().get.side_effect = lambda _: guarded.put_page(bad)
+    copies = [Copy("wick", "1.0", "", url=url_of(bad))]
+    if has_hash:
+        copies.append(Copy("wick", "1.0", "", url=url_of(bad), hashes=[bad.sha256]))
+        found = ask(guarded, lambda judge: judge.forbidden(copies), core)
+    else:
+        found = ask(guarded, lambda judge: judge.examine(copies, {}, are_new=False), core)
+    assert [each.fault for each in found] == [Fault.BLOCKED] * len(copies)
+
+
+def test_a_snapshot_stands_in_only_for_a_url_that_has_sent_nothing_else(
+    guarded: GuardedHome,
+) -> None:
+    core, url = core_of(guarded), url_of(ACME, EXTRA)
+    core.index.has_snapshots = lambda: True
+
+    def is_foreign(url: str, *hashes: str) -> bool:
+        copy = Copy("acme", "1.0", "", url=url, hashes=list(hashes))
+        return bool(ask(guarded, lambda judge: judge.forbidden([copy]), core))
+
+    assert not is_foreign(url)
+    assert is_foreign(url, UNKNOWN)
+    assert is_foreign(url_of(sdist("acme", "1.0"), EXTRA))
+    assert is_foreign(f"https://public.example/packages/00/00/{'0' * 60}/{ACME.filename}")
+    for sent in (ACME, OLD):
+        guarded.note_download(sent)
+        record = record_at(url, "acme", ACME.filename, "")
+        note_content(guarded.catalog, record, UrlContent(sent.sha256, Validators())).result()
+        assert is_foreign(url) == (sent is OLD)
+
+
 def test_the_cooldown_holds_for_new_copies(guarded: GuardedHome) -> None:
     guarded.join_team(cooldown=3 * DAY)
     assert faults(guarded, "lamp 2.0") == [Fault.COOLDOWN]
@@ -107,6 +183,12 @@ def test_the_cooldown_holds_for_new_copies(guarded: GuardedHome) -> None:
     assert faults(guarded, "lamp 1.0") == faults(guarded, "acme 1.0") == []
     assert faults(guarded, "lamp 2.0", are_new=False) == []
     assert faults(guarded, "lamp 2.0", is_own_build=True) == []
+
+
+def test_a_copy_of_unknown_age_does_not_pass_the_cooldown_silently(guarded: GuardedHome) -> None:
+    guarded.join_team(cooldown=3 * DAY)
+    guarded.put_page(replace(wheel("wick", "1.0"), upload_time=""))
+    assert faults(guarded, "wick 1.0") == [Fault.UNCHECKED]
 
 
 def test_a_quarantine_holds_unless_the_copy_is_known_to_be_of_another_index(
