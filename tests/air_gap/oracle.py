@@ -8,8 +8,7 @@ connected machine, and again behind the gap. Both must get the same packages. Wh
 backtrack, another valid solution will do.
 
 dpip may refuse only what the tool cannot install either, and a warning has to end once its advice
-is followed. If dpip calls complete what the tool cannot install, that is a fault too, except as
-listed in `Story.why_only_the_tool_fails`.
+is followed. If dpip calls complete what the tool cannot install, that is a fault too.
 """
 
 from __future__ import annotations
@@ -70,6 +69,7 @@ WITHOUT_GROUPS = {
 }
 COMMAND = f"uv pip install {RECORDED}"
 MAX_ATTEMPTS = 5
+KEPT_COPY = "dpip has said that it uses its copy of a deleted file"
 _COMPLAINT = re.compile(r"(?ms)^(warning:|(dpip: )?error:|note: \S+ gets no requirements) .*")
 _ADVICE = re.compile(r"`((?:uv|poetry) lock|dpip prefetch (?:--build[^`]*|-- COMMAND|--forget))`")
 _VERDICTS = {
@@ -137,6 +137,9 @@ class Story:
         self.edit()
         verdicts, output = self.create()
         installs = self.installs()
+        for name, version in self.deleted:
+            if f"yanked release {name} {version}: deleted from its index" in output:
+                self.remarks.add(KEPT_COPY)
         expected = [self.install_connected(each.command) for each in installs]
         if None in expected:
             assert self.case.change, "the tool fails, although the case has a solution"
@@ -267,8 +270,8 @@ class Story:
         return verdicts, done.stdout
 
     def install_connected(self, command: str) -> Versions | None:
-        if self.case.change in {"block", "private"}:
-            # Only dpip knows these rules.
+        if self.case.change in {"block", "private"} or KEPT_COPY in self.remarks:
+            # Only dpip knows these rules, or has that file.
             command = f"dpip run -- {command}"
         return self.install(self.connected, command)
 
@@ -334,32 +337,37 @@ class Story:
         if found == expected:
             return
         difference = f"the closed machine gets {found}, and the connected one {expected}"
-        if expected is None:
-            remark = self.why_only_the_tool_fails(found)
-            assert remark, difference
-        else:
-            is_locked = any(self.connected.project.glob("*.lock")) and install.title != SECOND_FILE
-            assert not is_locked, difference
-            assert self.has_backtracked(expected, found, install.wanted), difference
-            remark = "another solution, since the tool has backtracked"
-        assert self.is_solution(found, install.wanted, expected or {}), difference
-        self.remarks.add(remark)
-
-    def why_only_the_tool_fails(self, found: Versions) -> str:
-        """Return why it is right that the closed machine can install more; "" if it is not."""
-        if self.case.is_locked and self.deleted.keys() & found.items():
-            return "the node has kept a locked file that the index has deleted"
-        return ""
+        is_locked = any(self.connected.project.glob("*.lock")) and install.title != SECOND_FILE
+        assert expected is not None, difference
+        assert not is_locked, difference
+        assert self.has_backtracked(expected, found, install.wanted), difference
+        assert self.is_solution(found, install.wanted, expected), difference
+        self.remarks.add("another solution, since the tool has backtracked")
 
     def has_backtracked(self, expected: Versions, found: Versions, wanted: list[str]) -> bool:
         """Return whether the tool has given up a usable release for the sake of another package."""
         for name in expected.keys() & found.keys():
             if Version(found[name]) <= Version(expected[name]):
                 continue
+            if self.is_limited_by_itself(name, expected[name], found[name]):
+                return True
             # If the newer release fits among the tool's own choices, it had another reason.
             swapped = found | expected | {name: found[name]}
             for other, limit in self.limits_in(swapped, wanted).items():
                 if other in swapped and not limit.contains(swapped[other], prereleases=True):
+                    return True
+        return False
+
+    def is_limited_by_itself(self, name: str, taken: str, skipped: str) -> bool:
+        """Return whether a still newer release requires its own project, but not `skipped`.
+
+        pip gives up fox 3 if that requires `fox<2`, but keeps that limit, and never tries fox 2.
+        """
+        for archive in filter(self.case.allows, self.index.projects[name]):
+            if Version(archive.version) <= Version(skipped):
+                continue
+            for each in map(Requirement, requirements_of(archive)):
+                if each.name == name and taken in each.specifier and skipped not in each.specifier:
                     return True
         return False
 
@@ -371,11 +379,7 @@ class Story:
         for name, version in found.items():
             if not limits[name].contains(version, prereleases=True):
                 return False
-            if (
-                of_tool
-                and of_tool.get(name) != version
-                and not self.may_choose(name, version, limits[name])
-            ):
+            if of_tool.get(name) != version and not self.may_choose(name, version, limits[name]):
                 return False
         return True
 

@@ -52,6 +52,17 @@ def test_a_recorded_command_shows_the_dependencies_of_a_source_archive(world: Wo
     assert any(world.folder.glob("house/glue-*"))
 
 
+def test_one_trial_is_enough_if_pip_gives_up_a_source_archive(world: World) -> None:
+    connected, index = with_hidden_needs(world)
+    # dpip learns of desk only from the trial, and would then take this release. pip has found that
+    # its dependency does not exist, so no trial will ever build its wheel.
+    built = old_wheel("desk", "2.0", requires=["glue>9"])
+    index.add("desk", source_archive(built, hides_dependencies=True, asked=[], saws=("1.0",)))
+    connected.run("echo lamp > requirements.txt; dpip prefetch --build")
+    assert "It is complete\n" in connected.run(HOUSE)
+    assert pins_in(world) == ["desk==1.0", "lamp==1.0"]
+
+
 def test_builds_can_be_tried_although_the_constraints_are_on_the_web(world: World) -> None:
     connected, index = with_hidden_needs(world)
     index.add("desk", old_wheel("desk", "2.0"))

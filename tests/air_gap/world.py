@@ -174,6 +174,16 @@ class World(contextlib.ExitStack):
     def __init__(self, folder: Path) -> None:
         super().__init__()
         self.folder = folder
+        # First, because a missing program skips the test, and nobody would stop the servers.
+        self._programs = folder / "bin"
+        self._programs.mkdir()
+        (self._programs / "dpip").symlink_to(Path(sys.executable).with_name("dpip"))
+        for tool in ("uv", "poetry", "pdm", "pipenv"):
+            (self._programs / tool).symlink_to(program_of(tool))
+        (self._programs / "uvx").symlink_to(program_of("uv").with_name("uvx"))
+        pip = self._programs / "pip"
+        pip.write_text(f'#!/bin/sh\nexec {program_of("pip")} -m pip --python .venv "$@"\n')
+        pip.chmod(0o755)
         self.network = self.enter_context(Network(Certificates(folder)).running())
         self.pypi = public_index()
         self.pypi.wheels = list(ON_PYPI)
@@ -186,15 +196,6 @@ class World(contextlib.ExitStack):
             **dict.fromkeys((TORCH, TORCH_FILES), self.pytorch),
             COMPANY: Gate(Index([SAFE]), credentials=f"me:{PASSWORD}"),
         }
-        self._programs = folder / "bin"
-        self._programs.mkdir()
-        (self._programs / "dpip").symlink_to(Path(sys.executable).with_name("dpip"))
-        for tool in ("uv", "poetry", "pdm", "pipenv"):
-            (self._programs / tool).symlink_to(program_of(tool))
-        (self._programs / "uvx").symlink_to(program_of("uv").with_name("uvx"))
-        pip = self._programs / "pip"
-        pip.write_text(f'#!/bin/sh\nexec {program_of("pip")} -m pip --python .venv "$@"\n')
-        pip.chmod(0o755)
 
     def closed(self, name: str) -> Machine:
         """Add a machine without a network."""

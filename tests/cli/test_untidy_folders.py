@@ -57,6 +57,12 @@ def test_a_search_skips_what_it_cannot_read_and_says_so_once() -> None:
     assert found["missing"] == ["nothing is stored yet"]
 
 
+def test_a_broken_lock_file_is_named_although_nothing_is_stored() -> None:
+    Path("uv.lock").write_text("[[package")
+    (found,) = json.loads(dpip_without_root("prefetch", "--check", "--json").stdout)["projects"]
+    assert "uv.lock" in found["missing"][0]
+
+
 @pytest.mark.full_except("pgdata")
 @pytest.mark.parametrize(
     "path",

@@ -78,6 +78,27 @@ def test_a_yanked_release_that_another_file_could_get_is_named(index: FixtureInd
     assert "It is complete" not in said
 
 
+def test_pip_takes_a_yanked_release_only_if_something_pins_it(index: FixtureIndex) -> None:
+    index.add("lamp", replace(wheel("lamp", "3.0"), yanked="broken"))
+    for version, lamp in {"1.0": "lamp", "2.0": "lamp==3.0", "3.0": "lamp>=3"}.items():
+        index.add("desk", wheel("desk", version, requires=[lamp]))
+    Path("requirements.txt").write_text("desk!=3.0")
+    assert "note: it has the yanked release lamp 3.0: broken\n" in create()
+    assert pins() == ["desk==2.0", "lamp==3.0"]
+    Path("requirements.txt").write_text("desk!=2.0")
+    assert "yanked release" not in create()
+    assert pins() == ["desk==1.0", "lamp==2.0"]
+
+
+def test_pip_takes_no_prerelease_in_the_place_of_a_yanked_release(index: FixtureIndex) -> None:
+    index.add("vase", replace(wheel("vase", "1.0"), yanked="leaks"), wheel("vase", "2.0rc1"))
+    Path("requirements.txt").write_text("vase")
+    assert "leaks" in create(code=1)
+    Path("requirements.txt").write_text("vase>1")
+    create()
+    assert pins() == ["vase==2.0rc1"]
+
+
 def test_what_differs_from_the_users_files_is_named(index: FixtureIndex) -> None:
     desk = wheel("desk", "1.0", requires=["lamp", "rug"])
     index.add("desk", desk)

@@ -103,7 +103,7 @@ class Trial(msgspec.Struct, frozen=True):
     """Whether that command has installed all extras and groups."""
     installed: tuple[TriedPackage, ...] = ()
     sources: tuple[str, ...] = ()
-    """The `Concern.source` of each build that was in question when it began."""
+    """The `Concern.source` of each build that was in question just before or after it."""
     commits: tuple[str, ...] = ()
     """Those that the branches and tags of its git dependencies had."""
     package: str = ""

@@ -20,6 +20,7 @@ from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
 from dpip.features.prefetch.fetching.fetch import FetchedPlans, fetch, print_commits
 from dpip.features.prefetch.fetching.seeds import SEEDS, fetch_seeds
+from dpip.features.prefetch.planning.plan import Plan, by_filename
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading import unread
 from dpip.features.prefetch.reading.pythons import in_version_file
@@ -304,6 +305,7 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
         installs.append(JudgedInstall(task, plan, verdict))
     verdicts.refuse_if_incomplete(installs, has_store_failed=bool(fetched.not_stored))
     _warn_of_excluded(args.exclude, installs)
+    _mention_yanked(Plan.sum(fetched.plans))
 
     needed = list(fetched.catalog_entries.values())
     seeds = _seeds_to_add(config, needed, targets, args)
@@ -326,6 +328,17 @@ def _warn_of_excluded(names: Sequence[str], installs: Sequence[JudgedInstall]) -
         sys.stderr.write(f"warning: left out of the snapshot: {', '.join(excluded)}\n")
     if unused := [name for name in names if name not in needed]:
         sys.stderr.write(f"warning: excluded, but no project asks for it: {', '.join(unused)}\n")
+
+
+def _mention_yanked(plan: Plan) -> None:
+    """Say what pip would say, and cannot on the closed machine. This includes deleted files."""
+    reasons = {}
+    for package in plan.packages:
+        for file in by_filename(package.files):
+            if file.yanked is not None:
+                reasons[f"{package.name} {package.version}"] = file.yanked or "no reason is given"
+    for release, reason in sorted(reasons.items()):
+        sys.stderr.write(printable(f"note: it has the yanked release {release}: {reason}") + "\n")
 
 
 def _mention_additions(tasks: Sequence[InstallTask]) -> None:

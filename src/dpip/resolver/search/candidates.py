@@ -72,7 +72,7 @@ class Candidates:
         self._page = page if isinstance(page, ProjectPage) else ProjectPage(name, (), ())
         self.universe = Universe(self._page.versions)
         self.pinned = self._pinned(given) | self._preferred()
-        """Versions pinned with `==`, a URL or by an earlier lock. Only these may be yanked."""
+        """Versions pinned with `==`, a URL or by an earlier lock. These may be yanked."""
         self.hashes = frozenset(each for one in given for each in one.hashes)
         """Those that the user allows. If there are any, other files are excluded."""
         # In `name @ URL#sha256=…` the URL has the hash, so --require-hashes needs no `--hash`.
@@ -221,6 +221,8 @@ class Candidates:
             # before the source archive of a final release.
             if self.request.prefer_binary:
                 ordered = self._wheels_first(ordered)
+            if self.request.tries_yanked:
+                ordered = self._yanked_last(ordered)
             yield from ordered
 
     def _index_rank(self, number: int) -> int:
@@ -237,6 +239,26 @@ class Candidates:
             else:
                 others.append(number)
         yield from others
+
+    def _yanked_last(self, numbers: Iterable[int]) -> Iterator[int]:
+        # Not `sorted`: that would parse the files of every version, and the first usually does.
+        yanked = []
+        for number in numbers:
+            if self._is_yanked(number):
+                yanked.append(number)
+            else:
+                yield number
+        yield from yanked
+
+    def _is_yanked(self, number: int) -> bool:
+        """Return whether all files of a version are yanked."""
+        files = self._page.files[len(self.universe) - number]
+        return all(file.yanked is not None for file in files)
+
+    def _allows_yanked_files(self, number: int) -> bool:
+        if self.pinned >> number & 1:
+            return True
+        return self.request.tries_yanked and self._is_yanked(number)
 
     def _preferred(self) -> Versions:
         """Return the versions in an earlier lock file, or in the parts that are solved already."""
@@ -343,7 +365,7 @@ class Candidates:
             return Unusable(self.name, "early")
         if file.requires_python and not self._admits_python(file.requires_python):
             return Unusable(self.name, "python", file.requires_python)
-        if file.yanked is not None and not self.pinned >> number & 1:
+        if file.yanked is not None and not self._allows_yanked_files(number):
             return Unusable(self.name, "yanked", file.yanked)
         # With --require-hashes, a dependency for which the user gave no hash has no allowed file.
         if (self.hashes or self._needs_hash) and f"sha256:{file.sha256}" not in self.hashes:

@@ -266,3 +266,13 @@ class FactRequest(msgspec.Struct, frozen=True):
 
     def __bool__(self) -> bool:
         return bool(self.projects or self.metadata or self.direct)
+
+
+def is_pin(requirement: Requirement) -> bool:
+    """Return whether a requirement has `==` or `===` without a wildcard.
+
+    Args:
+        requirement: Other bounds may stand beside the pin, as in `>=1,==1.2`.
+    """
+    parts = requirement.specifier.split(",")
+    return any(part.startswith("==") and not part.endswith("*") for part in parts)

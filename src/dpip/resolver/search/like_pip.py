@@ -44,6 +44,7 @@ from dpip.resolver.search.facts import (
     FactRequest,
     ProjectPage,
     UnavailableFact,
+    is_pin,
     page_key,
 )
 from dpip.resolver.search.pip_candidates import (
@@ -53,7 +54,6 @@ from dpip.resolver.search.pip_candidates import (
     SeenRequirements,
     admits,
     applies,
-    is_pin,
 )
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from dpip.resolver import names
 from dpip.resolver.markers import parser
 from dpip.resolver.markers.environment import admits_exactly
 from dpip.resolver.search.candidates import build_number
-from dpip.resolver.search.facts import CandidateFile
+from dpip.resolver.search.facts import CandidateFile, is_pin
 from dpip.resolver.search.request import ALL
 from dpip.resolver.solver.version_set import Universe, clauses
 
@@ -104,12 +104,6 @@ def admits(requirement: Requirement, version: str) -> bool:
         version: A valid version (PEP 440), such as "2.0rc1".
     """
     return all(each.contains(version, prereleases=True) for each in clauses(requirement.specifier))
-
-
-def is_pin(requirement: Requirement) -> bool:
-    """Return whether a requirement has `==` or `===` without a wildcard."""
-    parts = requirement.specifier.split(",")
-    return any(part.startswith("==") and not part.endswith("*") for part in parts)
 
 
 def _may_allow_prereleases(requirement: Requirement) -> bool:

@@ -115,6 +115,8 @@ class ResolveRequest(msgspec.Struct, frozen=True):
     """For which projects wheels or source archives are forbidden."""
     prefer_binary: bool = False
     """Prefer versions with a compatible wheel to newer ones without."""
+    tries_yanked: bool = False
+    """Accept a yanked release that the user has not pinned, if no other release is left."""
     ignore_requires_python: bool = False
     """Also accept releases whose Requires-Python excludes the target."""
     no_dependencies: bool = False

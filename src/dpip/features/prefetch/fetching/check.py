@@ -30,7 +30,8 @@ def check(
 ) -> list[Plan]:
     """Return the checked plan of each task, from what an offline node would offer."""
     if not Home(settings.home).has_state():
-        return [Plan(concerns=(missing("nothing is stored yet"),)) for _ in tasks]
+        empty_home = missing("nothing is stored yet")
+        return [Plan(concerns=(*task.needs.concerns, empty_home)) for task in tasks]
     with (
         offline_packages(tasks, settings, snapshots) as stored,
         StoredRepositories(settings, snapshots=snapshots) as repositories,

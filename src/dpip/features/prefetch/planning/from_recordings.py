@@ -240,7 +240,7 @@ def _knows_better(trial: Trial, plan: Plan) -> bool:
     # The tool may have rejected a source archive for what it has found out about it.
     in_question = {each.package for each in plan.concerns if each.source in trial.sources}
     installed = set(map(_release, trial.installed))
-    for each in plan.sets[:1]:
+    for each in plan.sets:
         for package in each.packages:
             if package.files and package.name in in_question and _release(package) not in installed:
                 return True

@@ -94,6 +94,11 @@ class Plan:
         return replace(self, concerns=_united([self.concerns, concerns]))
 
     @property
+    def unbuilt_sources(self) -> tuple[str, ...]:
+        """The `Concern.source` of each build that may need more."""
+        return tuple(each.source for each in self.concerns if each.source)
+
+    @property
     def files(self) -> list[CandidateFile]:
         """All files, in the order of their names."""
         return by_filename(set(self.other_files).union(*(each.files for each in self.packages)))

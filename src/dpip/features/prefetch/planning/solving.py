@@ -27,6 +27,7 @@ from dpip.features.prefetch.reading.tools import advice_to_lock
 from dpip.resolver import Solution
 from dpip.resolver.inputs import fragment
 from dpip.resolver.markers.environment import matches_anywhere
+from dpip.resolver.search.facts import is_pin
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -225,7 +226,7 @@ def _about_uv_pip(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern
     remedy = "for `uv pip`, name the result of `uv pip compile` instead"
     for setting in wanted.older_choices_of_uv_pip:
         given = all_requirements(wanted.everything, ())
-        pinned = {x.name for x in given if "==" in x.specifier and "*" not in x.specifier}
+        pinned = {x.name for x in given if is_pin(x)}
         if any(pin.name not in pinned and not pin.url for pin in pins):
             yield uncertain(f"it is resolved for pip, which ignores uv's {setting}", remedy)
     for limit in wanted.limits_of_uv_pip:

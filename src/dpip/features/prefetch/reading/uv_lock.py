@@ -57,11 +57,12 @@ def changes_since_locking(path: Path, files: ProjectFiles, target: Target) -> It
         yield f"projects were added or removed since it was locked: {short_list(names)}"
     if _has_other_pythons(root, str(read_toml(path).get("requires-python", ""))):
         yield "requires-python has changed since it was locked"
+    systems = (target, *_common_systems(target.python))
     # A root without `[project]` is no package. Earlier versions of uv merged its groups.
     if not root.name and "requirements" not in manifest:
         groups = table(manifest, "dependency-groups")
         with suppress(UsageError, InvalidSpecifier):
-            if names := sorted(set(_in_groups(root, groups, target))):
+            if names := sorted(set(_in_groups(root, groups, systems))):
                 yield f"dependency groups have changed since it was locked: {short_list(names)}"
 
     for project, package in locked:
@@ -73,10 +74,9 @@ def changes_since_locking(path: Path, files: ProjectFiles, target: Target) -> It
             continue
         changed, metadata = set[str](), table(package, "metadata")
         with suppress(UsageError, InvalidSpecifier):
-            for system in (target, *_common_systems(target.python)):
-                if name in members:
-                    changed.update(_in_groups(project, table(metadata, "requires-dev"), system))
-                changed.update(_in_dependencies(project, rows(metadata, "requires-dist"), system))
+            if name in members:
+                changed.update(_in_groups(project, table(metadata, "requires-dev"), systems))
+            changed.update(_in_dependencies(project, rows(metadata, "requires-dist"), systems))
         if changed:
             listed = short_list(sorted(changed))
             yield f"requirements of {name} have changed since it was locked: {listed}"
@@ -107,16 +107,18 @@ def _has_other_pythons(root: ProjectFolder, locked: str) -> bool:
     if not (locked and any(written)):
         return False  # uv then goes by the Python that it finds.
     try:
-        now, then = _minor_versions(",".join(written)), _minor_versions(locked)
+        now, then = _oldest_and_newest(",".join(written)), _oldest_and_newest(locked)
     except InvalidSpecifier:
         return False  # uv reports that itself.
-    return now[:1] != then[:1] or now[-1:] != then[-1:]
+    return now != then
 
 
-def _minor_versions(requires_python: str) -> list[int]:
-    """Return each N for which the first or a late release of Python 3.N is allowed."""
-    allowed = SpecifierSet(requires_python)
-    return [n for n in range(30) if f"3.{n}.0" in allowed or f"3.{n}.99" in allowed]
+@lru_cache(maxsize=16)
+def _oldest_and_newest(requires_python: str) -> tuple[str, ...]:
+    """Return the ends of a range of Python 3; nothing if it is empty."""
+    releases = (f"3.{minor}.{micro}" for minor in range(30) for micro in range(30))
+    allowed = tuple(SpecifierSet(requires_python).filter(releases))
+    return allowed[:1] + allowed[-1:]
 
 
 def _has_own_metadata(package: Table, manifest: Table) -> bool:
@@ -133,28 +135,33 @@ def _common_systems(python: str) -> tuple[Target, ...]:
     return tuple(environment.target(python, name) for name in ("linux", "macos", "windows"))
 
 
-def _in_groups(project: ProjectFolder, locked: Table, system: Target) -> Iterator[str]:
+def _in_groups(project: ProjectFolder, locked: Table, systems: Sequence[Target]) -> Iterator[str]:
     """Yield the names whose requirements differ in a dependency group."""
     groups = group_names(project.document)
     for group in {*groups, *locked}:
         now = []
         if group in groups:
             now = [each.requirement for each in dependency_group(project.document, group)[0]]
-        then = map(_requirement, rows(locked, group))
-        yield from _differing(_applying(now, system), _applying(then, system))
+        then = list(map(_requirement, rows(locked, group)))
+        for system in systems:
+            yield from _differing(_applying(now, system), _applying(then, system))
         yield from _moved(project, now, rows(locked, group))
 
 
-def _in_dependencies(project: ProjectFolder, locked: list[Table], system: Target) -> Iterator[str]:
+def _in_dependencies(
+    project: ProjectFolder, locked: list[Table], systems: Sequence[Target]
+) -> Iterator[str]:
     """Yield the names whose requirements differ in the dependencies, or with an extra."""
     own, parts = dependencies_of(project)
     recorded = list(map(_requirement, locked))
-    now, then = {}, {}
-    for extra, given in parts.items():
-        now[extra] = _applying([each.requirement for each in (*parts[""], *given)], system, extra)
-        then[extra] = _applying(recorded, system, extra)
-    for extra in parts:
-        yield from _differing(_expanded(now, extra, own), _expanded(then, extra, own))
+    for system in systems:
+        now, then = {}, {}
+        for extra, given in parts.items():
+            written = [each.requirement for each in (*parts[""], *given)]
+            now[extra] = _applying(written, system, extra)
+            then[extra] = _applying(recorded, system, extra)
+        for extra in parts:
+            yield from _differing(_expanded(now, extra, own), _expanded(then, extra, own))
     # These may be of an extra that was removed.
     required = [each.requirement for given in parts.values() for each in given]
     yield from {each.name for each in recorded} - {each.name for each in required}

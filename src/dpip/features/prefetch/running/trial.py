@@ -125,7 +125,7 @@ class TrialInstall:
             command=shown,
             has_everything=has_everything,
             installed=tuple(each.as_tried() for each in online.installed),
-            sources=tuple(each.source for each in self.plan.concerns if each.source),
+            sources=self.plan.unbuilt_sources,
         )
         if online.own:
             trial = replace(trial, package=online.own.name, extras=online.own.extras)
