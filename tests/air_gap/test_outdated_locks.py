@@ -79,7 +79,9 @@ def test_uv_agrees(world: World) -> None:
 def test_uv_agrees_about_the_range_of_pythons(world: World) -> None:
     connected = world.connected("connected")
     for pythons in (">=3.9", ">=3.11.1", ">3.11.1, <4", "~=3.11.1", "==3.11.*", ">3.9, <=3.13"):
-        connected.write({"pyproject.toml": PROJECT.replace(">=3.9", pythons)})
+        connected.write(
+            {"pyproject.toml": PROJECT.replace(">=3.9", pythons) + "dependencies = ['saw']"}
+        )
         if (connected.project / "uv.lock").exists():
             connected.run("uv lock --check", fails=True)
             [task] = read([connected.project], ["3.11"])
