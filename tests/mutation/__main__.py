@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests.mutation.mutants import SWITCHES, Mutator, Switches
-from tests.mutation.safety_code import ROOT, SOURCE, functions, subjects
+from tests.mutation.safety_code import FOLDERS, ROOT, functions, subjects
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -40,6 +40,7 @@ JOURNAL = ROOT / "build" / "mutation.jsonl"
 SLOWEST_TEST = 6
 """Seconds after which a test is left out."""
 MAX_TESTS = 20
+BASIC_LEVEL = {"dpip": "not (full or long or alone or laptop or outside)", "koinode": "not full"}
 MEMORY_LIMIT = 4 << 30
 
 # Mutated code deletes the wrong files and signals the wrong processes.
@@ -61,7 +62,7 @@ class Importer:
         self._trees: dict[str, ast.Module] = {}
         for title, subject in subjects().items():
             for module, names in subject.modules().items():
-                path = SOURCE / module
+                path = subject.source / module
                 tree = self._trees.setdefault(str(path), ast.parse(path.read_bytes()))
                 mutator = Mutator(module, tree)
                 for name, function in functions(tree, names):
@@ -155,7 +156,7 @@ class Runner:
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         """Record the new tests, and try the mutants that are still alive."""
-        for module in pkgutil.walk_packages([str(SOURCE)], "dpip."):
+        for module in pkgutil.walk_packages([str(ROOT / "src" / "dpip")], "dpip."):
             # Otherwise each fork would import them. Some are for another system.
             with contextlib.suppress(ImportError, AssertionError, AttributeError):
                 importlib.import_module(module.name)
@@ -253,14 +254,22 @@ def main() -> int:
     """Run the command, and return its exit code."""
     listed = subjects()
     parser = argparse.ArgumentParser(prog="python -m tests.mutation", description=__doc__)
-    parser.add_argument("--subject", nargs="+", choices=listed, default=list(listed))
+    of_dpip = [title for title in listed if listed[title].package == "dpip"]
+    parser.add_argument("--subject", nargs="+", choices=listed, default=of_dpip)
     parser.add_argument("--match", type=re.compile, default="", help="a pattern for the mutants")
     parser.add_argument("--tests", nargs="+", help="run these instead of the nearest tests")
     parser.add_argument("--seconds", type=float, default=1, help="of tests for each mutant")
     parser.add_argument("--journal", type=int, help=argparse.SUPPRESS)
     options = parser.parse_args()
+    package, *others = {listed[title].package for title in options.subject}
+    if others:
+        parser.error("the tests of koinode and of dpip cannot run together")
     if options.journal is None:
         _restart_in_sandbox()
+    # koinode has a package named `tests` too.
+    os.chdir(FOLDERS[package])
+    sys.path[0] = str(FOLDERS[package])
+    del sys.modules["tests"]
 
     importer = Importer()
     sys.meta_path.insert(0, importer)
@@ -275,8 +284,10 @@ def main() -> int:
     runner = Runner(list(itertools.chain(*chosen.values())), journal, options.seconds)
     arguments = ["-qq", "--tb=no", "--timeout=0", "--basetemp=/tmp/tests"]
     arguments += ["-p", "no:cacheprovider", "-p", "no:randomly", "-p", "no:hypothesispytest"]
-    arguments += ["-m", "not (full or long or alone or laptop or outside)"]
+    arguments += ["-m", BASIC_LEVEL[package]]
     code = pytest.main([*arguments, *(options.tests or sorted(nearest))], plugins=[runner])
+    if code not in {pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED}:
+        return code  # The tests have not run, so every mutant would seem to survive.
     for title, mutants in chosen.items():
         _report(title, mutants, journal)
     return code

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-SOURCE = ROOT / "src" / "dpip"
+FOLDERS = {"dpip": ROOT, "koinode": ROOT / "koinode"}
+"""Where each package has its `src/` and its `tests/`."""
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -20,7 +21,13 @@ class Subject:
     tests: list[str]
     """Files and folders below `tests/`."""
     code: list[str]
-    """Each entry is a module below `src/dpip/`, alone or followed by names in it."""
+    """Each entry is a module of the package, alone or followed by names in it."""
+    package: str = "dpip"
+
+    @property
+    def source(self) -> Path:
+        """The folder of the package."""
+        return FOLDERS[self.package] / "src" / self.package
 
     def modules(self) -> dict[str, list[str]]:
         """Return the listed names by module. No names stand for the whole module."""

@@ -8,15 +8,16 @@ from typing import Any
 
 import pytest
 from tests.mutation.mutants import SWITCHES, Mutator, Switches
-from tests.mutation.safety_code import ROOT, SOURCE, functions, subjects
+from tests.mutation.safety_code import FOLDERS, functions, subjects
 
 
 @pytest.mark.parametrize("title", subjects())
 def test_the_list_names_nothing_that_is_gone(title: str) -> None:
     subject = subjects()[title]
-    gone = [path for path in subject.tests if not (ROOT / "tests" / path).exists()]
+    tests = FOLDERS[subject.package] / "tests"
+    gone = [path for path in subject.tests if not (tests / path).exists()]
     for module, names in subject.modules().items():
-        source = (SOURCE / module).read_text(encoding="utf-8")
+        source = (subject.source / module).read_text(encoding="utf-8")
         gone += [
             f"{module} {name}" for name in names if not re.search(rf"(def|class) {name}\b", source)
         ]
