@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from msgspec.structs import replace
-
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.find_links import is_file_of
 from dpip.resolver.metadata.direct_url import archive_at
@@ -102,19 +100,6 @@ def has_match(wanted: Requirement, page: ProjectPage, target: Target) -> bool:
     given = (UserRequirement(wanted),)
     listed = Candidates(page.name, ResolveRequest(given, target), target, page, given)
     return any(map(listed.installable, listed.universe.members(listed.matching(wanted))))
-
-
-def has_final_match(wanted: Requirement, page: ProjectPage, request: ResolveRequest) -> bool:
-    """Return whether a page has a final release that meets a requirement, even a yanked one.
-
-    Args:
-        wanted: A requirement on the project of the page.
-        page: The versions and files to choose from.
-        request: Has the target, and the options that exclude files.
-    """
-    listed = Candidates(page.name, replace(request, tries_yanked=True), request.target, page, ())
-    final = listed.matching(wanted) & ~listed.universe.prereleases
-    return any(map(listed.installable, listed.universe.members(final)))
 
 
 class StoredProjectPage:

@@ -82,7 +82,7 @@ def test_pip_takes_a_yanked_release_only_if_something_pins_it(index: FixtureInde
     index.add("lamp", replace(wheel("lamp", "3.0"), yanked="broken"))
     for version, lamp in {"1.0": "lamp", "2.0": "lamp==3.0", "3.0": "lamp>=3"}.items():
         index.add("desk", wheel("desk", version, requires=[lamp]))
-    Path("requirements.txt").write_text("desk!=3.0")
+    Path("requirements.txt").write_text("desk")
     assert "note: it has the yanked release lamp 3.0: broken\n" in create()
     assert pins() == ["desk==2.0", "lamp==3.0"]
     Path("requirements.txt").write_text("desk!=2.0")
@@ -97,6 +97,11 @@ def test_pip_takes_no_prerelease_in_the_place_of_a_yanked_release(index: Fixture
     Path("requirements.txt").write_text("vase>1")
     create()
     assert pins() == ["vase==2.0rc1"]
+    for version, vase in {"1.0": "vase>=2.0rc1", "2.0": "vase"}.items():
+        index.add("desk", wheel("desk", version, requires=[vase]))
+    Path("requirements.txt").write_text("desk")
+    create()
+    assert pins() == ["desk==1.0", "vase==2.0rc1"]
 
 
 def test_what_differs_from_the_users_files_is_named(index: FixtureIndex) -> None:

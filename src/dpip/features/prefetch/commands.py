@@ -206,14 +206,14 @@ def _build(
             Progress("installing with and without the network", quiet=quiet),
         ):
             recording = trial.run()
-        recording = _with_unchosen_sources(recording, task, loaded, quiet=quiet)
         save_recording(loaded.home, working_directory(task.project.path), recording)
+        _record_unchosen_sources(recording, task, loaded, quiet=quiet)
     return fetched
 
 
-def _with_unchosen_sources(
+def _record_unchosen_sources(
     recording: Recording, task: InstallTask, loaded: Settings, *, quiet: bool
-) -> Recording:
+) -> None:
     """Add to a new trial the source archives that dpip chooses after it, but the tool has not.
 
     With the dependencies that the builds have shown, dpip may backtrack to another solution than
@@ -221,10 +221,11 @@ def _with_unchosen_sources(
     """
     trial = recording.trial
     if trial is None or trial.failure or not (trial.has_everything and trial.sources):
-        return recording
+        return
     [plan] = plan_without_wheels([replace(task, recordings=(recording,))], loaded, quiet=quiet)
     trial = structs.replace(trial, sources=(*trial.sources, *plan.unbuilt_sources))
-    return structs.replace(recording, trial=trial)
+    folder = working_directory(task.project.path)
+    save_recording(loaded.home, folder, structs.replace(recording, trial=trial))
 
 
 def _after_trial(verdict: Verdict, task: InstallTask) -> Verdict:

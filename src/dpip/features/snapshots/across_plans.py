@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.features.prefetch.concerns import Concern, ConcernKind
-from dpip.features.prefetch.planning.solver import all_requirements
+from dpip.features.prefetch.planning.required import all_requirements
 from dpip.simple.filenames import parse_version
 from dpip.simple.names import normalize
 

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 
     from dpip.base.http.transport import Response
     from dpip.client.proxy.own_proxy import HomeNode, OwnProxy
+    from dpip.ipc.answers import ReportedError
 
 MAX_ERROR = 2**16
 """Maximum size of an error response in bytes."""
@@ -186,7 +187,8 @@ class PrefetchClient:
 def _reason(response: Response) -> str:
     """Return the message of an error response."""
     try:
-        return str(json.loads(response.read(MAX_ERROR))["message"])
+        reported: ReportedError = json.loads(response.read(MAX_ERROR))
+        return str(reported["message"])
     except (ValueError, LookupError, TypeError, DpipError):
         return f"{response.url} responded with status {response.status}"
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing, uncertain
 from dpip.features.prefetch.planning.locked import chosen_files
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage
-from dpip.features.prefetch.planning.solver import applying
+from dpip.features.prefetch.planning.required import applying
 from dpip.features.prefetch.reading.tools import advice_to_lock
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import IndexOrder

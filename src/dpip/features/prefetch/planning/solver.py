@@ -1,34 +1,31 @@
 """Solves one request as the project's tool would, without running any code.
 
-The resolver alone does not give the tool's answer, for four reasons that show only in a solution:
+The resolver alone does not give the tool's answer, for three reasons that show only in a solution:
 
 - A package may require another one from git, which the resolver would reject or clone.
 - A source archive may have dependencies that only a recorded build has shown.
-- pip takes the pre-releases of a package if any specifier for it names one. Otherwise it takes
-  none as long as a final release matches, even if it then cannot install that.
-- pip takes a yanked release if any requirement pins it, and not only one of the user (PEP 592).
+- pip has its own rules for pre-releases and yanked releases (`pip_releases.py`).
 
 So the request is amended and solved again, until its solution calls for no further change.
 """
 
 from __future__ import annotations
 
-from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec.structs import astuple, replace
-from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root
+from dpip.features.prefetch.planning.pip_releases import PipReleaseRules
+from dpip.features.prefetch.planning.required import all_requirements, applying, git_requirements
 from dpip.features.prefetch.reading.index_rules import PIP_RULE
 from dpip.features.prefetch.reading.pythons import without_stand_ins
 from dpip.resolver import Solution, UserRequirement
 from dpip.resolver.inputs import parse_dependency
 from dpip.resolver.markers.environment import Target, admits_exactly
-from dpip.resolver.search.facts import ProjectPage, Requirement, is_pin
-from dpip.resolver.stored import has_final_match
-from dpip.simple.filenames import parse_version
+from dpip.resolver.search.facts import Requirement
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -67,51 +64,19 @@ class ToolSolver:
             request = replace(request, target=_TargetOfPip(*astuple(request.target)))
         amended = request
         for _ in range(MAX_AMENDMENTS):
-            solution = self._with_pinned_yanked(request_without(amended, task.excluded), order)
+            solution = self._by_rule(request_without(amended, task.excluded), order)
             if isinstance(solution, str):
                 return solution
             tried = amended
             shown = _shown_by_builds(tried, solution.pins, task)
             amended = replace(tried, requirements=(*request.requirements, *shown))
-            if order.rule == PIP_RULE:
-                amended = _with_named_prereleases(amended, solution.pins)
-            if order.rule == PIP_RULE and amended == tried:
-                # Last, because the other amendments may bring a specifier that names a pre-release.
-                amended = self._without_needless_prereleases(amended, solution.pins, order)
             if amended == tried:
                 return solution
         return f"dpip has found no solution in {MAX_AMENDMENTS} attempts"
 
-    def _without_needless_prereleases(
-        self, request: ResolveRequest, pins: Sequence[Pin], order: IndexOrder
-    ) -> ResolveRequest:
-        """Forbid the pre-releases that the resolver has fallen back on, where pip would not."""
-        if order.has_only_links:
-            return request  # No index may be asked.
-        releases, names = request.releases, set()
-        for pin in pins:
-            if pin.url or releases.allows_prereleases(pin.name) or not _is_prerelease(pin):
-                continue
-            wanted = _combined_requirement(pin.name, request, pins)
-            page = self._view.page(pin.name, order)
-            if isinstance(page, ProjectPage) and has_final_match(wanted, page, request):
-                names.add(pin.name)
-        return replace(request, releases=replace(releases, final=releases.final | names))
-
-    def _with_pinned_yanked(self, request: ResolveRequest, order: IndexOrder) -> Solution | str:
-        """Solve a request. For pip, allow the yanked releases that the solution itself pins."""
-        if order.rule != PIP_RULE:
-            return self._without_git(request, order)
-        lenient = replace(request, tries_yanked=True)
-        for _ in range(MAX_AMENDMENTS):
-            solution = self._without_git(lenient, order)
-            if isinstance(solution, str):
-                break
-            exclusions = tuple(_against_unpinned_yanked(request, solution.pins))
-            if not exclusions:
-                return solution
-            lenient = replace(lenient, constraints=(*lenient.constraints, *exclusions))
-        # Its reason names the yanks, and not constraints that the user has never written.
+    def _by_rule(self, request: ResolveRequest, order: IndexOrder) -> Solution | str:
+        if order.rule == PIP_RULE:
+            return PipReleaseRules(request, partial(self._without_git, order=order)).solve()
         return self._without_git(request, order)
 
     def _without_git(self, request: ResolveRequest, order: IndexOrder) -> Solution | str:
@@ -156,22 +121,6 @@ def _conclusion(result: Impossible) -> str:
     # The option is not one of this command, which obeys uv's setting.
     hints = (x.replace("--index-strategy ", "UV_INDEX_STRATEGY=") for x in result.explanation.hints)
     return " ".join([result.explanation.lines[-1], *hints])
-
-
-def applying(
-    requirements: Iterable[Requirement], extras: Sequence[str], target: Target
-) -> Iterator[Requirement]:
-    """Yield the requirements of a package that hold with some of its extras, without markers."""
-    for each in requirements:
-        if any(target.matches(each.marker, extra) for extra in ("", *extras)):
-            yield replace(each, marker="")
-
-
-def git_requirements(pins: Iterable[Pin], target: Target) -> Iterator[Requirement]:
-    """Yield what pins require from git repositories in an environment."""
-    for pin in pins:
-        from_git = [each for each in pin.record.requires if each.url.startswith("git+")]
-        yield from applying(from_git, pin.extras, target)
 
 
 def request_without(request: ResolveRequest, names: Collection[str]) -> ResolveRequest:
@@ -222,43 +171,3 @@ def _wanted_extras(pin: Pin, request: ResolveRequest, pins: Sequence[Pin]) -> li
     """Return the extras that are asked of a pin. Before its build, it seems not to have them."""
     wanted = all_requirements(request, pins)
     return [extra for each in wanted if each.name == pin.name for extra in each.extras]
-
-
-def _with_named_prereleases(request: ResolveRequest, pins: Sequence[Pin]) -> ResolveRequest:
-    """Allow the pre-releases of each package that has a specifier such as `>=2.0rc1`."""
-    releases, names = request.releases, set()
-    for each in all_requirements(request, pins):
-        with suppress(InvalidSpecifier):
-            is_undecided = releases.allows_prereleases(each.name) is None
-            if is_undecided and SpecifierSet(each.specifier).prereleases:
-                names.add(each.name)
-    return replace(request, releases=replace(releases, every=releases.every | names))
-
-
-def _is_prerelease(pin: Pin) -> bool:
-    version = parse_version(pin.version)
-    return version is not None and version.is_prerelease
-
-
-def _against_unpinned_yanked(
-    request: ResolveRequest, pins: Sequence[Pin]
-) -> Iterator[UserRequirement]:
-    """Yield a constraint against each yanked release that nothing requires with `==`."""
-    for pin in pins:
-        if pin.file.yanked is None or is_pin(_combined_requirement(pin.name, request, pins)):
-            continue
-        yield UserRequirement(Requirement(pin.name, f"!={pin.version}"), "a yank")
-
-
-def _combined_requirement(name: str, request: ResolveRequest, pins: Sequence[Pin]) -> Requirement:
-    """Return all that a request and its pins demand of the version of one package."""
-    specifiers = [each.specifier for each in all_requirements(request, pins) if each.name == name]
-    return Requirement(name, ",".join(filter(None, specifiers)))
-
-
-def all_requirements(request: ResolveRequest, pins: Sequence[Pin]) -> Iterator[Requirement]:
-    """Yield what a request and its pins require on its target, with the constraints."""
-    given = (each.requirement for each in (*request.requirements, *request.constraints))
-    yield from applying(given, (), request.target)
-    for pin in pins:
-        yield from applying(pin.record.requires, pin.extras, request.target)

@@ -13,11 +13,8 @@ from dpip.base.units import short_list
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage
-from dpip.features.prefetch.planning.solver import (
-    all_requirements,
-    git_requirements,
-    lists_everything,
-)
+from dpip.features.prefetch.planning.required import all_requirements, git_requirements
+from dpip.features.prefetch.planning.solver import lists_everything
 from dpip.features.prefetch.reading.pythons import (
     about_early_release,
     early_release_of,

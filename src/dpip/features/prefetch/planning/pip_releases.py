@@ -1,0 +1,131 @@
+"""Takes yanked releases and pre-releases where pip would, and nowhere else.
+
+The resolver differs from pip in three ways:
+
+- pip takes a yanked release if any requirement pins it, and not only one of the user (PEP 592).
+- It takes the pre-releases of a package if any specifier for it names one.
+- Otherwise it falls back on one only if no final release matches. One that is yanked, or whose
+  dependencies conflict, still counts as a match.
+
+All depend on the requirements in the solution. So the resolver is allowed too much at first. If pip
+would have refused one of its choices, the release that is to blame is excluded, and the search
+is repeated.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+from packaging.specifiers import InvalidSpecifier, SpecifierSet
+
+from dpip.features.prefetch.planning.required import all_requirements, applying
+from dpip.resolver import Solution, UserRequirement
+from dpip.resolver.search.facts import Requirement, is_pin
+from dpip.simple.filenames import parse_version
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from dpip.resolver import Pin, ResolveRequest
+
+MAX_SEARCHES = 50
+
+
+@dataclass(frozen=True, slots=True)
+class PipReleaseRules:
+    """One request. `search` runs the resolver, and returns a solution or why there is none."""
+
+    request: ResolveRequest
+    search: Callable[[ResolveRequest], Solution | str]
+
+    def solve(self) -> Solution | str:
+        """Return a solution that pip would accept, or why there is none."""
+        lenient, strict = replace(self.request, tries_yanked=True), self.request
+        for _ in range(MAX_SEARCHES):
+            solution = self.search(lenient)
+            if isinstance(solution, str):
+                break
+            with_named = _with_named_prereleases(lenient, solution.pins)
+            if with_named != lenient:
+                lenient = with_named
+                continue
+            refused = next((x for x in solution.pins if self._is_refused(x, solution.pins)), None)
+            if refused is None:
+                return solution
+            if self._takes_only_final(self._wanted(refused.name, solution.pins)):
+                strict = _only_final(strict, refused.name)
+            blamed = self._to_blame(refused, solution.pins)
+            exclusion = UserRequirement(Requirement(blamed.name, f"!={blamed.version}"))
+            lenient = replace(lenient, constraints=(*lenient.constraints, exclusion))
+        # Its reason names the yanks, and not constraints that the user has never written.
+        return self.search(strict)
+
+    def _is_refused(self, pin: Pin, pins: Sequence[Pin]) -> bool:
+        is_yanked, version = pin.file.yanked is not None, parse_version(pin.version)
+        is_prerelease = version is not None and version.is_prerelease
+        if pin.url or not (is_yanked or is_prerelease):
+            return False
+        wanted = self._wanted(pin.name, pins)
+        if is_yanked and not is_pin(wanted):
+            return True
+        return is_prerelease and self._takes_only_final(wanted)
+
+    def _to_blame(self, refused: Pin, pins: Sequence[Pin]) -> Pin:
+        """Return a release for whose requirement pip finds nothing, or else the refused one.
+
+        That one has to stay allowed if possible, since an older release of the other may pin it.
+        """
+        for pin in pins:
+            requires = applying(pin.record.requires, pin.extras, self.request.target)
+            if refused.name in pin.requires and not self._finds(_combined(refused.name, requires)):
+                return pin
+        return refused
+
+    def _wanted(self, name: str, pins: Sequence[Pin]) -> Requirement:
+        return _combined(name, all_requirements(self.request, pins))
+
+    def _finds(self, wanted: Requirement) -> bool:
+        """Return whether pip has any release to try for a requirement."""
+        if self._takes_only_final(wanted):
+            return self._has_match(wanted, _only_final(self.request, wanted.name))
+        return self._has_match(wanted, self.request)
+
+    def _takes_only_final(self, wanted: Requirement) -> bool:
+        if self.request.releases.allows_prereleases(wanted.name) or _names_prerelease(wanted):
+            return False
+        with_yanked = replace(self.request, tries_yanked=True)
+        return self._has_match(wanted, _only_final(with_yanked, wanted.name))
+
+    def _has_match(self, wanted: Requirement, options: ResolveRequest) -> bool:
+        # By a search, because only the resolver knows which index may be asked for this name.
+        given = (UserRequirement(wanted),)
+        alone = replace(options, requirements=given, no_dependencies=True, require_hashes=False)
+        return isinstance(self.search(alone), Solution)
+
+
+def _with_named_prereleases(request: ResolveRequest, pins: Sequence[Pin]) -> ResolveRequest:
+    releases, names = request.releases, set()
+    for each in all_requirements(request, pins):
+        if releases.allows_prereleases(each.name) is None and _names_prerelease(each):
+            names.add(each.name)
+    return replace(request, releases=replace(releases, every=releases.every | names))
+
+
+def _names_prerelease(requirement: Requirement) -> bool:
+    """Return whether a requirement has a specifier such as `>=2.0rc1`."""
+    with suppress(InvalidSpecifier):
+        return bool(SpecifierSet(requirement.specifier).prereleases)
+    return False
+
+
+def _combined(name: str, requirements: Iterable[Requirement]) -> Requirement:
+    specifiers = [each.specifier for each in requirements if each.name == name and each.specifier]
+    return Requirement(name, ",".join(specifiers))
+
+
+def _only_final(request: ResolveRequest, name: str) -> ResolveRequest:
+    releases = request.releases
+    return replace(request, releases=replace(releases, final=releases.final | {name}))

@@ -1,0 +1,38 @@
+"""What a request and its pins require in one environment. Pure."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from dpip.resolver import Pin, ResolveRequest
+    from dpip.resolver.markers.environment import Target
+    from dpip.resolver.search.facts import Requirement
+
+
+def applying(
+    requirements: Iterable[Requirement], extras: Sequence[str], target: Target
+) -> Iterator[Requirement]:
+    """Yield the requirements of a package that hold with some of its extras, without markers."""
+    for each in requirements:
+        if any(target.matches(each.marker, extra) for extra in ("", *extras)):
+            yield replace(each, marker="")
+
+
+def git_requirements(pins: Iterable[Pin], target: Target) -> Iterator[Requirement]:
+    """Yield what pins require from git repositories in an environment."""
+    for pin in pins:
+        from_git = [each for each in pin.record.requires if each.url.startswith("git+")]
+        yield from applying(from_git, pin.extras, target)
+
+
+def all_requirements(request: ResolveRequest, pins: Sequence[Pin]) -> Iterator[Requirement]:
+    """Yield what a request and its pins require on its target, with the constraints."""
+    given = (each.requirement for each in (*request.requirements, *request.constraints))
+    yield from applying(given, (), request.target)
+    for pin in pins:
+        yield from applying(pin.record.requires, pin.extras, request.target)
