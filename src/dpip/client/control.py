@@ -102,7 +102,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
     from pathlib import Path
 
-    from dpip.ipc.answers import Health, NodeIndexes, ProxyPlan, Readiness
+    from dpip.ipc.answers import Health, NodeIndexes, ProxyPlan, Readiness, ReportedError
 
 _KNOWN: dict[str, type[DpipError]] = {
     kind.slug: kind
@@ -750,7 +750,7 @@ def _failure(output: str, exit_code: int) -> DpipError:
     # Python may go on to complain about the objects that the failure has left half built.
     lines = output.partition("\nException ignored")[0].strip().splitlines()
     try:
-        reported = json.loads(lines[-1])
+        reported: ReportedError = json.loads(lines[-1])
         # Callers act on the kind of error: after PortTaken, for example, they try another port.
         kind = _KNOWN.get(reported["error"], StartFailed)
         return kind(reported["message"], hint=reported["hint"])

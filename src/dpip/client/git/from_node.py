@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from dpip.base.git_sources import GitSource
     from dpip.client.git.records import RecordedRef
     from dpip.client.node_link import NodeLink
+    from dpip.ipc.answers import ReportedError
 
 KEPT_SECONDS = 7 * 86400
 """How long an unpacked repository is kept after its last use."""
@@ -132,7 +133,8 @@ class NodeRepositories:
         try:
             with request(connect(url, self._link.token), url, path, headers) as response:
                 if response.status != 200:
-                    raise RepositoryUnusable(read_json(response)["message"])
+                    reported: ReportedError = read_json(response)
+                    raise RepositoryUnusable(reported["message"])
                 shutil.copyfileobj(response, target)
         except (OSError, ValueError) as error:
             raise RepositoryUnusable(f"cannot get {stored.filename}: {error}") from None

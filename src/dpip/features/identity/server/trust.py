@@ -104,7 +104,7 @@ def add_trust_rule(
         if vouched_claim:
             detail += f", vouching for the claim {vouched_claim}"
         owner_log.add(database, Step.TRUST, rule.id, user, detail)
-    return fields | {"callback_port": port}
+    return msgspec.structs.asdict(msgspec.structs.replace(rule, callback_port=port))
 
 
 def _share_callback_port(database: SqlConnection, rule: TrustRule) -> int:

@@ -123,11 +123,6 @@ class SnapshotPages:
             if etag == offer.unconfirmed_etag:
                 return Fetched(None, Validators(etag), stale=True, is_outage=True)
             fetched = await asyncio.to_thread(self._last_page, name)
-        has_yanks = any(file.yanked is not None for file in offer.files)
-        if has_yanks and known and fetched.project and not etag.startswith(_CONFIRMED):
-            # An earlier dpip let a snapshot yank upstream's files, and the yanks on a stored page
-            # are kept for as long as its serial stays the same.
-            fetched = replace(fetched, project=replace(fetched.project, last_serial=None))
         return await asyncio.to_thread(_combine, offer, fetched)
 
     async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
