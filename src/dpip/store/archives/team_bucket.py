@@ -113,6 +113,19 @@ class PinnedObjects(TeamBucket):
         check_names(sha256, filename)
         self._send(source, sha256, filename)
 
+    def is_intact(self, sha256: str, filename: str, size: int) -> bool:
+        """Return whether the bucket has an archive. It is hashed only if its ETag is a new one."""
+        try:
+            with self._errors():
+                etag = self._bucket.head(f"{sha256}/archive")["e_tag"]
+        except FileNotFoundError:
+            self.check()  # The whole bucket may be missing.
+            return False
+        entry = self._entry(sha256)
+        if entry is not None and entry.etag == etag:
+            return True
+        return self.adopt(sha256, filename, size, must_be_shared=False) is not None
+
     def add_blocks(self, source: Path, sha256: str) -> None:
         """Upload a CAR file. It is no archive of this home, so `find` does not know it."""
         with self._errors(may_be_missing=False):

@@ -347,7 +347,7 @@ class TeamPins:
         return self._is_in_bucket(file) and is_recorded
 
     def _is_in_bucket(self, file: PinnedFile) -> bool:
-        if not (is_there := self._objects.look_up(file.sha256, file.filename)):
+        if not (is_there := self._objects.is_intact(file.sha256, file.filename, file.size)):
             self._objects.forget(file.sha256)
         return is_there
 

@@ -1,0 +1,106 @@
+"""Pins on two servers that share a table and a bucket. `tests/servers` has PostgreSQL and S3."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+from obstore.store import MemoryStore
+from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, put
+
+from dpip.ipfs.disk import Archives, ContentPin, DiskBlockstore
+from dpip.store.archives.owner_files import OwnerFiles
+from dpip.store.archives.team_bucket import PinnedObjects, TeamBucket, TeamUploadStore
+from dpip.store.archives.team_pins import TeamPins
+from dpip.store.bucket import BucketArchives
+from dpip.store.databases import Databases
+
+PINS, OBJECT = "s3://bucket/pins", f"{SHA256}/archive"
+
+
+class Server(ExitStack):
+    def __init__(self, folder: Path) -> None:
+        super().__init__()
+        self.databases = self.enter_context(Databases(folder))
+        home = self.databases.home
+        home.partial_downloads.mkdir(parents=True)
+        self.cache = BucketArchives(home.archives, "s3://bucket/cache")
+        bucket = TeamBucket(home.uploads, "s3://bucket/uploads")
+        uploads = TeamUploadStore(home, bucket, self.cache, PinnedObjects(folder / "pins", PINS))
+        blocks = self.enter_context(closing(DiskBlockstore(home.blocks)))
+        self.archives = Archives(blocks, uploads.with_cache())
+        self.pins = TeamPins(self.databases, self.archives, uploads, OwnerFiles(folder))
+
+    def pinned(self) -> list[ContentPin]:
+        return list(self.archives.pins.except_automatic())
+
+
+@pytest.fixture(autouse=True)
+def objects(monkeypatch: pytest.MonkeyPatch) -> MemoryStore:
+    """The objects of the pins."""
+    by_url: dict[str, MemoryStore] = defaultdict(MemoryStore)
+    monkeypatch.setattr("dpip.store.bucket.connect", lambda url, *_: by_url[url])
+    return by_url[PINS]
+
+
+@pytest.fixture
+def first(tmp_path: Path) -> Iterator[Server]:
+    """A server that has pinned one file."""
+    with Server(tmp_path / "first") as server:
+        put(server.cache)
+        server.archives.pins.add(server.archives.add(SHA256, split=False).root, "lamp")
+        assert server.pins.share_new(lambda: False) == []
+        yield server
+
+
+@pytest.fixture
+def second(tmp_path: Path, first: Server) -> Iterator[Server]:
+    with Server(tmp_path / "second") as server:
+        server.pins.state = first.pins.state
+        yield server
+
+
+def test_a_file_is_kept_apart_from_the_cache_until_its_pin_is_withdrawn(
+    first: Server, second: Server
+) -> None:
+    assert second.pins.fetch() == []
+    assert second.pinned() == first.pinned()
+    assert [file.sha256 for file in second.pins.files()] == [SHA256]
+    first.pins.withdraw(first.pinned())
+    # A server that has not heard of that yet must not bring the pin back.
+    second.pins.share(second.pinned(), only_if_new=True)
+    assert second.pins.fetch() == []
+    assert not second.pinned()
+    assert not second.pins.files()
+    assert second.cache.find(SHA256)
+
+
+def test_a_forged_object_is_refused_and_pinning_again_replaces_it(
+    first: Server, second: Server, objects: MemoryStore
+) -> None:
+    objects.put(OBJECT, bytes(len(DATA)))
+    [failure] = second.pins.fetch()
+    assert failure.error.message == f"the bucket has lost {NAME}"
+    assert not second.pinned()
+    first.pins.share(first.pinned())
+    assert second.pins.fetch() == []
+
+
+def test_a_lost_object_is_put_back_from_the_cache(first: Server, objects: MemoryStore) -> None:
+    objects.delete(OBJECT)
+    assert first.pins.fetch(is_to_check=lambda _: True) == []
+    assert objects.get(OBJECT).bytes() == DATA
+
+
+def test_a_server_forgets_a_file_that_was_collected_while_it_was_stopped(
+    first: Server, second: Server, objects: MemoryStore
+) -> None:
+    second.pins.fetch()
+    first.pins.withdraw(first.pinned())
+    objects.delete(OBJECT)
+    second.pins.fetch()
+    assert second.archives.find(SHA256) is None
+    assert not second.databases.catalog.is_stored(SHA256)
