@@ -36,6 +36,7 @@ NEVER = [
     "[::ffff:169.254.169.254]",
     "[64:ff9b::169.254.169.254]",
     "[2002:a9fe:a9fe::]",
+    "[2001::5601:5601]",  # Teredo inverts the bits
     "0.0.0.0",
     "[::]",
     "224.0.0.1",
@@ -125,3 +126,35 @@ def test_names_are_judged_by_what_they_resolve_to() -> None:
 @pytest.mark.parametrize("host", ["2130706433", "0x7f000001", "0177.0.0.1", "127.1", "localhost."])
 def test_other_spellings_of_addresses_are_names_and_so_are_resolved(host: str) -> None:
     assert literal(host) is None
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "ftp://node.example/",
+        "http:///koi-net",
+        "http://user@node.example/",
+        "http://:secret@node.example/",
+        "http://node.example/admin?then=",
+        "http://node.example/admin#then",
+        "http://node.example/a b",
+        pytest.param("http://node.example/" + "a" * 2000, id="too long"),
+    ],
+)
+def test_a_base_url_has_only_a_host_and_a_path(url: str) -> None:
+    with pytest.raises(ForbiddenAddress):
+        INSIDE.check_url(url)
+
+
+def test_a_named_endpoint_has_the_port_of_its_scheme() -> None:
+    naming = OUTSIDE.naming("https://10.0.0.1/")
+    naming.check_url("https://10.0.0.1:443/")
+    with pytest.raises(ForbiddenAddress):
+        naming.check_url("http://10.0.0.1/")
+
+
+@pytest.mark.parametrize(
+    ("url", "is_local"), [("http://localhost/", True), ("http://8.8.8.8/", False), ("?", False)]
+)
+def test_only_a_node_on_loopback_is_local(url: str, is_local: bool) -> None:
+    assert AddressPolicy.for_node(url).local is is_local

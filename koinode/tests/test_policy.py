@@ -106,3 +106,37 @@ def test_forgotten_object_needs_a_newer_time() -> None:
 def test_a_forget_that_was_overtaken_is_ignored() -> None:
     old = external(THING, OWNER, EventType.FORGET, age=61)
     assert not SourcePolicy().admits(old, facts(source=str(OWNER)))
+
+
+def test_a_node_with_a_key_cannot_speak_for_one_without() -> None:
+    policy, update, rid = SourcePolicy(), EventType.UPDATE, KoiNetEdge("x")
+    assert not policy.admits(external(PLAIN, OTHER, update), facts(rid=PLAIN, source=ANONYMOUS))
+    edge = EdgeProfile(PLAIN, OWNER, EdgeType.WEBHOOK, EdgeStatus.PROPOSED, [])
+    known = replace(facts(rid=rid), edge=edge)
+    assert not policy.admits(external(rid, OTHER, update), known)
+    assert policy.admits(external(rid, None, update), known)
+    assert not policy.admits(external(rid, None, update), replace(known, me=PLAIN))
+
+
+@pytest.mark.parametrize(
+    ("rid", "sender", "event", "age", "admitted"),
+    [
+        # A node may come back by itself. Others may only forward its latest introduction.
+        (OWNER, OWNER, EventType.NEW, 1, True),
+        (OWNER, OTHER, EventType.NEW, 0, True),
+        (OWNER, OTHER, EventType.NEW, 1, False),
+        (OWNER, OTHER, EventType.UPDATE, 0, False),
+        # Only the subscriber may propose its edge again.
+        (KoiNetEdge("x"), OWNER, EventType.NEW, 1, True),
+        (KoiNetEdge("x"), OTHER, EventType.NEW, 1, False),
+        (KoiNetEdge("x"), OWNER, EventType.UPDATE, 1, False),
+        (THING, OWNER, EventType.NEW, 1, False),
+    ],
+    ids=str,
+)
+def test_what_may_come_back_without_a_newer_time(
+    rid: RID, sender: KoiNetNode, event: EventType, age: int, admitted: bool
+) -> None:
+    kobj = external(rid, sender, event, age)
+    kobj.contents = {"target": str(OWNER)}
+    assert SourcePolicy().admits(kobj, replace(facts(held=False), forgotten=NOW)) is admitted
