@@ -62,6 +62,12 @@ def test_one_trial_is_enough_if_pip_gives_up_a_source_archive(world: World) -> N
     assert "It is complete\n" in connected.run(HOUSE)
     assert pins_in(world) == ["desk==1.0", "lamp==1.0"]
 
+    index.add("desk", old_wheel("desk", "1.5"))
+    said = connected.run(f"dpip node stop; {HOUSE}")
+    assert "desk 1.5 has come out since the trial install" in said
+    assert "It is complete\n" in connected.run(f"{advice_in(said)}; {HOUSE}")
+    assert pins_in(world) == ["desk==1.5", "lamp==1.0"]
+
 
 def test_builds_can_be_tried_although_the_constraints_are_on_the_web(world: World) -> None:
     connected, index = with_hidden_needs(world)

@@ -7,6 +7,7 @@ installer would choose among them. No request is sent, and no code of a package 
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from dpip.resolver.fetch import page_parser
@@ -41,10 +42,10 @@ __all__ = [
     "StoredProjectPage",
     "archive_at",
     "dependencies_in",
-    "has_match",
     "is_file_of",
     "linked_project",
     "locked_files",
+    "matching_versions",
     "metadata_without_build",
     "solve_stored",
     "static_metadata",
@@ -89,8 +90,8 @@ def locked_files(
     return ()
 
 
-def has_match(wanted: Requirement, page: ProjectPage, target: Target) -> bool:
-    """Return whether a page has a file that meets a requirement.
+def matching_versions(wanted: Requirement, page: ProjectPage, target: Target) -> Iterator[str]:
+    """Yield the versions on a page that have a file which meets a requirement, the newest first.
 
     Args:
         wanted: A requirement on the project of the page.
@@ -99,7 +100,9 @@ def has_match(wanted: Requirement, page: ProjectPage, target: Target) -> bool:
     """
     given = (UserRequirement(wanted),)
     listed = Candidates(page.name, ResolveRequest(given, target), target, page, given)
-    return any(map(listed.installable, listed.universe.members(listed.matching(wanted))))
+    for number in listed.universe.members(listed.matching(wanted)):
+        if listed.installable(number):
+            yield page.versions[len(listed.universe) - number]
 
 
 class StoredProjectPage:

@@ -124,6 +124,12 @@ def test_a_setting_of_uv_pip_is_named_until_all_versions_are_pinned() -> None:
     assert "It is complete" in create(UV_RESOLUTION="lowest")
 
 
+def test_a_setting_that_dpip_cannot_follow_comes_with_advice() -> None:
+    Path("requirements.txt").write_text("lamp")
+    Path("uv.toml").write_text("find-links = ['wheels']")
+    assert "is not taken into account\nhint: `dpip prefetch --build` finds out" in create()
+
+
 def test_a_block_of_a_locked_package_is_listed_once() -> None:
     Path("requirements.txt").write_text("lamp")
     assert dpip("resolve", "-r", "requirements.txt", "-o", "pylock.toml").returncode == 0

@@ -11,8 +11,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from msgspec import structs
-
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.system.processes import sigterm_as_interrupt
@@ -58,7 +56,6 @@ if TYPE_CHECKING:
 
     from dpip.client.run.tool_additions import ToolAdditions
     from dpip.features.prefetch.reading.needs import InstallTask
-    from dpip.features.prefetch.recordings import Recording
     from dpip.settings import Settings
 
 
@@ -206,26 +203,11 @@ def _build(
             Progress("installing with and without the network", quiet=quiet),
         ):
             recording = trial.run()
-        save_recording(loaded.home, working_directory(task.project.path), recording)
-        _record_unchosen_sources(recording, task, loaded, quiet=quiet)
+        folder = working_directory(task.project.path)
+        # At once, because the next step needs the network again.
+        save_recording(loaded.home, folder, recording)
+        save_recording(loaded.home, folder, trial.with_unchosen(recording, quiet=quiet))
     return fetched
-
-
-def _record_unchosen_sources(
-    recording: Recording, task: InstallTask, loaded: Settings, *, quiet: bool
-) -> None:
-    """Add to a new trial the source archives that dpip chooses after it, but the tool has not.
-
-    With the dependencies that the builds have shown, dpip may backtrack to another solution than
-    the tool. No further trial would build its source archives, so the tool's solution has to count.
-    """
-    trial = recording.trial
-    if trial is None or trial.failure or not (trial.has_everything and trial.sources):
-        return
-    [plan] = plan_without_wheels([replace(task, recordings=(recording,))], loaded, quiet=quiet)
-    trial = structs.replace(trial, sources=(*trial.sources, *plan.unbuilt_sources))
-    folder = working_directory(task.project.path)
-    save_recording(loaded.home, folder, structs.replace(recording, trial=trial))
 
 
 def _after_trial(verdict: Verdict, task: InstallTask) -> Verdict:

@@ -28,6 +28,8 @@ class ConcernKind(enum.Enum):
     """The tool would first make a lock file, which takes the metadata of other platforms too."""
     OUTDATED_LOCK = enum.auto()
     """The tool would first update its lock file, or refuse it."""
+    OUTDATED_TRIAL = enum.auto()
+    """The versions are those of a trial install, and there is a newer release since."""
     EARLY_PYTHON = enum.auto()
     """The first releases of the Python version need more packages than a current one."""
     NO_PYTHON = enum.auto()
@@ -48,7 +50,7 @@ class Concern:
     reason: str
     remedy: str = ""
     package: str = ""
-    """Of an unbuilt package: its name."""
+    """Of an unbuilt package: its name. Of a new release: its name and version."""
     source: str = ""
     """Of an unbuilt package: the SHA-256 of its archive, its commit, or its place."""
 

@@ -110,6 +110,8 @@ class Trial(msgspec.Struct, frozen=True):
     """The name of the project itself, if the command has installed that."""
     extras: tuple[str, ...] = ()
     """Its Provides-Extra."""
+    newer_releases: tuple[str, ...] = ()
+    """Those that the tool has passed over, such as "lamp 2.0", if dpip cannot tell why."""
 
 
 class Recording(msgspec.Struct, frozen=True):

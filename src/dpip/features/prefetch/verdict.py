@@ -63,6 +63,8 @@ def verdict_on(plan: Plan, source: InstallFrom, *, brings_python: bool = False) 
     if source is InstallFrom.THIS_HOME:
         # These are about what leaves the home, and with it the pages and the rules.
         ignored |= {ConcernKind.WITHDRAWN, ConcernKind.MAY_BE_BLOCKED}
+        # The question here is only whether the project installs offline.
+        ignored.add(ConcernKind.OUTDATED_TRIAL)
     if source is InstallFrom.THIS_HOME and plan.proved_by:
         # Locking takes pages and metadata. The home has them now, but a snapshot has only files.
         ignored |= {ConcernKind.NO_LOCK, ConcernKind.OUTDATED_LOCK}

@@ -142,8 +142,8 @@ def warnings(installs: Sequence[JudgedInstall], request: PrefetchRequest) -> Ite
     if names := unbuilt_packages(installs):
         listed = printable(short_list(names))
         yield f"warning: unknown until built, because a build may need more packages: {listed}"
-        for advice in _how_to_find_out(installs, request):
-            yield f"hint: {printable(advice)}"
+    for advice in _how_to_find_out(installs, request):
+        yield f"hint: {printable(advice)}"
 
 
 def unbuilt_packages(installs: Iterable[JudgedInstall]) -> list[str]:
@@ -157,10 +157,19 @@ def unbuilt_packages(installs: Iterable[JudgedInstall]) -> list[str]:
 
 def _how_to_find_out(installs: Sequence[JudgedInstall], request: PrefetchRequest) -> Iterator[str]:
     unbuilt = [each for each in installs if unbuilt_packages([each])]
-    if tasks := [each.task for each in unbuilt if _can_be_tried(each.task)]:
+    in_doubt = [each for each in installs if _needs_trial(each)]
+    if tasks := [each.task for each in in_doubt if _can_be_tried(each.task)]:
         yield _advice_to_build(tasks, _places_of(tasks, installs, request), request)
     if others := [each for each in unbuilt if not _can_be_tried(each.task)]:
         yield _advice_to_record(others)
+
+
+def _needs_trial(install: JudgedInstall) -> bool:
+    """Return whether it has a doubt that `--build` ends, and that has no advice of its own."""
+    if unbuilt_packages([install]):
+        return True
+    doubts = install.verdict.of_kind(ConcernKind.UNCERTAIN)
+    return install.has_known_dependencies and any(not each.remedy for each in doubts)
 
 
 def _places_of(

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from dpip.features.prefetch.planning.view import IndexView
 from dpip.resolver.search.facts import DirectReference, ProjectPage
-from dpip.resolver.stored import has_match
+from dpip.resolver.stored import matching_versions
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -106,5 +106,5 @@ def _unmet_names(request: ResolveRequest, resolver: Resolver) -> Iterator[str]:
     wanted += [each for record in resolver.facts.records() for each in record.requires]
     for each in wanted:
         page = resolver.facts.project(each.name)
-        if isinstance(page, ProjectPage) and not has_match(each, page, request.target):
+        if isinstance(page, ProjectPage) and not any(matching_versions(each, page, request.target)):
             yield each.name

@@ -5,7 +5,8 @@ of its project. So a later block, route or quarantine applies to it.
 
 A recording does not freeze a project. Its requirements are resolved anew each time, so a newer
 release is taken, and a newer source archive is unbuilt again. Only where dpip cannot work out the
-install by itself does the environment of a trial take the place of its own solution.
+install by itself does the environment of a trial take the place of its own solution. A newer
+release then calls for a new trial.
 """
 
 from __future__ import annotations
@@ -16,18 +17,19 @@ from typing import TYPE_CHECKING
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing, uncertain
 from dpip.features.prefetch.planning.locked import chosen_files
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage
-from dpip.features.prefetch.planning.required import applying
+from dpip.features.prefetch.planning.required import all_requirements, applying, combined
 from dpip.features.prefetch.reading.tools import advice_to_lock
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import IndexOrder
 from dpip.resolver.inputs import is_project, parse_dependency
 from dpip.resolver.search.facts import ProjectPage, Requirement, UnavailableFact
+from dpip.resolver.stored import matching_versions
 from dpip.resolver.without_builds import LockedPackage
 from dpip.simple.filenames import parse_version
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
 
     from dpip.features.prefetch.planning.view import IndexView
     from dpip.features.prefetch.reading.needs import InstallTask
@@ -52,7 +54,7 @@ def with_recordings(plan: Plan, view: IndexView, task: InstallTask) -> Plan:
     ):
         built.update(x.sha256 for x in recording.files if x.built_requires is not None)
         if recording.trial:
-            plan = _after_trial(plan, recording.trial, recorded, task)
+            plan = _after_trial(plan, recording.trial, recorded, view, task)
     return _without_builds(plan, built) + recorded
 
 
@@ -177,7 +179,9 @@ def _remedy(task: InstallTask) -> str:
 # What a trial proves
 
 
-def _after_trial(plan: Plan, trial: Trial, recorded: Plan, task: InstallTask) -> Plan:
+def _after_trial(
+    plan: Plan, trial: Trial, recorded: Plan, view: IndexView, task: InstallTask
+) -> Plan:
     if trial.failure:
         return _after_failed_trial(plan, trial, task)
     if not trial.has_everything and not _is_only_way_to_read(task):
@@ -201,8 +205,35 @@ def _after_trial(plan: Plan, trial: Trial, recorded: Plan, task: InstallTask) ->
         packages=tuple(package for package in plan.packages if not package.files),
         sets=tried.sets,
         local_packages=tried.local_packages,
-        concerns=(*concerns, *tried.concerns),
+        concerns=(*concerns, *tried.concerns, *_about_new_releases(trial, view, task)),
     )
+
+
+def _about_new_releases(trial: Trial, view: IndexView, task: InstallTask) -> Iterator[Concern]:
+    """Yield a doubt for each release that the tool may take now, but could not in the trial."""
+    installed = set(map(_release, trial.installed))
+    locked = {package.name for package in task.needs.lock.packages}
+    written = (parse_dependency(line) for each in trial.installed for line in each.requires)
+    limits = list(applying(written, (), task.target))
+    if task.needs.requirements:
+        limits += all_requirements(task.needs.requirements.everything, ())
+    for file in task.recorded_files():
+        if not file.index or file.name in locked or _release(file) not in installed:
+            continue
+        page = _page_for(view, file)
+        if isinstance(page, UnavailableFact):
+            continue
+        wanted = combined(file.name, [*limits, Requirement(file.name, f">{_public(file.version)}")])
+        for version in matching_versions(wanted, page, task.target):
+            release = f"{file.name} {version}"
+            if release not in trial.newer_releases:
+                reason = f"{release} has come out since the trial install, which has {file.version}"
+                yield Concern(ConcernKind.OUTDATED_TRIAL, reason, _remedy(task), package=release)
+
+
+def _public(version: str) -> str:
+    """Return a version without a label such as +cpu, which `>` does not allow (PEP 440)."""
+    return version.partition("+")[0]
 
 
 def _is_only_way_to_read(task: InstallTask) -> bool:
@@ -247,7 +278,7 @@ def _knows_better(trial: Trial, plan: Plan) -> bool:
     return False
 
 
-def _release(package: PlannedPackage | TriedPackage) -> tuple[str, object]:
+def _release(package: PlannedPackage | TriedPackage | RecordedFile) -> tuple[str, object]:
     return package.name, parse_version(package.version)
 
 

@@ -21,13 +21,13 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
-from dpip.features.prefetch.planning.required import all_requirements, applying
+from dpip.features.prefetch.planning.required import all_requirements, applying, combined
 from dpip.resolver import Solution, UserRequirement
 from dpip.resolver.search.facts import Requirement, is_pin
 from dpip.simple.filenames import parse_version
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Sequence
 
     from dpip.resolver import Pin, ResolveRequest
 
@@ -80,12 +80,12 @@ class PipReleaseRules:
         """
         for pin in pins:
             requires = applying(pin.record.requires, pin.extras, self.request.target)
-            if refused.name in pin.requires and not self._finds(_combined(refused.name, requires)):
+            if refused.name in pin.requires and not self._finds(combined(refused.name, requires)):
                 return pin
         return refused
 
     def _wanted(self, name: str, pins: Sequence[Pin]) -> Requirement:
-        return _combined(name, all_requirements(self.request, pins))
+        return combined(name, all_requirements(self.request, pins))
 
     def _finds(self, wanted: Requirement) -> bool:
         """Return whether pip has any release to try for a requirement."""
@@ -119,11 +119,6 @@ def _names_prerelease(requirement: Requirement) -> bool:
     with suppress(InvalidSpecifier):
         return bool(SpecifierSet(requirement.specifier).prereleases)
     return False
-
-
-def _combined(name: str, requirements: Iterable[Requirement]) -> Requirement:
-    specifiers = [each.specifier for each in requirements if each.name == name and each.specifier]
-    return Requirement(name, ",".join(specifiers))
 
 
 def _only_final(request: ResolveRequest, name: str) -> ResolveRequest:

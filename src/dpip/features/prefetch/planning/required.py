@@ -6,12 +6,13 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from dpip.resolver.search.facts import Requirement
+
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
     from dpip.resolver import Pin, ResolveRequest
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.search.facts import Requirement
 
 
 def applying(
@@ -36,3 +37,9 @@ def all_requirements(request: ResolveRequest, pins: Sequence[Pin]) -> Iterator[R
     yield from applying(given, (), request.target)
     for pin in pins:
         yield from applying(pin.record.requires, pin.extras, request.target)
+
+
+def combined(name: str, requirements: Iterable[Requirement]) -> Requirement:
+    """Return one requirement with all that some requirements demand of a package's version."""
+    specifiers = [each.specifier for each in requirements if each.name == name and each.specifier]
+    return Requirement(name, ",".join(specifiers))

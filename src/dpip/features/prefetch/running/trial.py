@@ -9,6 +9,7 @@ are down, as on a train, while other commands go on using the same node.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import os
 import re
 import shutil
@@ -30,6 +31,8 @@ from dpip.base.system.places import PYTHON
 from dpip.base.system.programs import find_program
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_environment import environment_through_node
+from dpip.features.prefetch.concerns import ConcernKind
+from dpip.features.prefetch.fetching.fetch import plan_without_wheels
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.conda import is_environment_file
 from dpip.features.prefetch.reading.files import RemoteIncludes, files_of
@@ -103,6 +106,24 @@ class TrialInstall:
         platform = platform_of(task.target)
         identity = digest_of([trial.project, task.python, platform])
         return Recording(identity, files, platform, (task.python,), trial=trial)
+
+    def with_unchosen(self, recording: Recording, *, quiet: bool) -> Recording:
+        """Add to a new recording what dpip would still ask about, but the tool has not chosen.
+
+        With the dependencies that the builds have shown, dpip may backtrack to other source
+        archives than the tool, or ask about a newer release. No further trial would end that.
+        """
+        while (trial := recording.trial) and not trial.failure:
+            task = dataclasses.replace(self.task, recordings=(recording,))
+            [plan] = plan_without_wheels([task], self.node.settings, quiet=quiet)
+            sources = set(plan.unbuilt_sources).difference(trial.sources)
+            if not (sources and trial.has_everything):
+                newer = [x.package for x in plan.concerns if x.kind is ConcernKind.OUTDATED_TRIAL]
+                return replace(recording, trial=replace(trial, newer_releases=tuple(newer)))
+            # With these, the tool's solution takes the place of dpip's, so the plan changes again.
+            trial = replace(trial, sources=(*trial.sources, *sorted(sources)))
+            recording = replace(recording, trial=trial)
+        return recording
 
     def _try(self, trial: Trial) -> tuple[Trial, tuple[RecordedFile, ...]]:
         command, online, has_everything = self._install_most()
