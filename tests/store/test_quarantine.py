@@ -17,6 +17,7 @@ from dpip.base.errors import DiskFull
 from dpip.cache.pages.quarantines import update_quarantine
 from dpip.simple.model import Project
 from dpip.store.catalog.records import PageRecord
+from dpip.store.catalog.tombstones import YANK_REASON
 from dpip.store.quarantine import Quarantine, QuarantinedFile, with_report_of_team
 from dpip.store.state.quarantine_table import Quarantines
 
@@ -127,3 +128,45 @@ def test_extra_indexes_cannot_crowd_out_a_quarantine_of_upstream(
         home.quarantine(OLD)
         home.quarantine(OLD, index=EXTRA)
         assert [each.source for each in home.quarantines.in_force] == ["upstream"]
+
+
+CLOSED, OPEN = Project("lamp", status="quarantined"), project_with(OLD)
+
+
+def is_active_after(
+    home: GuardedHome, page: Project, of_index: Project | None, sender: str = ""
+) -> bool:
+    """Receive a page. It differs from that `of_index` where a followed index has changed it."""
+    record = PageRecord("lamp", 10, status=page.status, origin=UPSTREAM, sender=sender)
+    update_quarantine(home.catalog, record, page, Mock(decoded=of_index, stale=False))
+    return any(each.is_active for each in home.quarantines.of_project("lamp"))
+
+
+def test_a_followed_index_ends_only_its_own_quarantine(tmp_path: Path) -> None:
+    with GuardedHome(tmp_path) as home:
+        assert is_active_after(home, CLOSED, OPEN)
+        assert not is_active_after(home, OPEN, None)
+        assert is_active_after(home, CLOSED, CLOSED)
+        assert is_active_after(home, CLOSED, None)
+        assert is_active_after(home, OPEN, None)
+
+
+def test_a_peer_cannot_make_a_quarantine_last_for_ever(tmp_path: Path) -> None:
+    with GuardedHome(tmp_path) as home:
+        assert is_active_after(home, dataclasses.replace(CLOSED, last_serial=2**40), None, "peer")
+        assert not is_active_after(home, OPEN, dataclasses.replace(OPEN, last_serial=6))
+
+
+def test_the_kept_files_of_a_team_server_do_not_end_a_quarantine(tmp_path: Path) -> None:
+    kept = Project("lamp", (replace(OPEN.files[0], yanked=YANK_REASON),))
+    with GuardedHome(tmp_path) as home:
+        assert is_active_after(home, CLOSED, CLOSED)
+        assert is_active_after(home, kept, None, "server")
+        assert not is_active_after(home, OPEN, None, "server")
+
+
+def test_a_file_counts_as_listed_by_a_real_hash_and_only_if_a_page_had_it() -> None:
+    more = [QuarantinedFile("by-url.zip", OTHER, ""), QuarantinedFile("no-hash.zip", "", "url")]
+    quarantine = ACTIVE.with_files(more)
+    assert [each for each in (BAD, OTHER, "") if quarantine.has_listed(sha256=each)] == [BAD]
+    assert ACTIVE.with_files([QuarantinedFile("a" * 10**5, "", "")]) == ACTIVE

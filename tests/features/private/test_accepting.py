@@ -9,7 +9,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from tests.features.guard.guarded_home import ACME, EXTRA, OLD, YOUNG, GuardedHome
+from tests.features.guard.guarded_home import ACME, EXTRA, OLD, YOUNG, GuardedHome, project_with
 from tests.simple.fixture_index import Archive, wheel
 
 from dpip.base.errors import DpipError
@@ -22,10 +22,10 @@ from dpip.features.team.stored_rules import Teams
 from dpip.simple.archive_metadata import describe
 from dpip.simple.model import File
 from dpip.simple.repository import UpstreamInvalid
-from dpip.simple.routing import PRIVATE, TEAM, Routes
+from dpip.simple.routing import PRIVATE, TEAM, Routes, uploads_of
 from dpip.simple.upload import FileExists, Upload, UploadForbidden
 from dpip.store.archives.content_store import open_uploads
-from dpip.store.archives.owner_files import ReaderFiles
+from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
 from dpip.store.archives.uploads import NewFile
 from dpip.store.catalog.records import PageRecord
 from dpip.store.state.routing_table import RoutingTable
@@ -160,3 +160,29 @@ def test_a_failed_upload_removes_only_the_file_that_it_has_brought(
     with pytest.raises(FileExists), server.uploads.adding(server.state, files):
         raise FileExists("refused")
     assert bool(server.uploads.find(ACME.sha256)) == was_there
+
+
+@pytest.mark.parametrize("add", [Server.upload, Server.import_files])
+def test_readers_get_an_upload_that_only_the_owner_could_download_before(
+    server: Server, add: Callable[[Server, Archive], None]
+) -> None:
+    OwnerFiles(server.home.root).add(ACME.sha256)
+    add(server, ACME)
+    assert ACME.sha256 not in OwnerFiles(server.home.root)
+
+
+def test_an_import_neither_tells_upstream_a_name_nor_replaces_its_files(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = AsyncMock()
+    pages = Mock(of_source=lambda _: source, upstream=AsyncMock())
+    monkeypatch.setattr(server.receiver, "_pages", pages)
+    server.import_files(wheel("secret", "1.0"))
+    source.get.assert_not_called()
+    source.refresh.assert_called_once_with("secret")
+
+    pages.upstream.get.return_value.decode.return_value = project_with(OLD)
+    server.state.set_route(uploads_of("lamp"), PRIVATE)
+    server.table.reload()
+    server.import_files(OLD, YOUNG)
+    assert server.state.listed_upload_hashes() & {OLD.sha256, YOUNG.sha256} == {YOUNG.sha256}

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
 from tests.store.backup.packing import pack_with_manifest
+from tests.store.homes import ACME, LAMP, add_to_cache, add_uploads, file_of
 from tests.systems import needs_symlinks, not_on_windows
 
+from dpip.base.errors import DpipError
 from dpip.base.system.locks import try_lock
 from dpip.home import Home
+from dpip.store.archives.content_store import open_archives
 from dpip.store.backup import (
     BackupDamaged,
     BackupFailed,
@@ -23,6 +26,7 @@ from dpip.store.backup import (
 )
 from dpip.store.backup.of_team import as_single_server
 from dpip.store.backup.restoring import HomeNotEmpty
+from dpip.store.state.roles import Role
 from dpip.store.state.state import State
 
 
@@ -178,3 +182,61 @@ def test_the_backup_of_a_server_has_the_teams_key_and_not_its_database(
     assert files == {Path("key"): b"of the team", Home.config: b"port = 1\n"}
     with closing(State(tmp_path / "copy")) as state:
         assert not state.read("SELECT 1 FROM team_files"), "a backup of packages must have no key"
+
+
+def test_a_backup_of_packages_has_them_all_but_no_key_or_setting(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    of_team = {Home.node_key: b"of the team"}
+    monkeypatch.setattr("dpip.store.backup.of_team.as_single_server", lambda *_: of_team)
+    home = add_uploads(home_with(tmp_path, Home.node_key, Home.packs / "pack"), ACME)
+    add_to_cache(home, LAMP)
+    names = {Path(name).name for name in backup(home, tmp_path / "a.tar", packages_only=True).files}
+    assert names >= {ACME.filename, LAMP.filename, Home.state.name, Home.catalog.name, "pack"}
+    assert not names & {"notes", Home.node_key.name}
+    backup(home, tmp_path / "whole.tar")
+    restore(tmp_path / "whole.tar", tmp_path / "new")
+    assert Home(tmp_path / "new").node_key.read_bytes() == b"of the team"
+
+
+def test_a_restore_misses_only_an_upload_that_the_backup_has_not_declared_lost(
+    tmp_path: Path,
+) -> None:
+    home = add_uploads(tmp_path / "home", ACME)
+    file_of(home, ACME).unlink()
+    assert backup(home, tmp_path / "honest.tar").lost_uploads
+    with pytest.raises(BackupWouldLoseData, match="1 upload"):
+        backup(home, tmp_path / "honest.tar")
+    restore(tmp_path / "honest.tar", tmp_path / "new")
+    silent = crafted(tmp_path, {Home.state.as_posix(): Home(home).state.read_bytes()})
+    with pytest.raises(BackupDamaged, match="lacks 1 upload"):
+        restore(silent, tmp_path / "other")
+
+
+def test_a_backup_is_read_again_before_it_gets_its_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(writing._Counted, "read", lambda _, size: bytes(size))
+    with pytest.raises(BackupFailed, match="was not written"):
+        backup(home_with(tmp_path), tmp_path / "backup.tar")
+    assert not (tmp_path / "backup.tar").exists()
+
+
+def test_the_backup_of_a_server_has_the_teams_pins_or_replaces_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    add_to_cache(tmp_path / "bucket", LAMP)
+    pins = Mock(files=lambda: list(open_archives(tmp_path / "bucket")))
+    pins.fetch.return_value = ["the bucket has lost another pin"]
+    monkeypatch.setattr("dpip.store.archives.team_pins.open_team_pins", lambda _: nullcontext(pins))
+    monkeypatch.setattr(writing, "role_of", lambda _: Role.SERVER)
+    monkeypatch.setattr(
+        State, "require_good_copy", Mock(side_effect=[None, None, DpipError("outdated")])
+    )
+    home, target = home_with(tmp_path), tmp_path / "backup.tar"
+    target.touch()  # as by mktemp
+    assert any(name.endswith(LAMP.filename) for name in backup(home, target).files)
+    with pytest.raises(BackupWouldLoseData, match="would lack a pin"):
+        backup(home, target)
+    with pytest.raises(DpipError, match="outdated"):
+        backup(home, tmp_path / "new.tar")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock, PropertyMock
 
@@ -24,9 +25,11 @@ from tests.simple.fixture_index import sdist, wheel
 
 from dpip.base.errors import DpipError
 from dpip.client.command.command_files import ToolCommand
-from dpip.features.guard.copies import pip_cache
+from dpip.client.command.uv_caches import KnownCache
+from dpip.features.guard.copies import checked_run, pip_cache, uv_cache
 from dpip.features.guard.copies.copies import Copy, Fault
 from dpip.features.guard.copies.judge import RulesJudge
+from dpip.features.guard.copies.uv_cache import UvCache
 from dpip.features.guard.rules import DAY
 from dpip.simple.page import Freshness, Validators
 from dpip.store.catalog.url_contents import UrlContent, note_content, record_at
@@ -243,3 +246,69 @@ def test_pip_gets_an_empty_cache_if_a_url_may_be_blocked(
             return "PIP_CACHE_DIR" in run.variables
 
     assert ask(guarded, start) == is_emptied
+
+
+@pytest.mark.parametrize("subject", ["lamp==1.0", OLD.sha256], ids=["release", "hash"])
+def test_uvs_cache_loses_what_the_rules_forbid_and_nothing_else(
+    guarded: GuardedHome, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, subject: str
+) -> None:
+    monkeypatch.setattr(uv_cache, "public_index", lambda: Mock(files="public.example"))
+    allowed = {
+        "CACHEDIR.TAG": "Signature",
+        "archive-v0/new/lamp-2.0.dist-info/METADATA": "",
+        "simple-v1/pypi/lamp.rkyv": "public.example",
+    }
+    forbidden = {
+        "archive-v0/old/lamp-1.0.dist-info/METADATA": "",
+        "wheels-v1/pypi/lamp/1.0.http": f"{url_of(OLD)} {OLD.sha256}",
+        # A stranger's package with a private name. Only the note says where it is from.
+        "archive-v0/other/acme-9.dist-info/METADATA": "",
+        "wheels-v1/pypi/acme/9.http": f"https://public.example/acme-9-py3-none-any.whl {UNKNOWN}",
+        "simple-v1/pypi/acme.rkyv": "public.example",
+    }
+    folder = tmp_path / "uv"
+    for name, text in (allowed | forbidden).items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+    guarded.policy.add(entry(subject))
+    cache = UvCache(KnownCache(folder, uv=""))
+    cache.remove(ask(guarded, cache.forbidden))
+    assert [name for name in allowed | forbidden if (folder / name).exists()] == list(allowed)
+
+
+@pytest.mark.parametrize(
+    ("version", "is_new", "is_named", "fails"),
+    [
+        ("1.0", True, True, True),
+        ("1.0", False, True, False),
+        ("2.0", True, True, False),
+        ("2.0", False, False, False),
+    ],
+    ids=["new and blocked", "old and blocked", "new and young", "old and young"],
+)
+def test_a_command_fails_only_for_a_blocked_release_that_it_has_installed(
+    guarded: GuardedHome,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    *,
+    version: str,
+    is_new: bool,
+    is_named: bool,
+    fails: bool,
+) -> None:
+    guarded.join_team(cooldown=3 * DAY)
+    guarded.policy.add(entry("lamp==1.0"))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(checked_run, "NodeJudge", lambda judge: judge)
+    info = tmp_path / "target" / f"lamp-{version}.dist-info"
+    if not is_new:
+        info.mkdir(parents=True)
+    run = checked_run.CheckedRun(["pip", "install", "--target", str(info.parent)], [], Mock())
+    info.mkdir(parents=True, exist_ok=True)
+
+    def judge_result(judge: Any) -> DpipError | None:
+        return run.judge_result(judge, tmp_path, [info.parent], ())
+
+    assert (ask(guarded, judge_result) is not None) == fails
+    assert ("warning: installed in" in capsys.readouterr().err) == is_named

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import time
 from collections.abc import Callable
 from dataclasses import replace
@@ -24,14 +25,18 @@ from tests.features.guard.guarded_home import (
 from tests.features.guard.records import record
 from tests.simple.fixture_index import wheel
 
+from dpip.features.guard.feeds import feeds
+from dpip.features.guard.feeds.advisories import copy_of, last_fetch
 from dpip.features.guard.policy.first_seen import first_seen
 from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.features.guard.policy.policy import GuardPolicy
 from dpip.features.guard.rules import DAY, Action, ListedFile, NoticeKind, PackageBlocked
+from dpip.features.team.stored_rules import Teams
 from dpip.settings import Settings
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
+from dpip.store.catalog.quarantine_keys import location_digest
 from dpip.store.catalog.records import PageRecord
-from dpip.store.quarantine import Quarantine
+from dpip.store.quarantine import Quarantine, QuarantinedFile
 
 FRIEND, STRANGER = f"orn:koi-net.node:friend+{'a' * 64}", f"orn:koi-net.node:friend+{'b' * 64}"
 
@@ -308,3 +313,66 @@ def test_a_name_that_only_an_extra_index_has_may_be_a_secret(guarded: GuardedHom
     guarded.quarantine(wheel("desk", "1.0"))
     names = ["", "lamp", "wick", "numpy", "oil", "desk", "unknown"]
     assert list(filter(guarded.guards.is_only_on_extra_index, names)) == ["wick", "oil"]
+
+
+def test_a_new_node_waits_until_it_has_each_feed(tmp_path: Path) -> None:
+    paths = [tmp_path / "desk.json", tmp_path / "lamp.json"]
+    with GuardedHome(tmp_path / "home", osv_feeds=tuple(map(str, paths))) as home:
+        for path in paths:
+            waiting = GuardPolicy(home.policy.settings, home.state).wait_for_feeds()
+            with pytest.raises(TimeoutError):
+                asyncio.run(asyncio.wait_for(waiting, 0.01))
+            path.write_text(json.dumps(record(f"MAL-{path.stem}", path.stem)))
+            feeds.update(home.home.root, str(path), Mock())
+            assert last_fetch(copy_of(home.home.root, str(path)))
+        home.policy.reload()
+        assert home.policy.with_malware() == {"desk", "lamp"}
+        assert home.guard.rules("lamp").block("1.0")
+
+
+def test_older_rules_of_a_team_do_not_replace_newer_ones(guarded: GuardedHome) -> None:
+    teams = Teams(guarded.state)
+    assert [teams.keep("key", serial, {}, b"{}", 1) for serial in (2, 1, 3)] == [True, False, True]
+
+
+def test_a_team_learns_nothing_of_files_that_upstream_has_never_listed(
+    guarded: GuardedHome,
+) -> None:
+    listed, by_url = QuarantinedFile("a.zip", "", "digest"), QuarantinedFile("secret.zip", "", "")
+    guarded.join_team(
+        quarantines=[Quarantine(DEFAULT_SOURCE, "lamp", "", 1, files=(listed, by_url))]
+    )
+    assert [each.files for each in guarded.policy.quarantines_for_team()] == [(listed,)]
+
+
+def test_a_blocked_private_name_cannot_be_guessed(guarded: GuardedHome) -> None:
+    for name in ("acme", "lamp"):
+        guarded.policy.add(entry(name))
+    assert guarded.refuses(wheel("lamp", "7"))
+    assert not guarded.refuses(wheel("acme", "7"))
+
+
+def test_a_deleted_file_is_an_alarm_unless_its_name_has_become_private(
+    guarded: GuardedHome,
+) -> None:
+    guarded.note_download(OLD)
+    guarded.put_page(YOUNG)
+    assert guarded.guard.about_file(OLD.sha256, OLD.filename)
+    assert guarded.guard.alarms("lamp")
+    guarded.state.set_route("lamp", PRIVATE)
+    assert not guarded.guard.about_file(OLD.sha256, OLD.filename)
+    assert not guarded.guard.alarms("lamp")
+
+
+def test_the_quarantine_of_an_extra_index_follows_its_links_but_not_its_name(
+    guarded: GuardedHome,
+) -> None:
+    other, url = wheel("lamp", "5"), "https://cdn.example/lamp-3.zip"
+    guarded.note_download(other, "https://third.example/simple/")
+    files = (QuarantinedFile("lamp-3.zip", "", location_digest(url)),)
+    quarantine = Quarantine(EXTRA, "lamp", "", 1, files=files)
+    guarded.quarantines.update({(EXTRA, "lamp"): lambda _: quarantine})
+    scope = guarded.guard.quarantines
+    assert scope.of_url("lamp", "lamp-3.zip", url, [EXTRA, UPSTREAM]) == quarantine
+    assert not scope.of_url("lamp", "lamp-3.zip", url, [UPSTREAM])
+    assert not guarded.refuses(other)

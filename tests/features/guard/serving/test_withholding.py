@@ -9,18 +9,24 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from starlette.responses import Response
-from tests.features.guard.guarded_home import OLD, YOUNG, GuardedHome, entry
+from tests.features.guard.guarded_home import OLD, UPSTREAM, YOUNG, GuardedHome, entry, project_with
 from tests.features.guard.records import record
 from tests.node.access.asking import request
 
 from dpip.features.guard.rules import DAY, Action, ContentBlocked, PackageBlocked
 from dpip.features.guard.serving.files import BlockedContent, GuardedBlockstore, GuardedFiles
 from dpip.features.guard.serving.pages import WithheldFiles
+from dpip.features.guard.serving.release_rules import GuardRules
+from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import NotFound
+from dpip.ipfs.unixfs import children
+from dpip.ipfs.unixfs.importer import file_of
 from dpip.simple.page import Page, PageRequest
 from dpip.simple.server.file_responses import RequestedFile
 from dpip.store.catalog.digest_paths import DIGEST_KEY
+from dpip.store.catalog.file_records import to_records
+from dpip.store.catalog.records import ArchiveRecord
 
 
 def offered(home: GuardedHome, withheld: WithheldFiles) -> dict[str, bool]:
@@ -131,3 +137,65 @@ def test_nothing_is_served_before_the_feeds_have_been_tried(
         guarded.refuses(OLD)
     with pytest.raises(TimeoutError):
         asyncio.run(gateway(request()))
+
+
+def test_a_chunk_of_a_blocked_file_is_served_only_as_part_of_a_good_one(
+    guarded: GuardedHome,
+) -> None:
+    store = MemoryBlockstore()
+    bad, good = (
+        file_of([b"shared", end], lambda x: store.put([x])).cid for end in (b"bad", b"good")
+    )
+    shared, own = children(bad, store.get(bad))
+    guarded.catalog.put_archive(
+        ArchiveRecord(OLD.sha256, OLD.filename, 1, str(bad), "", 1)
+    ).result()
+    guarded.policy.add(entry(OLD.sha256))
+    blocked = BlockedContent(guarded.guard, Mock(store=store, find=lambda _: None), lambda _: True)
+    gateway: Any = blocked.wrap(AsyncMock())
+    asyncio.run(gateway(request()))
+    blocks = GuardedBlockstore(store, blocked)
+    assert list(filter(blocks.has, (bad, shared, own))) == []
+    blocks.get(good)
+    assert list(filter(blocks.has, (bad, shared, own))) == [shared]
+    assert blocked.reason(bad) == "", "the file is private"
+
+
+@pytest.mark.parametrize(
+    ("method", "status", "suffix", "is_recorded"),
+    [
+        ("GET", 200, "", True),
+        ("GET", 206, "", True),
+        ("GET", 404, "", False),
+        ("HEAD", 200, "", False),
+        ("GET", 200, ".metadata", False),
+    ],
+)
+def test_whoever_gets_a_file_in_cooldown_is_recorded_and_warned(
+    guarded: GuardedHome, method: str, status: int, suffix: str, is_recorded: bool
+) -> None:
+    guarded.join_team(cooldown=3 * DAY)
+    guard, asking = guarded.guard, request(method=method)
+    files = GuardedFiles(AsyncMock(return_value=Response(b"", status)), guard, guard, by_url=False)
+    file = RequestedFile.of(asking, YOUNG.sha256, YOUNG.filename + suffix)
+    response = asyncio.run(files.answer(asking, file))
+    assert bool(guard.activity.downloads) == bool(guard.warnings) == is_recorded
+    assert ("warning" in response.headers) == (is_recorded or method == "HEAD")
+
+
+def test_the_core_of_a_node_hears_of_a_block_in_each_way_that_it_asks(guarded: GuardedHome) -> None:
+    guarded.policy.add(entry("lamp==1.0"))
+    stored = Mock(state=guarded.state, quarantines=guarded.quarantines, catalog=guarded.catalog)
+    index = Mock(routes=guarded.routes, upstream=Mock(url=UPSTREAM))
+    rules = GuardRules(Mock(stored=stored, settings=guarded.policy.settings), index)
+    with pytest.raises(PackageBlocked):
+        asyncio.run(rules.check_file(OLD.sha256, OLD.filename))
+    with pytest.raises(PackageBlocked):
+        asyncio.run(rules.check_filename(OLD.filename))
+    old, young = to_records(project_with(OLD, YOUNG))
+    assert rules.refusal(old)
+    assert not rules.refusal(young)
+    rules.warn_after_serving(old, "blocked")
+    rules.warn_after_serving(young, "fine")
+    rules.warn_after_serving(young, "deleted", is_deleted=True)
+    assert [client for _, client, _ in rules.guards.main.warnings] == ["blocked", "deleted"]
