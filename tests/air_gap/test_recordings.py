@@ -62,9 +62,9 @@ def test_one_trial_is_enough_if_pip_gives_up_a_source_archive(world: World) -> N
     assert "It is complete\n" in connected.run(HOUSE)
     assert pins_in(world) == ["desk==1.0", "lamp==1.0"]
 
-    index.add("desk", old_wheel("desk", "1.5"))
+    index.add("desk", old_wheel("desk", "1.5"), old_wheel("desk", "1.6rc1"))
     said = connected.run(f"dpip node stop; {HOUSE}")
-    assert "desk 1.5 has come out since the trial install" in said
+    assert re.findall("may now take (.*), but its trial", said) == ["desk 1.5"]
     assert "It is complete\n" in connected.run(f"{advice_in(said)}; {HOUSE}")
     assert pins_in(world) == ["desk==1.5", "lamp==1.0"]
 

@@ -88,6 +88,12 @@ def test_pip_takes_a_yanked_release_only_if_something_pins_it(index: FixtureInde
     Path("requirements.txt").write_text("desk!=2.0")
     assert "yanked release" not in create()
     assert pins() == ["desk==1.0", "lamp==2.0"]
+    # Only with the user's own limit does desk 3.0 have nothing but the yanked release.
+    index.add("lamp", wheel("lamp", "4.0"))
+    index.switches.serial = 2000
+    Path("requirements.txt").write_text("desk\nlamp<4")
+    create()
+    assert pins() == ["desk==2.0", "lamp==3.0"]
 
 
 def test_pip_takes_no_prerelease_in_the_place_of_a_yanked_release(index: FixtureIndex) -> None:

@@ -24,6 +24,8 @@ class ConcernKind(enum.Enum):
     """The tool may choose differently, for example because of a setting that dpip ignores."""
     OTHER_TOOL = enum.auto()
     """Another tool may install the file and choose differently. No trial install can show that."""
+    OTHER_MACHINE = enum.auto()
+    """Another version of the system lacks a file. No trial install on this one can show that."""
     NO_LOCK = enum.auto()
     """The tool would first make a lock file, which takes the metadata of other platforms too."""
     OUTDATED_LOCK = enum.auto()

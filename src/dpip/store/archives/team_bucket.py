@@ -124,7 +124,12 @@ class PinnedObjects(TeamBucket):
         entry = self._entry(sha256)
         if entry is not None and entry.etag == etag:
             return True
-        return self.adopt(sha256, filename, size, must_be_shared=False) is not None
+        try:
+            entry = self._verify(sha256, filename, size)
+        except FileNotFoundError:
+            return False
+        self._add_entry(sha256, entry)
+        return True
 
     def add_blocks(self, source: Path, sha256: str) -> None:
         """Upload a CAR file. It is no archive of this home, so `find` does not know it."""

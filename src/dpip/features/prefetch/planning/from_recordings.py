@@ -17,7 +17,13 @@ from typing import TYPE_CHECKING
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing, uncertain
 from dpip.features.prefetch.planning.locked import chosen_files
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage
-from dpip.features.prefetch.planning.required import all_requirements, applying, combined
+from dpip.features.prefetch.planning.required import (
+    all_requirements,
+    applying,
+    combined,
+    is_prerelease,
+    names_prerelease,
+)
 from dpip.features.prefetch.reading.tools import advice_to_lock
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import IndexOrder
@@ -211,29 +217,43 @@ def _after_trial(
 
 def _about_new_releases(trial: Trial, view: IndexView, task: InstallTask) -> Iterator[Concern]:
     """Yield a doubt for each release that the tool may take now, but could not in the trial."""
-    installed = set(map(_release, trial.installed))
+    installed, limits = set(map(_release, trial.installed)), list(_known_limits(trial, task))
     locked = {package.name for package in task.needs.lock.packages}
-    written = (parse_dependency(line) for each in trial.installed for line in each.requires)
-    limits = list(applying(written, (), task.target))
-    if task.needs.requirements:
-        limits += all_requirements(task.needs.requirements.everything, ())
+    remedy = _remedy(task)
+    if not task.machines.is_this_platform:
+        remedy += ", on such a machine"
     for file in task.recorded_files():
         if not file.index or file.name in locked or _release(file) not in installed:
             continue
-        page = _page_for(view, file)
-        if isinstance(page, UnavailableFact):
-            continue
-        wanted = combined(file.name, [*limits, Requirement(file.name, f">{_public(file.version)}")])
-        for version in matching_versions(wanted, page, task.target):
+        for version in _newer_versions(file, limits, view, task):
             release = f"{file.name} {version}"
             if release not in trial.newer_releases:
-                reason = f"{release} has come out since the trial install, which has {file.version}"
-                yield Concern(ConcernKind.OUTDATED_TRIAL, reason, _remedy(task), package=release)
+                reason = f"the tool may now take {release}, but its trial has taken {file.version}"
+                yield Concern(ConcernKind.OUTDATED_TRIAL, reason, remedy, package=release)
 
 
-def _public(version: str) -> str:
-    """Return a version without a label such as +cpu, which `>` does not allow (PEP 440)."""
-    return version.partition("+")[0]
+def _known_limits(trial: Trial, task: InstallTask) -> Iterator[Requirement]:
+    if task.needs.requirements:
+        yield from all_requirements(task.needs.requirements.everything, ())
+    for each in trial.installed:
+        extras: tuple[str, ...] = ()
+        if each.name == trial.package and trial.has_everything:
+            extras = trial.extras
+        yield from applying(map(parse_dependency, each.requires), extras, task.target)
+
+
+def _newer_versions(
+    file: RecordedFile, limits: Iterable[Requirement], view: IndexView, task: InstallTask
+) -> Iterator[str]:
+    page, taken = _page_for(view, file), parse_version(file.version)
+    if isinstance(page, UnavailableFact) or taken is None:
+        return
+    wanted = combined(file.name, [*limits, Requirement(file.name, f">{taken.public}")])
+    # pip's setting `pre` holds for builds and for the install alike.
+    has_setting = task.needs.limits.build_releases.allows_prereleases(file.name)
+    for version in matching_versions(wanted, page, task.target):
+        if has_setting or names_prerelease(wanted) or not is_prerelease(version):
+            yield version
 
 
 def _is_only_way_to_read(task: InstallTask) -> bool:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import index_root
 from dpip.features.prefetch import platforms
-from dpip.features.prefetch.concerns import missing, uncertain
+from dpip.features.prefetch.concerns import Concern, ConcernKind, missing
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage, by_filename
 from dpip.features.prefetch.planning.view import order_for_locked
 from dpip.features.prefetch.reading.pythons import without_stand_ins
@@ -133,7 +133,8 @@ def _plan_listed(
         return plan + _lacking(package, why)
     # Those machines could not install it with a network either.
     return plan.with_concerns(
-        uncertain(f"other machines ask for {file.filename}: {why}") for file in lacking
+        Concern(ConcernKind.OTHER_MACHINE, f"other machines ask for {file.filename}: {why}")
+        for file in lacking
     )
 
 

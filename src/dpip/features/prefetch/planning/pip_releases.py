@@ -14,17 +14,19 @@ is repeated.
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
-from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
-from dpip.features.prefetch.planning.required import all_requirements, applying, combined
+from dpip.features.prefetch.planning.required import (
+    all_requirements,
+    combined,
+    is_prerelease,
+    names_prerelease,
+)
 from dpip.resolver import Solution, UserRequirement
 from dpip.resolver.search.facts import Requirement, is_pin
-from dpip.simple.filenames import parse_version
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -60,18 +62,20 @@ class PipReleaseRules:
             blamed = self._to_blame(refused, solution.pins)
             exclusion = UserRequirement(Requirement(blamed.name, f"!={blamed.version}"))
             lenient = replace(lenient, constraints=(*lenient.constraints, exclusion))
+        if strict != self.request:
+            # This also rules out hundreds of nightly builds at once.
+            return PipReleaseRules(strict, self.search).solve()
         # Its reason names the yanks, and not constraints that the user has never written.
-        return self.search(strict)
+        return self.search(replace(strict, releases=lenient.releases))
 
     def _is_refused(self, pin: Pin, pins: Sequence[Pin]) -> bool:
-        is_yanked, version = pin.file.yanked is not None, parse_version(pin.version)
-        is_prerelease = version is not None and version.is_prerelease
-        if pin.url or not (is_yanked or is_prerelease):
+        is_yanked = pin.file.yanked is not None
+        if pin.url or not (is_yanked or is_prerelease(pin.version)):
             return False
         wanted = self._wanted(pin.name, pins)
         if is_yanked and not is_pin(wanted):
             return True
-        return is_prerelease and self._takes_only_final(wanted)
+        return is_prerelease(pin.version) and self._takes_only_final(wanted)
 
     def _to_blame(self, refused: Pin, pins: Sequence[Pin]) -> Pin:
         """Return a release for whose requirement pip finds nothing, or else the refused one.
@@ -79,8 +83,7 @@ class PipReleaseRules:
         That one has to stay allowed if possible, since an older release of the other may pin it.
         """
         for pin in pins:
-            requires = applying(pin.record.requires, pin.extras, self.request.target)
-            if refused.name in pin.requires and not self._finds(combined(refused.name, requires)):
+            if refused.name in pin.requires and not self._finds(self._wanted(refused.name, [pin])):
                 return pin
         return refused
 
@@ -94,7 +97,7 @@ class PipReleaseRules:
         return self._has_match(wanted, self.request)
 
     def _takes_only_final(self, wanted: Requirement) -> bool:
-        if self.request.releases.allows_prereleases(wanted.name) or _names_prerelease(wanted):
+        if self.request.releases.allows_prereleases(wanted.name) or names_prerelease(wanted):
             return False
         with_yanked = replace(self.request, tries_yanked=True)
         return self._has_match(wanted, _only_final(with_yanked, wanted.name))
@@ -109,16 +112,9 @@ class PipReleaseRules:
 def _with_named_prereleases(request: ResolveRequest, pins: Sequence[Pin]) -> ResolveRequest:
     releases, names = request.releases, set()
     for each in all_requirements(request, pins):
-        if releases.allows_prereleases(each.name) is None and _names_prerelease(each):
+        if releases.allows_prereleases(each.name) is None and names_prerelease(each):
             names.add(each.name)
     return replace(request, releases=replace(releases, every=releases.every | names))
-
-
-def _names_prerelease(requirement: Requirement) -> bool:
-    """Return whether a requirement has a specifier such as `>=2.0rc1`."""
-    with suppress(InvalidSpecifier):
-        return bool(SpecifierSet(requirement.specifier).prereleases)
-    return False
 
 
 def _only_final(request: ResolveRequest, name: str) -> ResolveRequest:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
+from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.resolver.search.facts import Requirement
+from dpip.simple.filenames import parse_version
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -43,3 +46,16 @@ def combined(name: str, requirements: Iterable[Requirement]) -> Requirement:
     """Return one requirement with all that some requirements demand of a package's version."""
     specifiers = [each.specifier for each in requirements if each.name == name and each.specifier]
     return Requirement(name, ",".join(specifiers))
+
+
+def names_prerelease(requirement: Requirement) -> bool:
+    """Return whether a requirement has a specifier such as `>=2.0rc1`."""
+    with suppress(InvalidSpecifier):
+        return bool(SpecifierSet(requirement.specifier).prereleases)
+    return False
+
+
+def is_prerelease(version: str) -> bool:
+    """Return whether a version is such as 2.0rc1 or 2.0.dev1."""
+    parsed = parse_version(version)
+    return parsed is not None and parsed.is_prerelease
