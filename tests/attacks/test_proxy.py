@@ -28,7 +28,7 @@ from dpip.base.system.sockets import ClientSocket
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.proxy.process import in_threads
 from dpip.client.proxy.proxy import NodeAccess, Proxy
-from dpip.ipc.certificates import ProxyCertificates, certificate_for, trusted
+from dpip.ipc.certificates import ProxyCertificates, trusted
 
 if sys.platform != "win32":
     import resource
@@ -247,8 +247,10 @@ def test_an_upload_reaches_the_host_of_an_index(tmp_path: Path) -> None:
                 assert client.getresponse().read() == body
 
 
-def test_the_authority_is_good_for_the_index_only(tmp_path: Path) -> None:
-    path = certificate_for({"index.invalid"}, tmp_path)
+@pytest.mark.parametrize("is_cached", [True, False])
+def test_the_authority_is_good_for_the_index_only(tmp_path: Path, is_cached: bool) -> None:
+    cache = tmp_path / "cache" if is_cached else None
+    path = ProxyCertificates({"index.invalid"}, tmp_path, cache, for_all_hosts=False).path
     assert is_private(path)
     (tmp_path / "trusted.pem").write_bytes(trusted(os.devnull, path))
     [authority] = ssl.create_default_context(cafile=tmp_path / "trusted.pem").get_ca_certs()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel, zip_bytes
@@ -74,3 +75,15 @@ def test_a_refusal_of_the_node_holds_for_a_packed_wheel(
     node.reply = (403, json.dumps({"error": error, "message": "it steals"}).encode())
     with pytest.raises(CannotStart, match="it steals"):
         fetch(tmp_path, LAMP.content)
+
+
+def test_a_node_that_was_slow_once_is_still_asked_about_blocks(
+    tmp_path: Path, node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node.reply = (403, b'{"error": "blocked", "message": "it steals"}')
+    sources = WheelSources("program", tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setattr(sources._direct, "open", Mock(side_effect=TimeoutError))
+        sources._check_not_blocked(f"{node.origin}/first")
+    with pytest.raises(CannotStart, match="it steals"):
+        sources._check_not_blocked(f"{node.origin}/second")

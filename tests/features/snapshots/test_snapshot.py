@@ -40,7 +40,7 @@ from dpip.features.snapshots.snapshot import (
     write_car,
 )
 from dpip.home import Home
-from dpip.ipfs import car
+from dpip.ipfs import car, unixfs
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.disk.garbage import collect
@@ -528,3 +528,29 @@ def test_a_snapshot_that_would_fill_the_disk_is_not_unpacked(
     export(tmp_path / "a.car", [LAMP])
     monkeypatch.setattr(importing, "shutil", Mock(disk_usage=lambda _: Mock(free=1)))
     assert "no space left" in use(tmp_path / "a.car", code=DiskFull.exit_code)
+
+
+def test_a_file_name_cannot_leave_its_folder(use: Use, tmp_path: Path) -> None:
+    def forge(tree: Path) -> None:
+        page = tree / "lamp" / "index.json"
+        page.write_text(page.read_text().replace(LAMP.filename, f"../{LAMP.filename}"))
+
+    chunked_anew(tmp_path, forge)
+    assert "is refused" in use(tmp_path / "other.car", code=1)
+
+
+def test_a_third_root_is_refused(use: Use, tmp_path: Path) -> None:
+    root = chunked_anew(tmp_path, lambda _: None)
+    (tmp_path / "a.car").write_bytes(car.header([root] * 3))
+    assert "it has 3 roots" in use(tmp_path / "a.car", code=1)
+
+
+@pytest.mark.parametrize(("times", "reason"), [(2, "a name twice"), (100, "more than 99 files")])
+def test_a_directory_cannot_repeat_its_entries(
+    use: Use, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, times: int, reason: str
+) -> None:
+    export(tmp_path / "a.car", [LAMP])
+    entries = unixfs.entries
+    monkeypatch.setattr(unixfs, "entries", lambda *given: list(entries(*given)) * times)
+    monkeypatch.setattr(importing, "MAX_FILES", 99)
+    assert reason in use(tmp_path / "a.car", code=1)

@@ -144,7 +144,7 @@ def test_single_requests_get_more(snapshot: Mock, case: str, added: list[str]) -
     layers = [Mock(hides_files=False), Mock(hides_files=case == "mirror")]
     index = Mock(layers=layers, is_private=lambda _: case == "private")
     in_force = AsyncMock(concern=lambda *_: case == "rule")
-    project = Project("lamp", files=LAMP.files, status=case if case == "quarantined" else None)
+    project = Project("lamp", files=LAMP.files, status=case if case == "quarantined" else "active")
     url = "https://extra.test/" if case == "extra index" else ""
     page = Page("lamp", DecodedPage(project, version=0), url, is_outage=case == "outage")
     adding = SnapshotFilter(Mock(snapshots=pages_with(snapshot)), index, in_force)
