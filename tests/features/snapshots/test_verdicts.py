@@ -110,6 +110,15 @@ def test_pip_takes_no_prerelease_in_the_place_of_a_yanked_release(index: Fixture
     assert pins() == ["desk==1.0", "vase==2.0rc1"]
 
 
+def test_a_prerelease_that_depends_on_pips_order_is_named(index: FixtureIndex) -> None:
+    index.add("lamp", wheel("lamp", "3.0b1"))
+    index.add("desk", wheel("desk", "1.0", requires=["lamp>=1.0rc1"]))
+    Path("requirements.txt").write_text("desk")
+    assert "It is complete" in create()
+    Path("requirements.txt").write_text("lamp\ndesk")
+    assert "pre-release lamp 3.0b1, but pip may take a final release" in create()
+
+
 def test_what_differs_from_the_users_files_is_named(index: FixtureIndex) -> None:
     desk = wheel("desk", "1.0", requires=["lamp", "rug"])
     index.add("desk", desk)

@@ -77,7 +77,7 @@ def test_an_outage_adds_nothing_against_a_hash_or_beside_a_stored_file() -> None
 
 
 def test_the_files_of_a_removed_snapshot_leave_the_page() -> None:
-    page = rules.with_added(LAMP, [File("lamp-3.zip", "ipfs://root/lamp-3.zip")])
+    page = rules.with_added(LAMP, [File("lamp-3.zip", "ipfs://bafy/lamp-3.zip")])
     assert rules.without_removed(page, ()).files == LAMP.files
 
 

@@ -12,9 +12,11 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from dpip.base.units import short_list
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
+from dpip.features.prefetch.planning.pip_releases import PipReleaseRules
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage
 from dpip.features.prefetch.planning.required import all_requirements, git_requirements
 from dpip.features.prefetch.planning.solver import lists_everything
+from dpip.features.prefetch.reading.index_rules import PIP_RULE
 from dpip.features.prefetch.reading.pythons import (
     about_early_release,
     early_release_of,
@@ -85,6 +87,7 @@ class RequirementsPlanner:
             )
             remedy = advice_to_lock(self.task.project.path)
             plan = plan.with_concerns([Concern(ConcernKind.NO_LOCK, reason, remedy)])
+        plan = plan.with_concerns(self._about_prereleases(wanted.everything, whole.pins))
         plan = plan.with_concerns(_about_early_python(wanted.everything, pins))
         return plan.with_concerns([*_about_hashes(wanted, pins), *_about_uv_pip(wanted, pins)])
 
@@ -101,6 +104,15 @@ class RequirementsPlanner:
             if of_older.is_solved:
                 plan += of_older.plan
         return plan
+
+    def _about_prereleases(self, request: ResolveRequest, pins: Sequence[Pin]) -> Iterator[Concern]:
+        if self.order.rule != PIP_RULE:
+            return
+        for pin in PipReleaseRules(request, self._solve).uncertain_prereleases(pins):
+            yield uncertain(
+                f"a dependency allows the pre-release {pin.name} {pin.version}, but pip may take a"
+                " final release instead"
+            )
 
     def _as_set(self, resolved: _Resolved, name: str = "", *, is_production: bool = False) -> Plan:
         packages = tuple(map(self._package_of, resolved.pins))
