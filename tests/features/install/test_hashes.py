@@ -12,6 +12,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import certifi
+import msgspec
 import pytest
 from packaging.markers import default_environment
 from tests.simple.fixture_index import FixtureIndex, wheel
@@ -116,6 +117,27 @@ def test_hashes_that_dpip_would_not_check_are_left_to_pip(
         download(index, tmp_path, text)
 
 
+@pytest.mark.parametrize("constraint", ["lamp[oil]<2", "lamp @ https://files.example/lamp.zip"])
+def test_a_constraint_with_more_than_versions_is_left_to_pip(
+    tmp_path: Path, constraint: str
+) -> None:
+    (path := tmp_path / "constraints.txt").write_text(constraint)
+    with pytest.raises(FallbackToPip, match="a constraint has"):
+        WantedPackages(examined("lamp", "-c", str(path)).options, PIP, {})
+
+
+def test_an_index_is_asked_for_no_constraint_no_url_and_nothing_of_another_python(
+    tmp_path: Path,
+) -> None:
+    (path := tmp_path / "constraints.txt").write_text("wick<2\nmatch<2; python_version < '3'")
+    given = ["lamp", "oil; python_version < '3'", "acme @ https://files.example/acme.zip"]
+    wanted = WantedPackages(examined(*given, "-c", str(path)).options, PIP, {})
+    assert [each.requirement.name for each in wanted.named] == wanted.lines == ["lamp"]
+    assert [each.name for each in wanted.constraints] == ["wick"]
+    assert [each.name for each in wanted.ignored] == ["oil"]
+    assert [each.requirement.name for each, _ in wanted.direct] == ["acme"]
+
+
 def test_other_bytes_than_the_index_has_listed_are_refused(
     index: FixtureIndex, tmp_path: Path
 ) -> None:
@@ -149,6 +171,36 @@ def test_the_hash_of_a_lock_is_checked(index: FixtureIndex, tmp_path: Path) -> N
         locked("sha256", "0" * 64)
     with pytest.raises(FallbackToPip, match="SHA-256"):
         locked("md5", "0" * 32)
+
+
+SOURCE = f'sdist = {{path = "lamp-1.0.tar.gz", hashes.sha256 = "{LAMP.sha256}"}}'
+
+
+def read_lock(folder: Path, package: str, *options: str, pip: PipFacts = PIP) -> WantedPackages:
+    start = 'lock-version = "1.0"\ncreated-by = "hand"\n[[packages]]\nname = "lamp"\n'
+    (path := folder / "pylock.toml").write_text(start + package)
+    return WantedPackages(examined("-r", str(path), *options).options, pip, {})
+
+
+def test_a_path_in_a_lock_is_relative_to_the_lock(tmp_path: Path) -> None:
+    file = read_lock(tmp_path, f'version = "1.0"\n{SOURCE}').locked["lamp"]
+    assert (file.url, file.kind) == ((tmp_path / "lamp-1.0.tar.gz").as_uri(), "sdist")
+
+
+@pytest.mark.parametrize(
+    "package", [SOURCE, 'directory.path = "."', "="], ids=["no version", "folder", "invalid"]
+)
+def test_a_lock_that_pins_no_file_is_left_to_pip(tmp_path: Path, package: str) -> None:
+    with pytest.raises(FallbackToPip, match=r"^pylock\.toml"):
+        read_lock(tmp_path, package)
+
+
+@pytest.mark.parametrize(("version", "option"), [("25.0", "-q"), ("26.3", "--platform=win32")])
+def test_a_lock_is_left_to_a_pip_that_may_choose_other_files(
+    tmp_path: Path, version: str, option: str
+) -> None:
+    with pytest.raises(FallbackToPip, match="how this pip reads"):
+        read_lock(tmp_path, SOURCE, option, pip=msgspec.structs.replace(PIP, version=version))
 
 
 @pytest.mark.parametrize(

@@ -23,17 +23,21 @@ from dpip.features.team.protocol import AskPage, Nothing, PageAnswer, TokenRefus
 from dpip.features.team.server import TeamServer
 from dpip.features.team.stored_rules import KeptRules
 from dpip.settings import Settings
-from dpip.simple.page import PageResponse
+from dpip.simple.page import PARTIAL_WARNING, PageResponse
 from dpip.simple.upload import TokenPermissions
 from koinode.signing import PrivateKey, key_id
 
 KEY, INDEX = PrivateKey.generate(), "https://index.example/simple/"
 
 
-def answer(query: protocol.Query, secret: str = "valid", **stored: Any) -> protocol.Answer | None:
+def answer(
+    query: protocol.Query, secret: str = "valid", *, is_stale: bool = False, **stored: Any
+) -> protocol.Answer | None:
     async def get(asked: Any) -> Mock:
         response = PageResponse(f"{INDEX}{asked.name}/", 200, {}, accepts_json=True)
-        return Mock(content=Mock(response=msgspec.structs.replace(response, **stored)))
+        return Mock(
+            content=Mock(response=msgspec.structs.replace(response, **stored)), is_stale=is_stale
+        )
 
     core = Mock(settings=Settings(home=Path(), timeouts=patient()))
     core.access.tokens.grant = {"valid": TokenPermissions("alice")}.get
@@ -80,6 +84,28 @@ def test_no_question_takes_a_private_name_to_upstream_or_mixes_indexes(
 )
 def test_a_page_that_needed_credentials_is_not_passed_on(stored: dict[str, Any]) -> None:
     assert isinstance(answer(AskPage("lamp", INDEX), **stored), Nothing if stored else PageAnswer)
+
+
+@pytest.mark.parametrize("is_stale", [True, False])
+@pytest.mark.parametrize(
+    ("of_member", "of_server", "status"), [("a", "a", 304), ("a", "b", 200), (None, None, 200)]
+)
+def test_a_member_learns_whether_its_page_is_current(
+    of_member: str | None, of_server: str | None, status: int, is_stale: bool
+) -> None:
+    headers = {"etag": of_server} if of_server else {}
+    page = answer(AskPage("lamp", INDEX, of_member), headers=headers, is_stale=is_stale)
+    assert isinstance(page, PageAnswer)
+    assert page.response.status == status
+    assert ("warning" in page.response.headers) == is_stale
+
+
+def test_a_part_of_a_page_is_marked_and_never_replaces_a_whole_one() -> None:
+    headers = {"warning": PARTIAL_WARNING}
+    assert answer(AskPage("lamp", INDEX, "whole"), headers=headers) == Nothing()
+    page = answer(AskPage("lamp", INDEX), headers=headers, is_stale=True)
+    assert isinstance(page, PageAnswer)
+    assert page.response.is_partial
 
 
 def test_a_server_gets_no_token_before_it_has_proved_its_key(
