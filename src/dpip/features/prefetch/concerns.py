@@ -52,9 +52,11 @@ class Concern:
     reason: str
     remedy: str = ""
     package: str = ""
-    """Of an unbuilt package: its name. Of a new release: its name and version."""
+    """Of an unbuilt package: its name."""
     source: str = ""
     """Of an unbuilt package: the SHA-256 of its archive, its commit, or its place."""
+    newer_release: str = ""
+    """Of an outdated trial: the name and version that the tool may take now."""
 
     @property
     def is_problem(self) -> bool:

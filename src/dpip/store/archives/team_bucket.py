@@ -35,6 +35,8 @@ if TYPE_CHECKING:
     from pathlib import Path
     from typing import BinaryIO
 
+    from obstore import ObjectMeta
+
     from dpip.home import Home
     from dpip.ipfs.archive import ArchiveStore, StoredArchive
     from dpip.store.state.state import State, UploadRecord
@@ -70,16 +72,22 @@ class TeamBucket(BucketArchives):
 
     def look_up(self, sha256: str, filename: str) -> bool:
         """Return whether the bucket has a file. If so, `find` knows it from now on."""
-        try:
-            with self._errors():
-                size = self._bucket.head(f"{sha256}/archive")["size"]
-        except FileNotFoundError:
-            self.check()  # The whole bucket may be missing.
+        if (head := self._head(sha256)) is None:
             return False
         if self._entry(sha256) is None:
             # No object has this ETag, so it is hashed before it is first read.
-            self._add_entry(sha256, ListEntry(filename, size, time.time(), etag="unverified"))
+            entry = ListEntry(filename, head["size"], time.time(), etag="unverified")
+            self._add_entry(sha256, entry)
         return True
+
+    def _head(self, sha256: str) -> ObjectMeta | None:
+        """Return the size and the ETag of an archive; None if the bucket lacks it."""
+        try:
+            with self._errors():
+                return self._bucket.head(f"{sha256}/archive")
+        except FileNotFoundError:
+            self.check()  # The whole bucket may be missing.
+            return None
 
     def is_listed_for_any_url(self, sha256: str) -> bool:
         """Return whether this home has seen a file in this bucket, or in one that it had before."""
@@ -115,14 +123,10 @@ class PinnedObjects(TeamBucket):
 
     def is_intact(self, sha256: str, filename: str, size: int) -> bool:
         """Return whether the bucket has an archive. It is hashed only if its ETag is a new one."""
-        try:
-            with self._errors():
-                etag = self._bucket.head(f"{sha256}/archive")["e_tag"]
-        except FileNotFoundError:
-            self.check()  # The whole bucket may be missing.
+        if (head := self._head(sha256)) is None:
             return False
         entry = self._entry(sha256)
-        if entry is not None and entry.etag == etag:
+        if entry is not None and entry.etag == head["e_tag"]:
             return True
         try:
             entry = self._verify(sha256, filename, size)

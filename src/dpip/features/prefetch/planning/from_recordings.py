@@ -229,7 +229,7 @@ def _about_new_releases(trial: Trial, view: IndexView, task: InstallTask) -> Ite
             release = f"{file.name} {version}"
             if release not in trial.newer_releases:
                 reason = f"the tool may now take {release}, but its trial has taken {file.version}"
-                yield Concern(ConcernKind.OUTDATED_TRIAL, reason, remedy, package=release)
+                yield Concern(ConcernKind.OUTDATED_TRIAL, reason, remedy, newer_release=release)
 
 
 def _known_limits(trial: Trial, task: InstallTask) -> Iterator[Requirement]:

@@ -31,7 +31,6 @@ from dpip.base.system.places import PYTHON
 from dpip.base.system.programs import find_program
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_environment import environment_through_node
-from dpip.features.prefetch.concerns import ConcernKind
 from dpip.features.prefetch.fetching.fetch import plan_without_wheels
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.conda import is_environment_file
@@ -118,7 +117,7 @@ class TrialInstall:
             [plan] = plan_without_wheels([task], self.node.settings, quiet=quiet)
             sources = set(plan.unbuilt_sources).difference(trial.sources)
             if not (sources and trial.has_everything):
-                newer = [x.package for x in plan.concerns if x.kind is ConcernKind.OUTDATED_TRIAL]
+                newer = [each.newer_release for each in plan.concerns if each.newer_release]
                 return replace(recording, trial=replace(trial, newer_releases=tuple(newer)))
             # With these, the tool's solution takes the place of dpip's, so the plan changes again.
             trial = replace(trial, sources=(*trial.sources, *sorted(sources)))
