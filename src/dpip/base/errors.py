@@ -102,8 +102,12 @@ class HomeNotWritable(DpipError):
     default_hint = "choose another directory with --home or DPIP_HOME, or fix its permissions"
 
 
-UPGRADING_COMMIT = "f013f475"
-"""The commit of dpip that can upgrade the formats from before the first release."""
+UPGRADING_COMMIT = "9c8ab00f"
+"""The last commit of dpip that can upgrade the formats from before the first release.
+
+It has to be the last one: a home may have an old cache.db beside a state.db that is too new for
+earlier commits.
+"""
 
 
 class HomeTooOld(DpipError):

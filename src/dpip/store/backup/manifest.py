@@ -175,7 +175,7 @@ def _verify(path: Path, archive: tarfile.TarFile) -> Manifest:
         raise BackupDamaged(
             f"{path} has no {MANIFEST}, so it is damaged, is too old, or is not a backup",
             hint=f"dpip from commit {UPGRADING_COMMIT} restores backups from before the first"
-            f" release. Otherwise, {BackupDamaged.default_hint}",
+            f" release, if they have a state.db. Otherwise, {BackupDamaged.default_hint}",
         )
     for name, expected in manifest.files.items():
         if files.get(name) != expected:
