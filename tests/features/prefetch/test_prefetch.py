@@ -349,3 +349,17 @@ def test_an_interrupted_run_is_continued(index: FixtureIndex, tmp_path: Path) ->
         assert (running.returncode, output, errors) == (130, b"", b"")
         index.switches.slow_piece = 0
         assert prefetch(home, project)["projects"][0]["missing"] == []
+
+
+def test_files_that_were_fetched_for_their_metadata_count_as_downloaded(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    index.switches.metadata = index.switches.sizes = False
+    add_source(index)
+    home, project = tmp_path / "home", requirements(tmp_path / "project", "source\ndemo")
+    with node(home, "--index-url", index.url):
+        # Without a trial build, the project is not known to be ready.
+        first, second = prefetch(home, project, code=1), prefetch(home, project, code=1)
+    assert len(first["files"]) == 4
+    assert first["bytes"] > 300_000
+    assert second["files"] == []

@@ -162,10 +162,12 @@ class _Downloads:
         return checked(plan.with_concerns(map(missing, reasons)), self.stored, lacking)
 
     def arrived(self, files: Iterable[CandidateFile], since: float) -> tuple[CandidateFile, ...]:
-        """Return what was downloaded. Among `files`, the planner may have got archives by URL."""
-        by_url = {file.url: file for file in self.stored.urls.stored_since(files, since)}
+        """Return what was downloaded. The planner may have got some `files` for their metadata."""
         failed = set(self.stored.missing(self._tried.values()))
-        by_url |= {url: file for url, file in self._tried.items() if file not in failed}
+        by_url = {url: file for url, file in self._tried.items() if file not in failed}
+        for file in files:
+            if new := self.stored.for_file(file).stored_since(file, since):
+                by_url[file.url] = new
         return tuple(by_url.values())
 
 

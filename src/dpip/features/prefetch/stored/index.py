@@ -120,6 +120,13 @@ class StoredIndex:
         """Return whether a file is stored."""
         return bool(self._catalog.stored_keys([self._key_of(file)]))
 
+    def stored_since(self, file: CandidateFile, since: float) -> CandidateFile | None:
+        """Return a file with its size, if it was stored after a time (seconds since the epoch)."""
+        archive = self._catalog.archive(self._key_of(file))
+        if archive is None or archive.stored_at < since:
+            return None
+        return replace(file, size=archive.size)
+
     def why_not(self, file: CandidateFile) -> str:
         """Return why an offline node would not serve a file; "" if it would."""
         return self._why_not(self._key_of(file), file.filename)
@@ -288,12 +295,6 @@ class StoredUrls(StoredIndex):
         for file in files:
             if not self._why_not(file.sha256 or self._last_hash(file.url), file.filename):
                 yield file
-
-    def stored_since(self, files: Iterable[CandidateFile], since: float) -> list[CandidateFile]:
-        """Return the files of no index that were stored after a time, with their sizes."""
-        own = filter(self.is_place_of, files)
-        pairs = ((file, self._catalog.archive(self._key_of(file))) for file in own)
-        return [replace(file, size=at.size) for file, at in pairs if at and at.stored_at >= since]
 
     def direct(self, url: str) -> DirectReference | UnavailableFact:
         """Return the package at a URL, if its archive is stored."""
