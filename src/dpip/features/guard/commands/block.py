@@ -183,6 +183,10 @@ def _check_spelling(text: str, subject: Subject) -> None:
     hint = "use NAME, NAME==VERSION with one exact version, a range, or all 64 digits of a SHA-256"
     if re.search(r"-\d.*\.(whl|tar\.\w+|zip)$", text):
         raise UsageError(f"{text} is a file name", hint=hint)
+    if re.fullmatch(r"v?\d+\.\d[\w.]*", text):
+        # `dpip block flask 3.1.3` would block all of flask, and a project called 3.1.3.
+        hint = f"use NAME=={text}. If a project really has this name, write it as {subject.name}"
+        raise UsageError(f"{text} is a version without a name", hint=hint)
     if re.fullmatch(r"[0-9a-f]{32,}", subject.name) and not subject.version:
         raise UsageError(f"{text} is not a SHA-256", hint=hint)
     try:
