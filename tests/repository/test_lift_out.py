@@ -43,6 +43,8 @@ def lift(into: Path) -> None:
 
 def run(where: Path, *argv: str) -> None:
     command = [sys.executable, "-c", BLOCKING, "-q", "-p", "no:cacheprovider"]
+    # In the usual folder, pytest would take minutes to delete the files of earlier runs.
+    command += ["--basetemp", str(where / "temporary")]
     done = subprocess.run(
         [*command, "--randomly-dont-reorganize", *argv],
         cwd=where,
