@@ -18,7 +18,7 @@ jobs:
         # `newest` takes the newest releases, also beyond the upper bounds in pyproject.toml.
         level: [full, newest]
     runs-on: ubuntu-latest
-    timeout-minutes: 180
+    timeout-minutes: 300
     # The scripts in .ci/peers install Debian's packages, and tests make namespaces and mounts.
     container:
       image: python:3.11-bookworm
@@ -27,6 +27,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          fetch-depth: 0 # tests/servers/test_upgrading.py runs an earlier commit
       - uses: mamba-org/setup-micromamba@v2
         with:
           environment-name: tools
