@@ -8,12 +8,15 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 import shutil
 import subprocess
 import sys
 import tarfile
 import tempfile
+import tomllib
 from pathlib import Path
+from urllib.parse import urljoin
 
 from dpip.base.errors import UsageError
 from dpip.base.unpack import unpack_tar
@@ -53,6 +56,8 @@ def build(scratch: Path, index: Subscription | None, tools: Path, output: Path) 
     for name in run("git", "ls-files", "-z").split("\0")[:-1]:
         (tree / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, tree / name)
+    for folder in ("", "koinode/"):
+        link_readme_to_repository(tree, folder, run("git", "rev-parse", "HEAD").strip())
     if index is not None:
         (tree / "src" / "dpip" / "default-index.txt").write_text(f"{index}\n", "utf-8")
     wheel(
@@ -67,6 +72,32 @@ def build(scratch: Path, index: Subscription | None, tools: Path, output: Path) 
         run(tools / "auditwheel", "repair", "--patcher", "none", "--wheel-dir", output, compiled)
     else:
         shutil.move(compiled, output)
+
+
+def link_readme_to_repository(tree: Path, folder: str, commit: str) -> None:
+    """Point the relative links of a project's README at GitHub, because PyPI shows it alone.
+
+    `folder` is that of the project in `tree`: empty, or with a final slash.
+    """
+    project = tomllib.loads((tree / folder / "pyproject.toml").read_text("utf-8"))["project"]
+    repository = project.get("urls", {}).get("Source", "").rstrip("/")
+    if not repository:
+        print(
+            f"warning: {folder}pyproject.toml has no Source in [project.urls], so the links of its"
+            " README will not work on PyPI",
+            file=sys.stderr,
+        )
+        return
+
+    def absolute(link: re.Match[str]) -> str:
+        label, target = link.groups()
+        view = "raw" if label.startswith("!") else "blob"
+        url = urljoin(f"{repository}/{view}/{commit}/{folder}README.md", target)
+        return f"{label}({url})"
+
+    readme = tree / folder / "README.md"
+    text = re.sub(r"(!?\[[^][]*\])\((\S+?)\)", absolute, readme.read_text("utf-8"))
+    readme.write_text(text, "utf-8")
 
 
 def wheel(source: Path, output: Path, *, pure: bool = False) -> Path:
