@@ -12,6 +12,7 @@ import venv
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from urllib.parse import urljoin
 
 import pytest
 from tests import programs
@@ -363,3 +364,15 @@ def test_files_that_were_fetched_for_their_metadata_count_as_downloaded(
     assert len(first["files"]) == 4
     assert first["bytes"] > 300_000
     assert second["files"] == []
+
+
+def test_a_file_that_two_projects_name_by_different_urls_counts_once(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    filename, home = "needed-2.0-py3-none-any.whl", tmp_path / "home"
+    installers.lock("uv", index.url, tmp_path / "code" / "locked", "needed")
+    requirements(tmp_path / "code" / "by-name", "needed")
+    url = urljoin(index.url, f"/packages/{filename}")
+    requirements(tmp_path / "code" / "by-url", f"needed @ {url}")
+    with node(home, "--index-url", index.url):
+        assert prefetch(home, tmp_path / "code")["files"] == [filename]

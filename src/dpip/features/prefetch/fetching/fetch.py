@@ -164,11 +164,14 @@ class _Downloads:
     def arrived(self, files: Iterable[CandidateFile], since: float) -> tuple[CandidateFile, ...]:
         """Return what was downloaded. The planner may have got some `files` for their metadata."""
         failed = set(self.stored.missing(self._tried.values()))
-        by_url = {url: file for url, file in self._tried.items() if file not in failed}
+        arrived = [file for file in self._tried.values() if file not in failed]
         for file in files:
-            if new := self.stored.for_file(file).stored_since(file, since):
-                by_url[file.url] = new
-        return tuple(by_url.values())
+            new = self.stored.for_file(file).stored_since(file, since)
+            if new is not None:
+                arrived.append(new)
+        # A lock file and an index page may name one file by different URLs.
+        by_key = {self.stored.for_file(file).key_of(file): file for file in arrived}
+        return tuple(by_key.values())
 
 
 @contextmanager

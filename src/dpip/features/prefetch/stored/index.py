@@ -118,18 +118,18 @@ class StoredIndex:
 
     def has(self, file: CandidateFile) -> bool:
         """Return whether a file is stored."""
-        return bool(self._catalog.stored_keys([self._key_of(file)]))
+        return bool(self._catalog.stored_keys([self.key_of(file)]))
 
     def stored_since(self, file: CandidateFile, since: float) -> CandidateFile | None:
         """Return a file with its size, if it was stored after a time (seconds since the epoch)."""
-        archive = self._catalog.archive(self._key_of(file))
+        archive = self._catalog.archive(self.key_of(file))
         if archive is None or archive.stored_at < since:
             return None
         return replace(file, size=archive.size)
 
     def why_not(self, file: CandidateFile) -> str:
         """Return why an offline node would not serve a file; "" if it would."""
-        return self._why_not(self._key_of(file), file.filename)
+        return self._why_not(self.key_of(file), file.filename)
 
     def _why_not(self, key: str, filename: str) -> str:
         if reason := self._why_blocked(key, filename):
@@ -142,16 +142,16 @@ class StoredIndex:
 
     def is_offered_by_snapshot(self, file: CandidateFile) -> bool:
         """Return whether a snapshot lists a file that is not blocked. It need not be stored."""
-        key = self._key_of(file)
+        key = self.key_of(file)
         names = (project_from_filename(file.filename) or "", project_for_hash(key))
         is_listed = any(each.sha256 == key for name in names for each in self.in_snapshots(name))
         return is_listed and not self._why_blocked(key, file.filename)
 
     def record(self, file: CandidateFile) -> FileRecord | None:
         """Return what the catalog knows of a file."""
-        return self._catalog.file(self._key_of(file), file.filename)
+        return self._catalog.file(self.key_of(file), file.filename)
 
-    def _key_of(self, file: CandidateFile) -> str:
+    def key_of(self, file: CandidateFile) -> str:
         """Return the key of a file from a stored page, or from the page that the node relayed."""
         if file.sha256:
             return file.sha256
@@ -234,7 +234,7 @@ class StoredIndex:
             return UnavailableFact("broken", error.message)
 
     def _metadata(self, file: CandidateFile) -> bytes:
-        stored = self._catalog.metadata(self._key_of(file)) if file.kind == "wheel" else None
+        stored = self._catalog.metadata(self.key_of(file)) if file.kind == "wheel" else None
         if stored is not None:
             return stored
         with self.opened(file) as path:
@@ -301,7 +301,7 @@ class StoredUrls(StoredIndex):
         file = archive_at(url)
         if why := self.why_not(file):
             return UnavailableFact("offline", why)
-        file = replace(file, sha256=self._key_of(file))
+        file = replace(file, sha256=self.key_of(file))
         dependencies = self.dependencies(file)
         return (
             dependencies
@@ -313,7 +313,7 @@ class StoredUrls(StoredIndex):
         """Return a stored file under the name that it has in a snapshot."""
         if not self.has(file):
             return None
-        sha256, filename = self._key_of(file), release_name(file.url)
+        sha256, filename = self.key_of(file), release_name(file.url)
         project, url = project_from_filename(filename) or "", storable_url(file.url)
         return FileRecord(
             key=sha256,
@@ -324,7 +324,8 @@ class StoredUrls(StoredIndex):
             index_url=OWNER_URLS,
         )
 
-    def _key_of(self, file: CandidateFile) -> str:
+    def key_of(self, file: CandidateFile) -> str:
+        """Return the hash of a file, or else that of what its URL last had."""
         return file.sha256 or self._last_hash(file.url)
 
     def _last_hash(self, url: str) -> str:
