@@ -86,7 +86,7 @@ year old to those of today."""
 FLOORS = (
     Part("uv sync", "uv from a folder", {}, ("no node",)),
     Part("pip download", "pip download from a folder", {}, ("no node",)),
-    Part("pip install", "dpip install from a folder", {}, ("warm node",)),
+    Part("pip install", "dpip install from a folder", {}, ("cold node",)),
 )
 """The time that no cache can save: the tool has only the files that it needs, on the disk."""
 IDLE_SYNC = Part("uv sync --only-dev", "dpip run uv sync --only-dev", {})
