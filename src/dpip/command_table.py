@@ -227,16 +227,11 @@ def repair_install(command: Sequence[str], environ: Mapping[str, str]) -> bool:
     return repair(command, environ)
 
 
-def run_install(
-    command: Sequence[str], environ: Mapping[str, str], way: NodeWay | None, *, use_pip: bool
-) -> int:
-    """Do the job of `PYTHON -m pip install …` or `download …`, and return its exit code.
-
-    `environ` has the command's variables, and `way` leads to the node if there is one.
-    """
+def run_install(command: Sequence[str], way: NodeWay, *, use_pip: bool) -> int:
+    """Do the job of `PYTHON -m pip install …` or `download …`, and return its exit code."""
     from dpip.features.install.commands import run
 
-    return run(command, environ, way, use_pip=use_pip)
+    return run(command, way, use_pip=use_pip)
 
 
 # `dpip status`

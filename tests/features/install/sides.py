@@ -98,7 +98,7 @@ def past_the_node(environ: Mapping[str, str]) -> NodeWay:
     """Return the way through a node that answers for no host: indexes are asked directly."""
     node = NodeAccess("http://127.0.0.1:9", "token")
     proxy = Proxy(node, (), ToolSettings(from_environment(environ)))
-    return NodeWay(environ, proxy, lambda _may_fork: environ)
+    return NodeWay(environ, proxy)
 
 
 class Bytecode(NamedTuple):
@@ -285,7 +285,7 @@ class Sides:
             ) as extract,
             _with_umask(self.umask),
         ):
-            code = commands.run(command, environ, past_the_node(environ))
+            code = commands.run(command, past_the_node(environ))
         self.reused += extract.call_count
         self.compilations += asked.call_count
         reason = output.getvalue().partition("using pip: ")[2].strip()

@@ -55,7 +55,7 @@ def index() -> Iterator[FixtureIndex]:
 def examined(*arguments: str) -> ExaminedCommand:
     environ = {**os.environ, "REQUESTS_CA_BUNDLE": certifi.where()}
     argv = [sys.executable, "-m", "pip", "install", *arguments]
-    command = PipCommand(argv, environ, past_the_node(environ))
+    command = PipCommand(argv, past_the_node(environ))
     return ExaminedCommand(command, parse_arguments(command.arguments), PYTHON, PIP)
 
 

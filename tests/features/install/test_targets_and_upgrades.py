@@ -160,7 +160,7 @@ def test_a_build_is_not_repeated_when_pip_takes_over(sides: Sides, pip: str, wan
     (sides.folder / "room/builds").unlink()
     start = [f"{programs.directory()}/{pip}/bin/python", "-m", "pip", "--python", str(sides.python)]
     with contextlib.chdir(sides.folder):
-        assert commands.run([*start, *argv], sides.environ, past_the_node(sides.environ)) == 0
+        assert commands.run([*start, *argv], past_the_node(sides.environ)) == 0
     assert (sides.site / "room-1.0.dist-info/INSTALLER").read_text() == "pip\n"
     assert (sides.folder / "room/builds").read_text() == "x"
     assert sides.files() == expected

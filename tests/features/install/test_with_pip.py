@@ -16,6 +16,7 @@ import pytest
 from tests.features.install.sides import past_the_node
 from tests.simple.fixture_index import wheel, zip_bytes
 
+from dpip.client.run.node_way import NodeWay
 from dpip.features.install import bytecode, with_pip
 from dpip.features.install.commands import run as run_pip
 
@@ -71,10 +72,10 @@ def test_the_environment_is_as_pip_leaves_it(
     shutil.rmtree(folder)
     (tmp_path / "copy").rename(folder)
 
-    assert run_pip(pip(tmp_path, "install", "demo"), environ) == 0
+    assert run_pip(pip(tmp_path, "install", "demo"), NodeWay(environ)) == 0
     assert (contents(folder), capfd.readouterr()) == (expected, output)
     assert not (tmp_path / "mark").exists()
-    assert run_pip(pip(tmp_path, "uninstall", "-y", "demo"), environ) == 0
+    assert run_pip(pip(tmp_path, "uninstall", "-y", "demo"), NodeWay(environ)) == 0
     assert contents(folder) == before
     assert not [*folder.rglob("demo*")]
 
@@ -90,7 +91,9 @@ def test_the_same_sources_are_compiled_once_whatever_record_claims(
     def install(source: bytes) -> tuple[bytes, set[int]]:
         """Return what the module prints, and the inodes in the store: a new entry has a new one."""
         path.write_bytes(zip_bytes(members | {"other/__init__.py": source}))
-        assert run_pip(pip(tmp_path, "install", "--force-reinstall", "other"), environ) == 0
+        assert (
+            run_pip(pip(tmp_path, "install", "--force-reinstall", "other"), NodeWay(environ)) == 0
+        )
         argv = [str(tmp_path / "venv/bin/python"), "-c", "import other"]
         entries = {each.stat().st_ino for each in tmp_path.glob("home/bytecode/*")}
         return subprocess.check_output(argv).strip(), entries
@@ -119,7 +122,8 @@ def simplefilter(*_, **__):
 
 def install_until_stopped(tmp_path: Path, environ: dict[str, str]) -> int:
     code = "import os, sys; from dpip.features.install.commands import run as run_pip; "
-    code += "sys.exit(run_pip(sys.argv[1:], {**os.environ, 'DPIP_PID': str(os.getpid())}))"
+    code += "from dpip.client.run.node_way import NodeWay; "
+    code += "sys.exit(run_pip(sys.argv[1:], NodeWay({**os.environ, 'DPIP_PID': str(os.getpid())})))"
     command = [sys.executable, "-c", code, *pip(tmp_path, "install", "demo")]
     # The pipes stay open until the last process that has inherited them ends.
     return subprocess.run(command, env=environ, capture_output=True, check=False).returncode
@@ -146,7 +150,7 @@ def test_a_command_that_is_stopped_while_compiling_leaves_nothing_unrecorded(
     stopped = install_until_stopped(tmp_path, environ | {"PYTHONPATH": str(tmp_path / "path")})
     assert stopped == 128 + signal.SIGTERM
     assert [*tmp_path.glob("venv/**/large.py")]
-    assert run_pip(pip(tmp_path, "uninstall", "-y", "demo"), environ) == 0
+    assert run_pip(pip(tmp_path, "uninstall", "-y", "demo"), NodeWay(environ)) == 0
     assert contents(tmp_path / "venv") == before
 
 
@@ -190,16 +194,18 @@ def test_dpip_compiles_only_what_pip_would_write_into_the_environment(
     (tmp_path / "pip.conf").write_text("" if is_variable else setting)
     environ = {"HOME": str(Path.home()), "PIP_CONFIG_FILE": str(tmp_path / "pip.conf")}
     environ |= {name: value} if is_variable else {}
-    run_pip([sys.executable, "-m", "pip", *line.split()], environ)
+    run_pip([sys.executable, "-m", "pip", *line.split()], NodeWay(environ))
     assert commands[0][4:] == [*line.split(), *["--no-compile"] * is_ours]
 
 
 def test_of_two_pythons_pip_works_on_the_last(environ: dict[str, str], tmp_path: Path) -> None:
     venv.create(tmp_path / "last", symlinks=True)
     last, installed = str(tmp_path / "last/bin/python"), "*/lib/*/site-packages/other-1.0.dist-info"
-    assert run_pip(pip(tmp_path, "--python", last, "install", "other"), environ) == 0
+    assert run_pip(pip(tmp_path, "--python", last, "install", "other"), NodeWay(environ)) == 0
     assert [path.relative_to(tmp_path).parts[0] for path in tmp_path.glob(installed)] == ["last"]
-    assert run_pip(pip(tmp_path, f"--pyth={last}", "uninstall", "-y", "other"), environ) == 0
+    assert (
+        run_pip(pip(tmp_path, f"--pyth={last}", "uninstall", "-y", "other"), NodeWay(environ)) == 0
+    )
     assert not list(tmp_path.glob(installed))
 
 
@@ -216,7 +222,7 @@ def test_scripts_spell_a_relative_python_as_pip_does(
     expected = [path.read_bytes() for path in scripts]
     venv.create(tmp_path / "venv", symlinks=True, clear=True)
 
-    assert run_pip(command, environ, past_the_node(environ), use_pip=installer == "pip") == 0
+    assert run_pip(command, past_the_node(environ), use_pip=installer == "pip") == 0
     assert [path.read_bytes() for path in scripts] == expected
     [said] = tmp_path.glob("venv/lib/*/site-packages/demo-1.0.dist-info/INSTALLER")
     assert said.read_text() == f"{installer}\n"
@@ -230,6 +236,6 @@ def test_a_row_of_record_outside_the_environment_is_not_compiled(
         members = {name: archive.read(name) for name in archive.namelist()}
     members["other-1.0.dist-info/RECORD"] += b"../../../../outside.py,,\n"
     (tmp_path / "other-1.0-py3-none-any.whl").write_bytes(zip_bytes(members))
-    assert run_pip(pip(tmp_path, "install", "other"), environ) == 0
+    assert run_pip(pip(tmp_path, "install", "other"), NodeWay(environ)) == 0
     assert [*tmp_path.glob("venv/lib/*/site-packages/other/__pycache__/*")]
     assert not (tmp_path / "__pycache__").exists()

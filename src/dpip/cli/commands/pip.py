@@ -20,7 +20,7 @@ from dpip.client.run.tool_run import run_through_node
 from dpip.client.run.without_node import NO_NODE
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Sequence
 
     from dpip.cli.additions import CommandTable
     from dpip.client.run.node_way import NodeWay
@@ -67,10 +67,10 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     if NO_NODE in argv or uses_no_index:
         return run(*pip_process(command, os.environ))
 
-    def launch(args: Sequence[str], environ: Mapping[str, str], way: NodeWay | None) -> int:
+    def launch(args: Sequence[str], way: NodeWay) -> int:
         if name not in INSTALLS:
-            return run(*pip_process(args, way.environ_for_tools() if way else environ))
-        return command_table.run_install(args, environ, way, use_pip=USE_PIP in argv)
+            return run(*pip_process(args, way.environ_for_tools()))
+        return command_table.run_install(args, way, use_pip=USE_PIP in argv)
 
     wants_no_cache = name == "install" and not {"--no-cache-dir", "--no-cache"}.isdisjoint(argv)
     with without_new_home() if wants_no_cache else nullcontext():

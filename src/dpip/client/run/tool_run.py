@@ -12,6 +12,7 @@ from dpip.client.command.command_files import ToolCommand, read_text
 from dpip.client.proxy.environment import run
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.failure import command_to_prefetch, failure_reason, missing_offline
+from dpip.client.run.node_way import NodeWay
 from dpip.client.run.tool_environment import way_through_node
 from dpip.tools import CommandLine, lock_files_of
 from dpip.tools.pip import without_cert_option
@@ -19,7 +20,6 @@ from dpip.tools.pip import without_cert_option
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from dpip.client.run.node_way import NodeWay
     from dpip.client.run.tool_additions import ToolAdditions
 
 _STOPPED = frozenset({129, 130, 143})
@@ -30,7 +30,7 @@ def run_through_node(
     command: Sequence[str],
     fallback: str,
     additions: ToolAdditions,
-    launch: Callable[[Sequence[str], Mapping[str, str], NodeWay | None], int] | None = None,
+    launch: Callable[[Sequence[str], NodeWay], int] | None = None,
     *,
     variables: Mapping[str, str] | None = None,
     report: ProxyReport | None = None,
@@ -39,9 +39,9 @@ def run_through_node(
 
     For `fallback` and errors see `way_through_node`. If the command fails because of the
     node, a line with the reason is printed: pip says "no matching distribution" in any case.
-    `launch` runs the command in place of `environment.run`. It gets the variables without the
-    proxy, which include `variables`, and the way to the node if there is one. A
-    `report` that is given has afterwards what the node has answered.
+    `launch` runs the command in place of `environment.run`. It gets the command, and the way to
+    the node, whose variables include `variables`. A `report` that is given has afterwards what the
+    node has answered.
     """
     parsed = ToolCommand(command, Path.cwd(), os.environ)
     marks = parsed.tool.variables
@@ -51,11 +51,9 @@ def run_through_node(
     locks_before = _lock_texts(parsed)
     with way_through_node(arguments, fallback, variables, report, additions) as way:
         began = time.time()
-        if way:
-            code = start(arguments, way.environ, way)
-        else:
-            # Without the node, the command runs as it was given, with any `--cert`.
-            code = start(command, {**os.environ, **marks}, None)
+        # Without the node, the command runs as it was given, with any `--cert`.
+        given = arguments if way else command
+        code = start(given, way or NodeWay({**os.environ, **marks}))
     reason = ""
     if code != 0 and code not in _STOPPED and way:
         report.missing = missing_offline(began, parsed)
@@ -83,8 +81,8 @@ def run_through_node(
     return code
 
 
-def _run_behind_proxy(argv: Sequence[str], environ: Mapping[str, str], way: NodeWay | None) -> int:
-    return run(argv, way.environ_for_tools() if way else environ)
+def _run_behind_proxy(argv: Sequence[str], way: NodeWay) -> int:
+    return run(argv, way.environ_for_tools())
 
 
 def _lock_texts(command: CommandLine) -> list[str] | None:

@@ -116,7 +116,7 @@ class PipBuilds:
                 "--root-user-action=ignore",
             ]
             # The install is under way, with its lock and its workers.
-            environ = self._command.environ_for_pip(may_fork=False)
+            environ = self._command.way.environ_for_tools(may_fork=False)
             argv = self._kept.pip_argv(self._command, ["install", *arguments], output)
             with (
                 progress(self._options, "building") as line,

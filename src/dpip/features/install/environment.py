@@ -95,12 +95,9 @@ class PythonFacts(msgspec.Struct, frozen=True):
 class PipCommand:
     """`PYTHON -m pip [--python TARGET] ARGUMENTS`, taken apart, and its variables."""
 
-    def __init__(
-        self, argv: Sequence[str], environ: Mapping[str, str], way: NodeWay | None = None
-    ) -> None:
-        self.environ = environ
+    def __init__(self, argv: Sequence[str], way: NodeWay) -> None:
         self.way = way
-        """None if there is no node."""
+        self.environ = way.environ
         self.start, self.arguments = list(argv[:3]), list(argv[3:])
         self.python = argv[0]
         self.pip_folder = ""
@@ -115,10 +112,6 @@ class PipCommand:
             if pip is not None:
                 self.start, self.arguments = list(argv[:5]), list(argv[5:])
                 self.python, self.pip_folder = target, str(pip.parent)
-
-    def environ_for_pip(self, *, may_fork: bool) -> Mapping[str, str]:
-        """Return the variables for a process of pip. This starts the proxy that pip needs."""
-        return self.way.environ_for_tools(may_fork=may_fork) if self.way else self.environ
 
 
 class ExaminedCommand(NamedTuple):

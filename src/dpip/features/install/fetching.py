@@ -137,8 +137,8 @@ class PipFetcher:
             if "://" not in place.removeprefix("file://") and any(local_path(place).glob("*.htm*")):
                 raise FallbackToPip("a folder of --find-links has pages")
         self.sources = ("",) * bool(links) + tuple(indexes)
-        assert examined.command.way is not None, "without a node, pip does the job"
         proxy, agent = examined.command.way.proxy, f"pip/{pip.version} dpip/{__version__}"
+        assert proxy is not None, "without a node, pip does the job"
         # These are for the hosts that the node does not answer for.
         connection = proxy.settings.of(agent)._replace(
             client_certificate=options.get("client-cert"),

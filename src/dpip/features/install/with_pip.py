@@ -81,7 +81,7 @@ def run_pip(
 
     With `refresh`, pip has the index confirm each page, as it always did before 26.3.
     """
-    environ = command.environ_for_pip(may_fork=True)
+    environ = command.way.environ_for_tools()
     if refresh:
         environ = {**environ, **REFRESH_ALL}
 
