@@ -316,6 +316,19 @@ def test_a_prefetched_file_is_listed_as_it_was(
         assert yanked(running) == [GONE.filename]
 
 
+def test_the_error_says_that_a_prefetched_copy_hides_a_pre_release(
+    index: FixtureIndex, home: Path, tmp_path: Path
+) -> None:
+    with node(home) as running:
+        download(running)
+        index.projects["demo"][1:] = [wheel("demo", "2.0rc1")]
+        state = running.node.stored.state
+        keep_prefetched(state, "install", tmp_path, [GONE.filename], replace=True)
+        line = said("download", "demo>1.0", fails=True)
+        assert "only `demo==2.0` chooses it; a pre-release in its place needs `--pre`" in line
+        assert dpip("download", "--pre", "demo>1.0").returncode == 0
+
+
 @pytest.mark.parametrize("rule", ["name", "hash", "feed", "quarantine"])
 def test_malware_never_comes_back(
     index: FixtureIndex, home: Path, tmp_path: Path, rule: str

@@ -152,7 +152,7 @@ class DeletedFiles:
     # Explaining a failed command
 
     def why_missing(self, name: str) -> DpipError | None:
-        """Return why the stored files that an index has deleted are not on its page. Blocks."""
+        """Return why tools do not choose the stored files that an index has deleted. Blocks."""
         files = self._stored_but_not_pinned(name)
         if not files:
             return None
@@ -165,6 +165,13 @@ class DeletedFiles:
             return self._only_claimed(allowed[-1].record)
         version = version_in(names[-1])
         subject = f"{name}=={version}" if version else names[-1]
+        if names[-1] in prefetched_names(self._stored.state):
+            # It is on the page already, so a pin would change nothing. pip falls back on a
+            # pre-release only if no final release matches, not even a yanked one.
+            return FileNotFound(
+                f"the index has deleted {names[-1]}, and the node lists its copy as yanked",
+                hint=f"only `{subject}` chooses it; a pre-release in its place needs `--pre`",
+            )
         return FileNotFound(
             f"the index has deleted {', '.join(names[-MAX_NAMED:])}, but the node has a copy",
             hint=f"{WHY_DELETED}; to allow it, run `dpip store pin {subject}`",
