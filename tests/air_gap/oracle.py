@@ -145,7 +145,7 @@ class Story:
         verdicts, output = self.create()
         installs = self.installs()
         for name, version in self.deleted:
-            if f"yanked release {name} {version}: deleted from its index" in output:
+            if re.search(rf"{name} {version}(: | was yanked \()deleted from its index", output):
                 self.remarks.add(KEPT_COPY)
         expected = [self.install_connected(each.command) for each in installs]
         if None in expected:
@@ -291,9 +291,20 @@ class Story:
         before = machine.files()["uv.lock"]
         with machine.disconnected():
             done = machine.attempt("dpip run -- uv version --no-sync 2")
+        if done.returncode and self.lacks_build_for_others(done.stdout):
+            self.remarks.add("dpip names what uv needs to build an archive for other Pythons")
+            return
         assert not done.returncode, "uv cannot lock again offline"
         expected = before.replace('name = "room"\nversion = "1"', 'name = "room"\nversion = "2"')
         assert machine.files()["uv.lock"] == expected, "offline, uv has locked something else"
+
+    def lacks_build_for_others(self, output: str) -> bool:
+        """Return whether uv had to build a release that no install here takes, as documented."""
+        failed = re.search(r"Failed to (?:download and )?build `(\w+)==(.+?)`", output)
+        if failed is None or not re.search("dpip: not available offline: (saw|glue)", output):
+            return False
+        installed = self.install(self.connected, INSTALL["uv"])
+        return installed is not None and installed.get(failed[1]) != failed[2]
 
     # The closed side
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.air_gap.random_cases import PublicIndex, old_wheel, with_wheels_for_macos
+from tests.air_gap.random_cases import PublicIndex, old_wheel, source_archive, with_wheels_for_macos
 from tests.air_gap.world import World
 from tests.parity.network import COMPANY, PUBLIC, PUBLIC_FILES
 from tests.simple.fixture_index import Archive
@@ -27,7 +27,11 @@ def test_uv_adds_a_prefetched_package(world: World, host: str) -> None:
         index = CompanyIndex()
         settings = f"[[tool.uv.index]]\nurl = 'https://{COMPANY}/simple'\ndefault = true\n"
     index.switches.metadata = False
-    index.add("lamp", old_wheel("lamp", "1.0", requires=["plug; os_name == 'nt'"]))
+    for_windows = ["plug; os_name == 'nt'", "cable; os_name == 'nt'"]
+    index.add("lamp", old_wheel("lamp", "1.0", requires=for_windows))
+    # This one has no wheel, so uv reads its source archive.
+    cable = source_archive(old_wheel("cable", "1.0"), hides_dependencies=False, asked=[], saws=())
+    index.add("cable", cable)
     index.add("plug", old_wheel("plug", "1.0"))
     index.add("desk", old_wheel("desk", "1.0"))
     with_wheels_for_macos(index)

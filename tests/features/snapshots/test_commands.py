@@ -291,7 +291,7 @@ def test_a_blocked_file_is_named_as_the_reason(
             failed = dpip("snapshot", "create", str(place), DPIP_HOME=str(home))
             assert failed.returncode == 1
             assert "needed==2.0 is blocked by the owner of this node: steals" in failed.stderr
-            assert "the index has no such file" not in failed.stderr
+            assert "the index has no file" not in failed.stderr
 
 
 def test_a_snapshot_that_may_be_incomplete_says_why(index: FixtureIndex, tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from dpip.features.prefetch.fetching.check import checked
 from dpip.features.prefetch.fetching.kept import keep
 from dpip.features.prefetch.fetching.node_client import PrefetchClient
 from dpip.features.prefetch.fetching.node_view import NodeView
-from dpip.features.prefetch.planning.locked import other_wheels
+from dpip.features.prefetch.planning.locked import files_with_other_metadata
 from dpip.features.prefetch.planning.plan import Plan
 from dpip.features.prefetch.planning.planner import Planner
 from dpip.features.prefetch.stored.packages import extra_indexes_of, stored_packages
@@ -142,8 +142,10 @@ class _Downloads:
 
     def get_other_metadata(self, tasks: Sequence[InstallTask]) -> None:
         """Store what `uv add` and `poetry add` read, because they resolve for all environments."""
-        wheels = {file for task in tasks for file in other_wheels(self._view, task)}
-        self._client.store_metadata(wheels)
+        files = {file for task in tasks for file in files_with_other_metadata(self._view, task)}
+        self._client.store_metadata([file for file in files if file.kind == "wheel"])
+        # uv reads a source archive itself, even if the index has a metadata file for it.
+        self.get(file for file in files if file.kind == "sdist")
 
     def records_of(self, files: Iterable[CandidateFile]) -> dict[CandidateFile, FileRecord]:
         """Return the files that are stored, and whose pages are."""

@@ -60,16 +60,17 @@ def plan_lock(view: IndexView, git: GitDependencies, task: InstallTask) -> Plan:
     return replace(Plan.sum(plans.values()), sets=tuple(sets))
 
 
-def other_wheels(view: IndexView, task: InstallTask) -> Iterator[CandidateFile]:
-    """Yield a wheel of each release that is locked for other environments only.
+def files_with_other_metadata(view: IndexView, task: InstallTask) -> Iterator[CandidateFile]:
+    """Yield a file of each release that is locked for other environments only.
 
-    It is the first upload, whose metadata poetry gets (`simple/server/legacy_json.py`).
+    It is the first wheel that was uploaded, whose metadata poetry gets
+    (`simple/server/legacy_json.py`). For a release without wheels, it is the source archive.
     """
     for package, page in _pages(view, task.needs.lock.others, task).items():
         if isinstance(page, ProjectPage) and package.version in page.versions:
             files = page.files[page.versions.index(package.version)]
-            if wheels := [file for file in files if file.kind == "wheel"]:
-                yield min(wheels, key=lambda file: file.upload_time or 0)
+            wheels = [file for file in files if file.kind == "wheel"]
+            yield from sorted(wheels or files, key=lambda file: file.upload_time or 0)[:1]
 
 
 def chosen_files(
@@ -143,7 +144,7 @@ def _why_no_file(view: IndexView, package: LockedPackage, task: InstallTask) -> 
     python = without_stand_ins(task.target.python, task.target)
     if why := view.why_withheld(package.name):
         return f"no such file is offered for Python {python}; {why}"
-    reason = f"the index has no such file for Python {python}"
+    reason = f"the index has no file that matches the lock file and suits Python {python}"
     if index := index_root(package.index):
         reason += f"; the lock file names {index}"
     return reason
