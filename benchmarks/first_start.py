@@ -35,14 +35,7 @@ PLAIN_UV, DEFAULT, HARDLINK = (
     "dpip install",
     "DPIP_LINK_MODE=hardlink dpip install",
 )
-COMMANDS = (
-    PLAIN_UV,
-    "uv pip install --compile-bytecode",
-    DEFAULT,
-    HARDLINK,
-    # It has the node's wheels and the bytecode, but no prepared wheels.
-    "dpip install --no-cache-dir",
-)
+COMMANDS = (PLAIN_UV, "uv pip install --compile-bytecode", DEFAULT, HARDLINK)
 PROGRAMS = {
     "web-service": Program(
         APPLICATIONS["web-service"],

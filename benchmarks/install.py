@@ -62,6 +62,8 @@ class Part(NamedTuple):
 
 TWO_RUNS = ("first run", "second run")
 """Without a node. The second run has the tool's own cache from the first."""
+ALL_WARM = ("warm node and caches",)
+"""Each tool has its own cache from earlier runs. Both still ask an index that allows no caching."""
 NGINX = shutil.which("nginx")
 WITH_NGINX = ("cold node", "warm node", *(["nginx"] if NGINX else []))
 """nginx, if it is installed, serves the same files from a folder: the best that a node could do."""
@@ -75,6 +77,7 @@ PARTS = {
     "uv-plain": Part("pip install", "uv pip install", {}, TWO_RUNS),
     "proposal": Part("pip download", "dpip resolve", {}, TWO_RUNS),
     "resolve": Part("uv pip compile", "dpip resolve", {"near": (1.2,)}, ("no node",)),
+    "resolve-again": Part("uv pip compile", "dpip resolve", {"near": (1.1,)}, ALL_WARM),
 }
 SITUATIONS = {
     "whole-python": (WHOLE_PYTHON, (0.55, 0.2)),
@@ -91,7 +94,7 @@ FLOORS = (
 """The time that no cache can save: the tool has only the files that it needs, on the disk."""
 IDLE_SYNC = Part("uv sync --only-dev", "dpip run uv sync --only-dev", {})
 """Nothing to install, in a project with a lock file of the usual size."""
-MEDIAN_BUDGETS = {"dpip download": (0.8, 0.5), "dpip install": (0.7, 0.3)}
+MEDIAN_BUDGETS = {"dpip download": (0.8, 0.5), "dpip install": (0.7, 0.2)}
 """For the median of all projects on the near index. Those in `PARTS` are for the web service."""
 FIRST_START = "first-start"
 SHORT = {"cases": "web-service", "rounds": 1}
@@ -126,7 +129,8 @@ class Comparison:
             more = _more_bytecode(runs["plain"][0], runs[state][0])
             results = {each and each - more for each in results}
             # Two resolvers may both be right.
-            is_same = None not in results and (len(results) == 1 or state in {"no node", *TWO_RUNS})
+            may_differ = state in {"no node", *TWO_RUNS, *ALL_WARM}
+            is_same = None not in results and (len(results) == 1 or may_differ)
             self.is_same &= is_same
             self._ratios[part.ours, state].append(seconds / wall)
             has_budget = part.ours not in MEDIAN_BUDGETS or case.stem == "web-service"
@@ -150,6 +154,8 @@ class Comparison:
                 print(f"| median | `{ours}`, {state} | | {median(ratios):.2f} | | {verdict} | |")
 
     def _measure(self, case: Path, part: Part, nginx: StartedNode | None) -> dict[str, list[Usage]]:
+        if part.states == ALL_WARM:
+            return self._measure_warm(case, part)
         bench, runs = self._bench, defaultdict(list)
         if self._index == "distant" and case not in self._recorded:
             self._recorded.add(case)
@@ -186,6 +192,17 @@ class Comparison:
                     runs[state].append(bench.run(part.ours, case, server))
                 self.peak_megabytes = max(self.peak_megabytes, node.peak_megabytes())
         return runs
+
+    def _measure_warm(self, case: Path, part: Part) -> dict[str, list[Usage]]:
+        bench, plain, ours = self._bench, [], []
+        with bench.node() as node, tempfile.TemporaryDirectory() as caches:
+            # The first round fills the caches, and does not count.
+            for _ in range(1 + self._rounds):
+                bench.settle(node)
+                plain.append(bench.run(part.plain, case, cache=f"{caches}/plain"))
+                ours.append(bench.run(part.ours, case, node, cache=f"{caches}/ours"))
+            self.peak_megabytes = max(self.peak_megabytes, node.peak_megabytes())
+        return {"plain": plain[1:], ALL_WARM[0]: ours[1:]}
 
 
 def print_idle(bench: Bench) -> None:

@@ -100,10 +100,12 @@ class Bench:
             "PIP_DISABLE_PIP_VERSION_CHECK": "1",
             "PIP_INDEX_URL": index,
             "DPIP_INDEX_URL": index,
-            "PYTHONPATH": str(folder),
             "UV_NO_CONFIG": "1",
             "UV_PYTHON_DOWNLOADS": "never",
         }
+        # Only where it is needed: with this variable, dpip has to ask a Python whether it has pip.
+        if (folder / "sitecustomize.py").exists():
+            self.environ["PYTHONPATH"] = str(folder)
 
     def requirements(self, cases: str) -> Iterator[Path]:
         """Yield a file for each of these names of projects or paths, separated by commas."""
