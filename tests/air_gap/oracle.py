@@ -287,24 +287,17 @@ class Story:
     def lock_again_offline(self) -> None:
         """Check that "ready" also holds when a new version of the project makes uv lock again."""
         machine = self.connected
-        assert not machine.attempt("dpip prefetch").returncode, "it is complete, but not ready"
+        done = machine.attempt("dpip prefetch")
+        assert not done.returncode, "it is complete, but not ready"
+        if "shows its dependencies only in a build" in done.stdout:
+            self.remarks.add("a note says that locking needs a build, which was then recorded")
+            machine.run("dpip prefetch -- uv lock --refresh")
         before = machine.files()["uv.lock"]
         with machine.disconnected():
             done = machine.attempt("dpip run -- uv version --no-sync 2")
-        if done.returncode and self.lacks_build_for_others(done.stdout):
-            self.remarks.add("dpip names what uv needs to build an archive for other Pythons")
-            return
         assert not done.returncode, "uv cannot lock again offline"
         expected = before.replace('name = "room"\nversion = "1"', 'name = "room"\nversion = "2"')
         assert machine.files()["uv.lock"] == expected, "offline, uv has locked something else"
-
-    def lacks_build_for_others(self, output: str) -> bool:
-        """Return whether uv had to build a release that no install here takes, as documented."""
-        failed = re.search(r"Failed to (?:download and )?build `(\w+)==(.+?)`", output)
-        if failed is None or not re.search("dpip: not available offline: (saw|glue)", output):
-            return False
-        installed = self.install(self.connected, INSTALL["uv"])
-        return installed is not None and installed.get(failed[1]) != failed[2]
 
     # The closed side
 

@@ -43,8 +43,29 @@ def test_uv_adds_a_prefetched_package(world: World, host: str) -> None:
 
     machine = world.connected("connected")
     machine.write({"pyproject.toml": f"{PROJECT}dependencies = ['lamp', 'desk']\n{settings}"})
-    machine.run("uv lock; dpip prefetch")
+    assert "note:" not in machine.run("uv lock; dpip prefetch")
+    # A size limit must spare the source archive too.
+    machine.run("DPIP_STORE_SIZE=1kB dpip store gc --grace 0s")
     locked = machine.files()["uv.lock"]
     with machine.disconnected():
         machine.run("dpip run -- uv remove --no-sync desk; dpip run -- uv add --raw desk")
     assert machine.files()["uv.lock"] == locked
+
+
+@pytest.mark.full
+def test_a_note_names_an_archive_for_other_platforms_that_uv_has_to_build(world: World) -> None:
+    index = PublicIndex()
+    index.add("saw", old_wheel("saw", "1.0"))
+    index.add("lamp", old_wheel("lamp", "1.0", requires=["cable; os_name == 'nt'"]))
+    cable = old_wheel("cable", "1.0")
+    index.add("cable", source_archive(cable, hides_dependencies=True, asked=[], saws=("1.0",)))
+    world.network.hosts |= dict.fromkeys((PUBLIC, PUBLIC_FILES), index)
+
+    machine = world.connected("connected")
+    machine.write({"pyproject.toml": f"{PROJECT}dependencies = ['lamp']\n"})
+    output = machine.run("uv lock; dpip prefetch")
+    assert "may fail: cable-1.0.tar.gz shows its dependencies only in a build" in output
+    assert "ready" in output
+    machine.run("dpip prefetch -- uv lock --refresh")
+    with machine.disconnected():
+        machine.run("dpip run -- uv version --no-sync 2")

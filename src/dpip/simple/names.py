@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
-from itertools import islice
+from itertools import islice, product
 from typing import NamedTuple
 
 from dpip.base.archive_suffixes import ANY_INSTALLER_PATTERN, SDIST_SUFFIXES
@@ -53,6 +53,10 @@ class WheelName(NamedTuple):
     """Such as `("abi3",)`."""
     platforms: tuple[str, ...]
     """Such as `("manylinux_2_17_x86_64", "manylinux2014_x86_64")`."""
+
+    def tags(self) -> list[tuple[str, str, str]]:
+        """Return each combination of Python, ABI and platform, such as `("py3", "none", "any")`."""
+        return list(product(self.pythons, self.abis, self.platforms))
 
 
 def normalize(name: str) -> str:

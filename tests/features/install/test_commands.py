@@ -361,3 +361,21 @@ def test_a_fresh_page_is_used_without_the_index_and_without_a_proxy(tmp_path: Pa
         index.add("lamp", wheel("lamp", "3.0"))
         assert "installed lamp-3.0" in installs.again("lamp==3.0")
         assert proxies.stat().st_mtime_ns != changed
+
+
+@pytest.mark.process
+def test_a_fresh_page_is_confirmed_without_pips_cache_and_with_rules(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with FixtureIndex(Switches(max_age=600)) as index:
+        installs = Installs(tmp_path, index)
+        index.add("lamp", wheel("lamp", "1.0"))
+        assert "installed lamp-1.0" in installs.without_pip("lamp")
+        index.add("lamp", wheel("lamp", "2.0"))
+        with monkeypatch.context() as patch:
+            # For pip, this turns the cache off too. Many Dockerfiles have it.
+            patch.setenv("PIP_NO_CACHE_DIR", "off")
+            assert "installed lamp-2.0" in installs.without_pip("lamp")
+        index.add("lamp", wheel("lamp", "3.0"))
+        assert dpip("block", "desk", "--why", "steals").returncode == 0
+        assert "installed lamp-3.0" in installs.without_pip("lamp")

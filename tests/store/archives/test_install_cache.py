@@ -145,10 +145,14 @@ def test_entries_of_older_versions_count_as_missing_and_gc_removes_them(tmp_path
     (old / "b.seen").touch()
     (old / "b").mkdir()
     (old / "b/manifest").write_text('[2, "b-1.0-py3-none-any.whl", 0, 0]\n{}\n')
+    (old_bytecode := old.with_name("b-0123456789abcdef")).write_bytes(b"code")
+    cache.put_bytecode("a", "cpython", {"a.py": b"code"})
     assert cache.prepared("b") is None
     assert "1 prepared wheel: no errors" in dpip("store", "verify", "--home", str(home)).stdout
     assert dpip("store", "gc", "--home", str(home)).returncode == 0
     assert not old.exists()
+    assert not old_bytecode.exists()
+    assert cache.bytecode("a", "cpython")
     assert cache.prepared("a")
 
 

@@ -79,7 +79,7 @@ def confirms_pages(options: PipOptions, pip: PipFacts, *, has_rules: bool) -> bo
     if pip.release < _FIRST_PIP_TO_KEEP_PAGES or has_rules:
         return True
     # pip would refresh only the projects that are named. To confirm the others too does no harm.
-    return bool(options.get("no-cache-dir") or options.values("refresh-package"))
+    return options.has_no_cache or bool(options.values("refresh-package"))
 
 
 def check_sources(options: PipOptions, pip: PipFacts) -> None:

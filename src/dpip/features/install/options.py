@@ -122,6 +122,11 @@ class PipOptions(NamedTuple):
         return [default, *self.values(name)][-1]
 
     @property
+    def has_no_cache(self) -> bool:
+        """Whether pip's cache is off. Any value of the setting does that, even "no"."""
+        return bool(self.values("no-cache-dir"))
+
+    @property
     def verbosity(self) -> int:
         """The number of `-v` less that of `-q`."""
         return sum(map(bool, self.values("verbose"))) - sum(map(bool, self.values("quiet")))

@@ -44,8 +44,7 @@ class WheelReuse:
     ) -> None:
         self._settings = settings.load(environ=examined.command.environ)
         self.cache = InstallCache(self._settings.home)
-        # pip turns its cache off for any value of the setting, even for "no".
-        self._is_on = not examined.options.values("no-cache-dir") and self.cache.open_prepared()
+        self._is_on = not examined.options.has_no_cache and self.cache.open_prepared()
         wanted = self._settings.link_mode
         self.link_mode = wanted if self._is_on and self._works(wanted, folder) else "copy"
         """How files really get from the cache into this destination."""

@@ -166,6 +166,8 @@ def _prefetch(
         tasks = [with_trials(task, recordings) for task in tasks]
     fetched = fetch(tasks, loaded, quiet=args.quiet, spares=True)
     print_commits(fetched.commits)
+    for reason in () if args.quiet else fetched.limits_of_locking:
+        sys.stderr.write(f"note: offline, changing a lock file may fail: {printable(reason)}\n")
     seeds = fetch_seeds((task.machines for task in tasks), loaded, quiet=args.quiet, spares=True)
 
     answers = []

@@ -12,7 +12,7 @@ intersection of two sets, and `a & ~b` is `a` without `b`.
 
 from __future__ import annotations
 
-from itertools import chain, product
+from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -452,7 +452,7 @@ class PipCandidates:
         if wheel is None:
             return [len(supported)]
         ranks = []
-        for parts in product(wheel.pythons, wheel.abis, wheel.platforms):
+        for parts in wheel.tags():
             tag = "-".join(parts).lower()
             if tag in supported:
                 ranks.append(supported[tag])

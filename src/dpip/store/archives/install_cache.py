@@ -47,7 +47,8 @@ BYTECODE_SHARE = 0.25
 ABANDONED_AFTER = 3600.0
 """Seconds after which an unfinished entry is taken for that of a command that was killed."""
 _TEMPORARY = ".tmp-"
-_BYTECODE_FORMAT = 2
+_BYTECODE_SUFFIX = ".v2"
+"""The format of stored bytecode. `trim` deletes that of other versions of dpip."""
 _DAMAGED = "damaged"
 """A file in an entry, by which `verify` keeps installs from using it."""
 
@@ -83,7 +84,7 @@ class InstallCache:
 
         `python` is any text that tells one compiler from all others.
         """
-        path = inside(self._folder, entry_name(wheel, f"{_BYTECODE_FORMAT} {python}"))
+        path = inside(self._folder, entry_name(wheel, python) + _BYTECODE_SUFFIX)
         try:
             data = decompress(path.read_bytes())
             name, files = msgspec.msgpack.decode(data, type=tuple[str, dict[str, bytes]])
@@ -94,7 +95,7 @@ class InstallCache:
 
     def put_bytecode(self, wheel: str, python: str, files: dict[str, bytes]) -> None:
         """Store the bytecode of a wheel, by the names of its sources."""
-        path = inside(self._folder, entry_name(wheel, f"{_BYTECODE_FORMAT} {python}"))
+        path = inside(self._folder, entry_name(wheel, python) + _BYTECODE_SUFFIX)
         with suppress(OSError):
             self._folder.mkdir(0o700, exist_ok=True)
             replace(str(path), compress((path.name, files)), 0o600)
@@ -212,6 +213,8 @@ class InstallCache:
             for path in self._folder.glob("*"):
                 if path.is_dir() and path != self.prepared_folder:
                     shutil.rmtree(path, ignore_errors=True)
+                elif path.is_file() and _BYTECODE_SUFFIX not in path.suffixes:
+                    self._delete(path)
         return CacheSize(bytecode, prepared)
 
     def clear(self) -> None:
@@ -219,7 +222,7 @@ class InstallCache:
         shutil.rmtree(self._folder, ignore_errors=True)
 
     def _bytecode_entries(self) -> Iterator[_Entry]:
-        for path in self._folder.glob("*"):
+        for path in self._folder.glob(f"*{_BYTECODE_SUFFIX}*"):
             with suppress(OSError):
                 if not path.is_dir():
                     status = path.stat()

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from dpip.store.databases import Databases
 
 DAMAGED_CATALOG = "damaged-catalog"
-DAMAGED_UNPACKED_WHEEL = "damaged-unpacked-wheel"
+DAMAGED_PREPARED_WHEEL = "damaged-prepared-wheel"
 """Kind of the finding about a prepared wheel, which installs then no longer use."""
 REPLACED_KEY = "replaced-key"
 """Not a finding of `dpip store verify`: the node has made a new key in place of a damaged one."""
@@ -79,7 +79,7 @@ def _is_still_damaged(databases: Databases, archives: Archives, finding: Finding
 def _fingerprint(databases: Databases, archives: Archives, finding: Finding) -> str:
     if finding.kind == DAMAGED_CATALOG:
         return str(databases.catalog.epoch)
-    if finding.kind == DAMAGED_UNPACKED_WHEEL:
+    if finding.kind == DAMAGED_PREPARED_WHEEL:
         return str(finding.name in InstallCache(databases.home.root).damaged())
     if not finding.sha256:
         return ""  # Only the next `dpip store verify` can tell.

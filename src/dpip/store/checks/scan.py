@@ -28,7 +28,7 @@ class Report:
     """Progress and result of a run. `problems` say what could not be checked.
 
     Of the `archives`, `hashed` were read, with `size` bytes. The `projects`, which list `files`,
-    were compared. `unpacked` counts the prepared wheels.
+    were compared. `prepared` counts the prepared wheels.
     """
 
     archives: int = 0
@@ -37,7 +37,7 @@ class Report:
     blocks: int = 0
     projects: int = 0
     files: int = 0
-    unpacked: int = 0
+    prepared: int = 0
     findings: list[FileFinding] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
 

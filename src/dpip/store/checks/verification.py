@@ -142,12 +142,12 @@ def _check_prepared_wheels(
     for filename, problem in cache.verify(is_wanted, with_hashes=not quick, repair=repair):
         # A wheel may be prepared for several layouts and link modes.
         checked.add(filename)
-        report.unpacked = len(checked)
+        report.prepared = len(checked)
         on_checked(filename)
         if problem:
             detail = f"{problem}; installs will unpack it again"
             report.findings.append(
-                FileFinding(damage.DAMAGED_UNPACKED_WHEEL, filename, detail, repaired=repair)
+                FileFinding(damage.DAMAGED_PREPARED_WHEEL, filename, detail, repaired=repair)
             )
 
 

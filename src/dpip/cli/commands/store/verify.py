@@ -90,7 +90,7 @@ def run(args: argparse.Namespace) -> int:
             admin.post(CHECK_FINDINGS)
     for problem in report.problems:
         sys.stderr.write(f"warning: {problem}\n")
-    if report.archives or report.blocks or report.unpacked or report.projects or report.findings:
+    if report.archives or report.blocks or report.prepared or report.projects or report.findings:
         lines += _lines(report)
     else:
         place = args.index or config.home
@@ -121,7 +121,7 @@ def _lines(report: Report) -> list[str]:
     parts = [
         (report.archives, "stored file", f" ({hashed})"),
         (report.blocks, "block", ""),
-        (report.unpacked, "prepared wheel", ""),
+        (report.prepared, "prepared wheel", ""),
         (report.projects, "project", f" with {counted(report.files, 'file')}"),
     ]
     checked = ", ".join(counted(count, noun) + more for count, noun, more in parts if count)

@@ -14,14 +14,13 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, TypeVar
 
 from msgspec import structs
-from packaging.utils import InvalidWheelFilename, parse_wheel_filename
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import filename_in, index_root, location_of, origin, without_credentials
 from dpip.base.popular_names import PROJECTS
 from dpip.features.guard.copies.copies import Fault, Judgement, Suspects
 from dpip.features.guard.rules import NoticeKind, Subject, short_line
-from dpip.simple.names import version_in
+from dpip.simple.names import version_in, wheel_name
 from dpip.simple.page import Freshness, PageRequest
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import BY_URL, UNVERIFIED
@@ -279,7 +278,6 @@ def _on_pages(files: Iterable[FileRecord]) -> list[FileRecord]:
 
 def _has_tags(filename: str, tags: Collection[str]) -> bool:
     """Return whether a file is a wheel with one of these tags; without tags, whether it is none."""
-    try:
-        return any(str(tag) in tags for tag in parse_wheel_filename(filename)[3])
-    except InvalidWheelFilename:
+    if (wheel := wheel_name(filename)) is None:
         return not tags
+    return any("-".join(tag).lower() in tags for tag in wheel.tags())

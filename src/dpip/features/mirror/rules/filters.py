@@ -11,7 +11,7 @@ from __future__ import annotations
 import fnmatch
 import re
 from dataclasses import dataclass, field
-from itertools import product, starmap
+from itertools import starmap
 from typing import TYPE_CHECKING
 
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
@@ -53,7 +53,7 @@ def _parse(file: File) -> _ParsedFile:
         return _ParsedFile(file)
     if wheel is None:
         return _ParsedFile(file, release[1])
-    tags = starmap(Tag, product(wheel.pythons, wheel.abis, wheel.platforms))
+    tags = starmap(Tag, wheel.tags())
     return _ParsedFile(file, release[1], frozenset(tags))
 
 

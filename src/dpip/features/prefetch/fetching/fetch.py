@@ -6,6 +6,7 @@ import sys
 import time
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
+from operator import add
 from typing import TYPE_CHECKING
 
 from dpip.base.http.pip_config import connection_settings
@@ -25,13 +26,14 @@ from dpip.features.prefetch.stored.packages import extra_indexes_of, stored_pack
 from dpip.features.prefetch.stored.repositories import StoredRepositories
 from dpip.features.team.status import ensure_current
 from dpip.ipc.admin import END_COMMAND
+from dpip.resolver.search.facts import CandidateFile
+from dpip.resolver.stored import static_metadata
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from dpip.features.prefetch.planning.plan import RecordedCommit
     from dpip.features.prefetch.reading.needs import InstallTask
-    from dpip.resolver.search.facts import CandidateFile
     from dpip.settings import Settings
     from dpip.store.catalog.file_records import FileRecord
 
@@ -49,6 +51,8 @@ class FetchedPlans:
     downloaded: tuple[CandidateFile, ...] = ()
     not_stored: tuple[str, ...] = ()
     """What the node has failed to store meanwhile, and why. The plans have these concerns too."""
+    limits_of_locking: tuple[str, ...] = ()
+    """Why a tool may fail to change its lock file offline. Installs are not affected."""
 
     @property
     def commits(self) -> list[RecordedCommit]:
@@ -86,16 +90,17 @@ def fetch(
                 keep(settings.home, tasks, plans, is_final=False)
             if not downloads.get(Plan.sum(plans).files):
                 break
-        downloads.get_other_metadata(tasks)
+        for_locking = downloads.get_other_metadata(tasks)
         records = downloads.records_of(Plan.sum(plans).files)
         plans = [downloads.checked(plan, records) for plan in plans]
         downloaded = downloads.arrived(records, began)
+        notes = downloads.limits_of_locking(Plan.sum(for_locking).files)
     not_stored = tuple(control.admin(settings.home).post(END_COMMAND, since=began))
     # First, because a long list of problems is cut off, and this is their reason.
     plans = [Plan(concerns=tuple(map(missing, not_stored))) + plan for plan in plans]
     if spares:
-        keep(settings.home, tasks, plans, is_final=True)
-    return FetchedPlans(tuple(plans), records, downloaded, not_stored)
+        keep(settings.home, tasks, list(map(add, plans, for_locking)), is_final=True)
+    return FetchedPlans(tuple(plans), records, downloaded, not_stored, notes)
 
 
 def plan_without_wheels(
@@ -140,12 +145,35 @@ class _Downloads:
             self._errors[file.url] = why
         return True
 
-    def get_other_metadata(self, tasks: Sequence[InstallTask]) -> None:
-        """Store what `uv add` and `poetry add` read, because they resolve for all environments."""
-        files = {file for task in tasks for file in files_with_other_metadata(self._view, task)}
-        self._client.store_metadata([file for file in files if file.kind == "wheel"])
-        # uv reads a source archive itself, even if the index has a metadata file for it.
-        self.get(file for file in files if file.kind == "sdist")
+    def get_other_metadata(self, tasks: Sequence[InstallTask]) -> list[Plan]:
+        """Store what `uv add` and `poetry add` read, because they resolve for all environments.
+
+        Returns the source archives for each task. uv reads those itself, even if the index has a
+        metadata file.
+        """
+        wheels, plans = set[CandidateFile](), []
+        for task in tasks:
+            files = list(files_with_other_metadata(self._view, task))
+            wheels.update(file for file in files if file.kind == "wheel")
+            plans.append(Plan(other_files=tuple(file for file in files if file.kind == "sdist")))
+        self._client.store_metadata(wheels)
+        self.get(Plan.sum(plans).files)
+        return plans
+
+    def limits_of_locking(self, sources: Sequence[CandidateFile]) -> tuple[str, ...]:
+        """Return a reason for each source archive whose dependencies a tool cannot just read."""
+        lacking, reasons = set(self.stored.missing(sources)), []
+        for file in sources:
+            if file in lacking:
+                reasons.append(f"{file.filename}: {self._errors.get(file.url, _NOT_STORED)}")
+                continue
+            try:
+                with self.stored.for_file(file).opened(file) as path:
+                    if static_metadata(path, file.filename) is None:
+                        reasons.append(f"{file.filename} shows its dependencies only in a build")
+            except DpipError as error:
+                reasons.append(error.message)
+        return tuple(reasons)
 
     def records_of(self, files: Iterable[CandidateFile]) -> dict[CandidateFile, FileRecord]:
         """Return the files that are stored, and whose pages are."""
