@@ -151,6 +151,8 @@ class Switches:
     """The ETag of a file is its SHA-256, as a node's is."""
     max_age: int | None = None
     """max-age of pages in seconds."""
+    age: int = 0
+    """Seconds for which a CDN has had each page."""
     ranges: bool = True
     status: int | None = None
     """Answer all requests with this status."""
@@ -377,6 +379,8 @@ class IndexHandler(BaseHTTPRequestHandler):
             headers["X-PyPI-Last-Serial"] = str(self.fixture.switches.serial)
         if self.fixture.switches.max_age is not None:
             headers["Cache-Control"] = f"max-age={self.fixture.switches.max_age}"
+        if self.fixture.switches.age:
+            headers["Age"] = str(self.fixture.switches.age)
         if self.fixture.switches.etag:
             headers["ETag"] = f'"{hashlib.md5(body).hexdigest()}"'
             if self.headers.get("If-None-Match") == headers["ETag"]:

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import msgspec
 
+from dpip.base.http import caching
 from dpip.simple.codecs import html_codec, json_codec
 from dpip.simple.model import MEDIA_PREFIX
 from dpip.simple.repository import UpstreamInvalid
@@ -31,8 +32,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 HEADERS = (
-    "cache-control", "content-type", "etag", "last-modified", "location", "retry-after", "warning",
-    "www-authenticate", "x-pypi-last-serial",
+    "age", "cache-control", "content-type", "etag", "last-modified", "location", "retry-after",
+    "warning", "www-authenticate", "x-pypi-last-serial",
 )  # fmt: skip
 """The headers that mean something to a package tool."""
 PARTIAL_WARNING = '110 - "Response is Stale", 214 - "Transformation Applied"'
@@ -41,7 +42,6 @@ _JSON = frozenset({f"{MEDIA_PREFIX}v1+json", "application/json"})
 _HTML = frozenset({f"{MEDIA_PREFIX}v1+html", "text/html", "application/xhtml+xml"})
 _CHARSET = re.compile(r"""charset=["']?((?:utf|iso|windows|cp|latin)[\w-]{1,20})""", re.IGNORECASE)
 """Not every codec of Python is an encoding of text, or takes linear time."""
-_MAX_AGE = re.compile(r"(?<![\w-])max-age=(\d{1,9})")
 
 
 class Freshness(enum.Enum):
@@ -178,9 +178,7 @@ class PageResponse(msgspec.Struct, frozen=True):
     @property
     def max_age(self) -> int:
         """Seconds for which the index allows caches to use the response (RFC 9111)."""
-        directives = self.headers.get("cache-control", "").lower()
-        match = _MAX_AGE.search(directives)
-        return int(match[1]) if match and "no-" not in directives else 0
+        return caching.max_age(self.headers)
 
     @property
     def own_etag(self) -> str:

@@ -377,5 +377,24 @@ def test_a_fresh_page_is_confirmed_without_pips_cache_and_with_rules(
             patch.setenv("PIP_NO_CACHE_DIR", "off")
             assert "installed lamp-2.0" in installs.without_pip("lamp")
         index.add("lamp", wheel("lamp", "3.0"))
+        assert "installed lamp-3.0" in installs.again("--use-pip", "--no-cache-dir", "-U", "lamp")
+        index.add("lamp", wheel("lamp", "4.0"))
         assert dpip("block", "desk", "--why", "steals").returncode == 0
+        assert "installed lamp-4.0" in installs.without_pip("lamp")
+
+
+@pytest.mark.process
+def test_a_page_is_fresh_only_while_the_last_answer_of_its_index_allows(tmp_path: Path) -> None:
+    with FixtureIndex(Switches(max_age=600, age=900)) as index:
+        installs = Installs(tmp_path, index)
+        index.add("lamp", wheel("lamp", "1.0"))
+        assert "installed lamp-1.0" in installs.without_pip("lamp")
+        index.switches.age = 0
+        index.add("lamp", wheel("lamp", "2.0"))
+        assert "installed lamp-2.0" in installs.without_pip("lamp")
+
+        # The page is unchanged, so only a "not modified" says that it must no longer be cached.
+        index.switches.max_age = 0
+        assert "installed lamp-2.0" in installs.without_pip("lamp", "--refresh-package=:all:")
+        index.add("lamp", wheel("lamp", "3.0"))
         assert "installed lamp-3.0" in installs.without_pip("lamp")

@@ -428,7 +428,7 @@ class PageCache:
         cookies = answer.response.cookies if answer.response else ()
         return replace(page, is_stale=answer.stale, is_outage=answer.is_outage, cookies=cookies)
 
-    async def _confirm(self, lookup: _Lookup, _: Fetched) -> Page:
+    async def _confirm(self, lookup: _Lookup, fetched: Fetched) -> Page:
         """Store that a page has not changed."""
         stored = lookup.stored
         if stored is None or stored.content is None:
@@ -437,6 +437,12 @@ class PageCache:
             )
         with _unless_disk_fails(lookup.name):
             await asyncio.wrap_future(self.catalog.confirm_page(stored.record, self._now()))
+        answer = fetched.response
+        is_uncacheable = answer and "cache-control" in answer.headers and not answer.max_age
+        head = stored.content.head if lookup.client.policy.obeys_index else None
+        if is_uncacheable and head and head.max_age:
+            # The stored page keeps its old headers, by which it would now be fresh again.
+            self._expired.add(lookup.name)
         # A download may have added to the page meanwhile, or an event may have replaced it.
         content = self.catalog.content(lookup.name) or stored.content
         if content.version != stored.content.version:

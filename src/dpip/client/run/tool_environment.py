@@ -54,7 +54,7 @@ from dpip.home import Home
 from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE, Admin
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, own_index_urls, plan_headers
 from dpip.simple.names import project_from_filename
-from dpip.tools.pip import is_run_as_module
+from dpip.tools.pip import REFRESH_ALL, is_run_as_module
 from dpip.tools.pip_cache import cache_folders
 from dpip.tools.uv import fewer_downloads
 
@@ -383,11 +383,23 @@ def _add_variables(environ: dict[str, str], command: ToolCommand, url: str, upst
         # it gets upstream's links, and the files still come from the node.
         # https://github.com/pypa/pip/blob/main/src/pip/_internal/utils/pylock.py
         environ.setdefault("PIP_INDEX_URL", upstream)
+    if _turns_pip_cache_off(command):
+        # Without dpip, such a pip reads each page from the index. It does not say so in requests.
+        environ |= REFRESH_ALL
     environ |= fewer_downloads(command)
     is_own_bundle = bool(own.get("REQUESTS_CA_BUNDLE"))
     loses_certificates = command.tool.loses_certificates_with_ca_bundle and not is_own_bundle
     if loses_certificates and has_own_certificates(command):
         del environ["REQUESTS_CA_BUNDLE"]
+
+
+def _turns_pip_cache_off(command: ToolCommand) -> bool:
+    """Return whether an argument or a setting does so. Any value counts, even "no"."""
+    # An argument may be a command too, for `sh -c`.
+    if not {"--no-cache-dir", "--no-cache"}.isdisjoint(" ".join(command.argv).split()):
+        return True
+    in_file = settings_on(["no-cache-dir"], command.environ).get("no-cache-dir")
+    return bool(command.environ.get("PIP_NO_CACHE_DIR") or in_file)
 
 
 # After the command

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from dpip.base.cache_directory import MAX_LIFETIME, is_fresh
+from dpip.base.http.caching import max_age
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import HttpFailure, NotOffline
 from dpip.base.http.transport import Request
@@ -275,16 +276,3 @@ def _read(
 def page_url(index: str, name: str) -> str:
     """Return the URL of a project's page (PEP 503)."""
     return f"{index}{quote(name)}/"
-
-
-def max_age(headers: Mapping[str, str]) -> float:
-    """Return for how many seconds a response is fresh (RFC 9111)."""
-    age = 0.0
-    for part in headers.get("cache-control", "").lower().split(","):
-        directive, _, value = part.strip().partition("=")
-        if directive in {"no-cache", "no-store"}:
-            return 0.0
-        if directive == "max-age" and value.strip('"').isdigit():
-            age = float(value.strip('"'))
-    spent = headers.get("age", "")
-    return max(0.0, age - (float(spent) if spent.isdigit() else 0.0))
