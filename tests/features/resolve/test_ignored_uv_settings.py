@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -226,6 +227,95 @@ def test_an_index_stops_the_command_before_any_request(
     assert resolve("r.in --no-config --no-annotate") == ("lamp==9.0\n", "")
 
 
+ORDERS = [
+    ('index-url = "{a}"\n[[index]]\nurl = "{b}"\ndefault = true', ""),
+    ('extra-index-url = ["{a}"]\n[[index]]\nurl = "{b}"', ""),
+    ('[[index]]\nurl = "{a}"\ndefault = true\n[[index]]\nurl = "{b}"', ""),
+    ('[[index]]\nurl = "{a}"\n[pip]\nextra-index-url = ["{b}"]', ""),
+    ('index-url = "{a}"\n[pip]\nindex-url = "{b}"', ""),
+    ('[[index]]\nurl = "{a}"', "UV_EXTRA_INDEX_URL"),
+    ('[[index]]\nurl = "{a}"', "UV_INDEX"),
+    ('[[index]]\nurl = "{a}"\ndefault = true', "UV_INDEX_URL"),
+    ('[[index]]\nurl = "{a}"\ndefault = true', "UV_DEFAULT_INDEX"),
+    ('extra-index-url = ["{a}"]', "UV_EXTRA_INDEX_URL"),
+    ('index-url = "{a}"', "UV_INDEX_URL"),
+]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("text", "variable"), ORDERS)
+def test_the_advice_has_the_indexes_in_the_order_of_the_real_uv(
+    resolve: Resolve,
+    company: FixtureIndex,
+    monkeypatch: pytest.MonkeyPatch,
+    text: str,
+    variable: str,
+) -> None:
+    with FixtureIndex() as other:
+        other.add("lamp", wheel("lamp", "5.0"))
+        write("uv.toml", text.format(a=company.url, b=other.url))
+        if variable:
+            monkeypatch.setenv(variable, other.url)
+        argv = [
+            str(programs.require("uv")),
+            "pip",
+            "compile",
+            "r.in",
+            "--no-header",
+            "--no-annotate",
+        ]
+        # Behind this dead proxy, uv cannot ask the public index for the name.
+        environ = os.environ | {"HTTPS_PROXY": "http://127.0.0.1:9", "UV_NO_CACHE": "1"}
+        of_uv = subprocess.check_output([*argv, "-p", sys.executable], text=True, env=environ)
+        options = advised_options(resolve("r.in", code=2).err)
+        followed = resolve(f"r.in {options} --no-annotate")
+    assert followed.out == of_uv
+    assert IGNORED not in followed.err
+
+
+def test_the_public_index_is_in_the_advice_if_uv_asks_it_first(resolve: Resolve) -> None:
+    urls = [public_index_url(), "https://company.example/simple"]
+    write("uv.toml", "".join(f'[[index]]\nurl = "{url}"\n' for url in urls))
+    expected = " ".join(f"--extra-index-url {url}" for url in urls)
+    assert advised_options(resolve("r.in", code=2).err) == expected
+
+
+def test_an_index_in_a_folder_is_not_replaced_in_silence(resolve: Resolve) -> None:
+    lamp = wheel("lamp", "1.0")
+    Path("wheels").mkdir()
+    Path("wheels", lamp.filename).write_bytes(lamp.content)
+    write("uv.toml", '[[index]]\nurl = "wheels"')
+    assert "serve it over HTTP" in resolve("r.in -f wheels", code=2).err
+
+    write("uv.toml", '[[index]]\nurl = "wheels"\nformat = "flat"')
+    assert advised_options(resolve("r.in", code=2).err) == "--find-links wheels"
+    assert "a newer version on an index wins" in resolve("r.in -f wheels").err
+
+    write("uv.toml", '[[index]]\nurl = "wheels"\nformat = "flat"\ndefault = true')
+    options = advised_options(resolve("r.in", code=2).err)
+    followed = resolve(f"r.in {options}")
+    assert followed.pins == {"lamp": "1.0"}
+    assert IGNORED not in followed.err
+
+
+@pytest.mark.parametrize(
+    ("text", "advice"),
+    [
+        ('[[index]]\nurl = "URL"\nexplicit = true\ndefault = true', "turns the public index off"),
+        ('[[index]]\nurl = "URL"\nexclude-newer = "2020-01-01"', "no option for its exclude-newer"),
+        ('[pip]\npython-platform = "wasm32-pyodide2024"', "does not know that platform"),
+    ],
+)
+def test_settings_that_no_option_can_replace(resolve: Resolve, text: str, advice: str) -> None:
+    write("uv.toml", text.replace("URL", resolve.index.url))
+    assert advice in resolve("r.in").err
+
+
+def test_an_option_may_override_a_setting(resolve: Resolve) -> None:
+    write("uv.toml", '[pip]\ngenerate-hashes = true\nno-binary = [":none:"]')
+    assert resolve("r.in --no-generate-hashes").err == ""
+
+
 def test_a_variable_may_name_an_explicit_index(
     resolve: Resolve, company: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -248,10 +338,15 @@ def test_known_indexes_do_not_stop_the_command(
     resolve: Resolve, company: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PIP_EXTRA_INDEX_URL", company.url)
-    of_pip = [resolve.index.url.rstrip("/"), company.url.replace("://", "://ann:secret@")]
+    of_pip = [company.url.replace("://", "://ann:secret@"), resolve.index.url.rstrip("/")]
     known = [*of_pip, public_index_url(), f"{settings.load().url}/simple/"]
     monkeypatch.setenv("UV_INDEX", " ".join(known))
     assert resolve("r.in").err == ""
+    # uv would take another package of the same name, because it asks them in the other order.
+    monkeypatch.setenv("UV_INDEX", " ".join(reversed(of_pip)))
+    said = resolve("r.in").err
+    assert IGNORED in said
+    assert resolve(f"r.in {advised_options(said)} --no-annotate") == ("lamp==9.0\n", "")
     monkeypatch.setenv("UV_INDEX", "http://node.example:4747/simple/")
     assert IGNORED in resolve("r.in").err
 

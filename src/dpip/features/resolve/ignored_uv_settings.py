@@ -89,9 +89,18 @@ class _Index(NamedTuple):
     """An index that uv would ask for any package."""
 
     url: str
-    option: str
-    """The option that makes dpip ask it."""
+    is_default: bool
+    """Whether it takes the place of the public index, and so is asked last."""
+    is_flat: bool
+    """Whether it is one page or folder with the files of all its projects."""
     setting: _Setting
+
+    @property
+    def option(self) -> str:
+        """The option that makes dpip ask it."""
+        if self.is_flat:
+            return "--find-links"
+        return "--index-url" if self.is_default else "--extra-index-url"
 
 
 def check(given: CommandInputs, args: argparse.Namespace, environ: Mapping[str, str]) -> str:
@@ -106,11 +115,15 @@ def check(given: CommandInputs, args: argparse.Namespace, environ: Mapping[str, 
     def is_ignored(setting: _Setting) -> bool:
         return setting.file is None or os.path.realpath(setting.file) not in obeyed
 
-    indexes = [each for each in _indexes(in_force, given) if is_ignored(each.setting)]
-    indexes = [each for each in indexes if not _is_asked(each.url, given)]
+    indexes = _indexes(in_force, given)
+    ignored = [each for each in indexes if is_ignored(each.setting)]
+    lacking = [each for each in ignored if not _is_asked(each, given)]
     if not _names_index(given):
-        _refuse([each for each in indexes if not _is_expected(each.url, given)])
-    advice = [(each.setting.place, _how_to_add([each])) for each in indexes]
+        _refuse([each for each in lacking if not _is_expected(each.url, given)], indexes, given)
+    advice = []
+    if lacking or (ignored and not _has_same_order(indexes, given)):
+        places = dict.fromkeys(each.setting.place for each in lacking or ignored)
+        advice.append((", ".join(places), _how_to_add(indexes, given)))
     advice += [(each.place, _advice(each, given, args)) for each in filter(is_ignored, in_force)]
     advice += [(_short_path(path), "cannot be read") for path in files if why_not_understood(path)]
     parts = [f"{place} ({text})" for place, text in advice if text]
@@ -147,30 +160,40 @@ def _without_overridden(found: Iterable[_Setting]) -> Iterator[_Setting]:
 # -- indexes
 
 
-def _indexes(in_force: list[_Setting], given: CommandInputs) -> Iterator[_Index]:
-    """Yield the indexes that uv would ask with this command line."""
+def _indexes(in_force: list[_Setting], given: CommandInputs) -> list[_Index]:
+    """Return the indexes that uv would ask with this command line, in its order.
+
+    The user's own node is left out, because it stands for indexes that the command asks anyway.
+    """
     no_index = any(each.key == "no-index" and each.value is True for each in in_force)
     if no_index or given.options.no_index:
-        return
-    listed = [(each, row) for each in in_force for row in _index_rows(each)]
+        return []
+    # Variables come first. In files, the rows of `[[index]]` come before the two older keys.
+    ordered = sorted(in_force, key=lambda each: (each.file is not None, each.key != "index"))
+    listed = [(each, row) for each in ordered for row in _index_rows(each)]
     has_default = bool(given.options.index_url)
     names: set[str] = set()
+    found = []
     for setting, row in listed:
         url, name = str(row.get("url", "")), str(row.get("name", ""))
         if setting.file is None:
             # A variable may have the name of an index in a file, even that of an explicit one.
             url = next((str(each.get("url")) for _, each in listed if each.get("name") == url), url)
-        is_replaced = name in names or (has_default and row.get("default"))
+        is_default = bool(row.get("default"))
+        is_replaced = name in names or (has_default and is_default)
         if name:
             names.add(name)
-        if is_replaced or not url or row.get("explicit"):
+        if is_replaced or not url:
             continue
-        option = "--extra-index-url"
-        if row.get("default"):
-            option, has_default = "--index-url", True
-        if row.get("format") == "flat":
-            option = "--find-links"
-        yield _Index(setting.location(url), option, setting)
+        has_default |= is_default
+        if not row.get("explicit") and not _is_own_node(url, given):
+            is_flat = row.get("format") == "flat"
+            found.append(_Index(setting.location(url), is_default, is_flat, setting))
+    found.sort(key=lambda each: each.is_default)
+    # uv asks the public index last anyway, so naming it there changes nothing.
+    while found and _is_public(found[-1].url):
+        found.pop()
+    return found
 
 
 def _index_rows(setting: _Setting) -> Iterator[dict[str, Any]]:
@@ -185,24 +208,44 @@ def _index_rows(setting: _Setting) -> Iterator[dict[str, Any]]:
             yield {"name": name, "url": url, "default": setting.key == "index-url"}
 
 
-def _is_asked(url: str, given: CommandInputs) -> bool:
-    """Return whether the command gets the packages of an index, or those of its own mirror."""
-    config = given.index_config
-    if _normal_location(url) in map(_normal_location, (*config.indexes, *config.find_links)):
-        return True
+def _is_public(url: str) -> bool:
+    with suppress(PipMissing):
+        return bool(index_root(url)) and index_root(url) == index_root(public_index_url())
+    return False
+
+
+def _is_own_node(url: str, given: CommandInputs) -> bool:
+    """Return whether a URL is that of the user's node, or of the server of their team."""
     if not index_root(url):
         return False
-    # uv asks the public index anyway, so naming it changes nothing.
-    with suppress(PipMissing):
-        if index_root(url) == index_root(public_index_url()):
-            return True
     loaded = settings.load()
     if is_on_node(url, loaded.url):
         return True
     if loaded.team and origin(url) == origin(Invitation.parse(loaded.team).url):
         return True
-    node = given.node
-    return node is not None and (is_on_node(url, node.url) or index_root(url) in node.answers_for())
+    return given.node is not None and is_on_node(url, given.node.url)
+
+
+def _is_asked(index: _Index, given: CommandInputs) -> bool:
+    """Return whether the command gets the packages of an index, or those of its own mirror."""
+    config = given.index_config
+    places = config.find_links if index.is_flat else config.indexes
+    if _normal_location(index.url) in map(_normal_location, places) or _is_public(index.url):
+        return True
+    return given.node is not None and index_root(index.url) in given.node.answers_for() - {None}
+
+
+def _has_same_order(indexes: list[_Index], given: CommandInputs) -> bool:
+    """Return whether no index comes before those that uv prefers. The first with a name wins."""
+    if any(each.is_flat for each in indexes):
+        return False  # The files of --find-links only join those of the index.
+    preferred = [index_root(each.url) for each in indexes if not each.is_default]
+    # For uv too, the command line and its inputs may put further indexes first.
+    named = (*given.options.extra_index_url, *given.own_inputs.extra_index_urls)
+    further = set(map(index_root, named)).difference(preferred)
+    asked = [url for url in map(index_root, given.index_config.indexes) if url not in further]
+    preferred = list(dict.fromkeys(preferred))
+    return list(dict.fromkeys(asked))[: len(preferred)] == preferred
 
 
 def _is_expected(url: str, given: CommandInputs) -> bool:
@@ -227,22 +270,29 @@ def _names_index(given: CommandInputs) -> bool:
     return not given.index_config.indexes
 
 
-def _refuse(indexes: list[_Index]) -> None:
-    if not indexes:
+def _refuse(lacking: list[_Index], indexes: list[_Index], given: CommandInputs) -> None:
+    if not lacking:
         return
-    named = (f"{without_secrets(each.url)} ({each.setting.place})" for each in indexes)
+    named = (f"{without_secrets(each.url)} ({each.setting.place})" for each in lacking)
     raise UsageError(
         printable(f"uv's settings name an index that dpip would not ask: {', '.join(named)}"),
-        hint=printable(f"{_how_to_add(indexes)}; to resolve without it, add --no-config"),
+        hint=printable(f"{_how_to_add(indexes, given)}; to resolve without it, add --no-config"),
     )
 
 
-def _how_to_add(indexes: list[_Index]) -> str:
-    # dpip reads no index in a folder, but it does read the files of a folder.
-    options = [(each.option if is_on_web(each.url) else "--find-links", each) for each in indexes]
-    advice = _add((option, each.url) for option, each in options)
+def _how_to_add(indexes: list[_Index], given: CommandInputs) -> str:
+    """Return the options for all of uv's indexes: adding only some would change their order."""
+    if any(not (each.is_flat or is_on_web(each.url)) for each in indexes):
+        return "dpip reads no index in a folder, so serve it over HTTP, and add its URL"
+    if all(each.is_flat for each in indexes) and indexes[-1].is_default:
+        return _add(("--find-links", each.url) for each in indexes).replace("`", "`--no-index ", 1)
+    advice = _add((each.option, each.url) for each in indexes)
+    if given.options.extra_index_url:
+        advice += " in place of your other --extra-index-url, or before them"
     if any(without_secrets(each.url) != each.url for each in indexes):
-        return f"{advice}, with the credentials"
+        advice += ", with the credentials"
+    if any(each.is_flat for each in indexes):
+        advice += ", but a newer version on an index wins over the files of --find-links"
     return advice
 
 
@@ -267,7 +317,11 @@ def _advice(setting: _Setting, given: CommandInputs, args: argparse.Namespace) -
         return _NO_OPTION
     if key in _FLAGS:
         is_given = getattr(given.options, _attribute(key), False) or vars(args)[_attribute(key)]
-        return "" if is_given else f"add `--{key}`"
+        # For uv too, an option such as --no-generate-hashes overrides the setting.
+        opposite = key.removeprefix("no-") if key.startswith("no-") else f"no-{key}"
+        return "" if is_given or f"--{opposite}" in args.argv else f"add `--{key}`"
+    if key == "index":
+        return _advice_for_rows(setting, given)
     if key in _WITH_ONE_VALUE:
         return _advice_for_value(setting, given, args)
     if key == "environments":
@@ -292,6 +346,17 @@ def _advice(setting: _Setting, given: CommandInputs, args: argparse.Namespace) -
     return _advice_for_list(setting, given, args)
 
 
+def _advice_for_rows(setting: _Setting, given: CommandInputs) -> str:
+    """As `_advice`, for what the rows of `[[index]]` say besides where an index is."""
+    for row in _index_rows(setting):
+        if row.get("explicit") and row.get("default") and not _names_index(given):
+            return "it turns the public index off; name your indexes with `--index-url`"
+        keys = [key for key in ("exclude-newer", "ignore-error-codes") if row.get(key)]
+        if keys and not row.get("explicit"):
+            return f"dpip has no option for its {keys[0]}"
+    return ""
+
+
 def _advice_for_value(setting: _Setting, given: CommandInputs, args: argparse.Namespace) -> str:
     """As `_advice`, for a single value. An option replaces it, for uv as well."""
     key, value = setting.key, _text(setting.value)
@@ -308,6 +373,11 @@ def _advice_for_value(setting: _Setting, given: CommandInputs, args: argparse.Na
             return _add([("--prerelease", value)]) if value != "explicit" else _NO_OPTION
         case "python" | "python-version":
             return "" if args.python_version else _advice_for_python(value, given)
+        case "python-platform" if args.python_platform is None:
+            try:
+                target(None, value)
+            except UsageError:
+                return "dpip does not know that platform"
         case "output-file":
             return "" if args.output else _add([("--output-file", setting.location(value))])
         case "http-proxy" | "https-proxy":
@@ -338,6 +408,9 @@ def _advice_for_list(setting: _Setting, given: CommandInputs, args: argparse.Nam
     inputs = given.inputs
     # `true` stands for all packages, as in `no-build = true`.
     items = [ALL] if setting.value is True else setting.items()
+    if ":none:" in items:
+        # It empties the list so far.
+        items = items[items.index(":none:") + 1 :]
     if setting.key == "find-links":
         present = set(map(_normal_location, given.index_config.find_links))
         places = (setting.location(_text(each)) for each in items)
