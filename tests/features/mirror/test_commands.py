@@ -244,6 +244,8 @@ def test_verify_finds_and_repairs_a_damaged_file(tmp_path: Path) -> None:
 def test_typos_are_reported(tmp_path: Path) -> None:
     home = ("--home", str(tmp_path))
     assert "'linx'" in dpip("mirror", "init", *home, "--platform", "linx").stderr
+    triple = dpip("mirror", "init", *home, "--platform", "aarch64-unknown-linux-gnu")
+    assert "a tag pattern such as" in triple.stderr
     assert "every project" in dpip("mirror", "init", *home).stderr
     with upstream() as index:
         dpip("mirror", "init", *home, "--allow=flaks", "--allow=other", "--index-url", index.url)
@@ -260,6 +262,7 @@ def test_a_narrowed_mirror_gets_its_space_back(tmp_path: Path) -> None:
         assert mirror(tmp_path, "sync")[1]["unknown_projects"] == []
     gc = ("store", "gc", "--deleted", "--json", *home)
     assert json.loads(dpip(*gc).stdout)["archives"] == 0, "they are too recent"
+    assert "kept for now: 3 files; see --grace" in dpip("store", "gc", "--deleted", *home).stdout
     assert json.loads(dpip(*gc, "--grace=0", "--dry-run").stdout)["archives"] == 3
     assert json.loads(dpip(*gc, "--grace=0").stdout)["archives"] == 3
     assert json.loads(dpip(*gc, "--grace=0").stdout)["archives"] == 0

@@ -210,6 +210,14 @@ def test_empty_project_list_deletes_nothing(follower: Follower) -> None:
     assert follower.listed("a")
 
 
+def test_the_only_allowed_project_can_be_denied(follower: Follower) -> None:
+    follower.release("a", "1.0", 1)
+    follower.release("b", "1.0", 1)
+    follower.sync({"allow": ["a"]})
+    follower.sync({"allow": ["a"], "deny": ["a"]})
+    assert follower.gone("a") == {"a-1.0-py3-none-any.whl": "filtered"}
+
+
 def test_changed_rules_apply_to_stored_pages(follower: Follower) -> None:
     for version in ("1.0", "2.0", "3.0"):
         follower.release("a", version, 1)

@@ -222,7 +222,8 @@ def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -
         sys.stderr.write(f"warning: {problem}\n")
     unknown = mirror.unknown_projects(config.home)
     for name in unknown:
-        sys.stderr.write(f"warning: the index has no project {name!r}; check its spelling\n")
+        advice = "check its spelling, or remove it if it was deleted"
+        sys.stderr.write(f"warning: the index has no project {name!r}; {advice}\n")
     answer = {"round": asdict(done), "unknown_projects": unknown, **_answer(covered)}
     files = f"{counted(done.files, 'file')} ({format_size(done.bytes)})"
     downloaded = files if done.files else "nothing"

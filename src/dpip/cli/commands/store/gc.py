@@ -85,6 +85,8 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
         limit = Limit(databases, size_limit and size_limit - kept.bytecode)
         private, catalog = databases.state.listed_upload_hashes(), databases.catalog
         unwanted = _unwanted(catalog, deleted=args.deleted, grace=grace) - private
+        recent = _unwanted(catalog, deleted=args.deleted, grace=0) - unwanted - private
+        too_recent = 0 if args.cache else len(catalog.stored_keys(recent))
         released = {(archive.root, PIN) for archive in filter(None, map(archives.find, unwanted))}
         if args.cache:
             # Uploads keep their CIDs. Their files are out of reach here: see `Limit.spared`.
@@ -139,6 +141,10 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
         for notify in command_table.after_store_change():
             notify(config, "garbage is collected on this node")
     lines = _lines(done, over, answer["size"], cleared=cleared, dry_run=args.dry_run)
+    if too_recent:
+        lines.insert(
+            0, f"No longer listed, but kept for now: {counted(too_recent, 'file')}; see --grace"
+        )
     print_result(answer, *lines, as_json=args.json)
     return 0
 

@@ -113,7 +113,9 @@ def is_pattern(name: str) -> bool:
 
 def _platform(name: str) -> str:
     """Return a platform name. Raises UsageError for a word that can match no platform tag."""
-    if name.isalpha() and name not in {*PLATFORM_FAMILIES, "any"}:
+    is_unknown_word = name.isalpha() and name not in {*PLATFORM_FAMILIES, "any"}
+    # Other commands take a triple such as aarch64-unknown-linux-gnu, but no tag has a hyphen.
+    if is_unknown_word or ("-" in name and "[" not in name):
         raise UsageError(
             f"mirror: unknown name in platforms: {name!r}",
             hint="use linux, macos, windows, or a tag pattern such as manylinux*_x86_64",

@@ -82,9 +82,17 @@ async def mirrored_projects(
 
 
 async def queue_changes(
-    catalog: Catalog, projects: AsyncIterator[ProjectEntry], *, now: float, recheck: float
+    catalog: Catalog,
+    projects: AsyncIterator[ProjectEntry],
+    *,
+    now: float,
+    recheck: float,
+    is_from_upstream: bool = True,
 ) -> None:
-    """Make the projects due that a list shows to have changed. For `recheck` see `SyncLimits`."""
+    """Make the projects due that a list shows to have changed. For `recheck` see `SyncLimits`.
+
+    A list that `is_from_upstream` and has no project is taken for a fault of that index.
+    """
     queue = SyncQueue(catalog)
     loop = asyncio.get_running_loop()
     # PyPI lists 800,000 projects, and the node must answer meanwhile. With a single thread, the
@@ -100,7 +108,7 @@ async def queue_changes(
                 entries = []
         await loop.run_in_executor(thread, listed.add, entries)
         count, newest = await loop.run_in_executor(thread, listed.count_and_newest_serial)
-        if not count and next(queue.all(), None):
+        if is_from_upstream and not count and next(queue.all(), None):
             raise UpstreamInvalid("upstream's project list has no project of this mirror")
 
         due = compare(queue.all(), listed.in_order(), recheck_before=now - recheck)

@@ -131,7 +131,13 @@ class Sync:
         """Queue projects that changed upstream, or because of new rules."""
         await apply_changed_rules(self._catalog, self._scope, self._now())
         projects = mirrored_projects(self._unfiltered, self._scope, self._is_own)
-        await queue_changes(self._catalog, projects, now=self._now(), recheck=self._limits.recheck)
+        await queue_changes(
+            self._catalog,
+            projects,
+            now=self._now(),
+            recheck=self._limits.recheck,
+            is_from_upstream=self._scope.exact is None,
+        )
         self.round.planned = (await asyncio.to_thread(self._queue.counts))["due"]
 
     # Working
