@@ -54,6 +54,14 @@ def test_a_file_names_the_environment(tmp_path: Path, text: str) -> None:
     assert str(python) in pip_command("install", ["install", "lamp"], {})
 
 
+def test_the_path_in_a_linked_file_starts_at_the_real_folder_of_that(tmp_path: Path) -> None:
+    for name in ("one", "shared/one"):
+        venv.create(name, symlinks=True)
+    Path("shared/current").write_text("one\n")
+    Path(".venv").symlink_to("shared/current")
+    assert target_python({}) == tmp_path / "shared/one/bin/python"
+
+
 @pytest.mark.parametrize("text", [b"", b"gone\n", b"/usr", b"\0", b"\xff"])
 def test_pip_refuses_a_file_that_names_no_environment(text: bytes) -> None:
     Path(".venv").write_bytes(text)

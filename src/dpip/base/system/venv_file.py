@@ -26,4 +26,6 @@ def venv_in(folder: "str | os.PathLike[str]", name: str = VENV) -> str:
         return path
     if not named or not named.isprintable():
         return path
+    if os.path.islink(path):
+        path = os.path.realpath(path)
     return os.path.abspath(os.path.join(os.path.dirname(path), named))
