@@ -74,7 +74,9 @@ COMMAND = f"uv pip install {RECORDED}"
 MAX_ATTEMPTS = 5
 KEPT_COPY = "dpip has said that it uses its copy of a deleted file"
 _COMPLAINT = re.compile(r"(?ms)^(warning:|(dpip: )?error:|note: \S+ gets no requirements) .*")
-_ADVICE = re.compile(r"`((?:uv|poetry) lock|dpip prefetch (?:--build[^`]*|-- COMMAND|--forget))`")
+_ADVICE = re.compile(
+    r"`((?:uv|poetry) lock|dpip prefetch (?:--build[^`]*|-- COMMAND|--forget[^`]*))`"
+)
 _VERDICTS = {
     "refused": "error: the snapshot would be incomplete",
     "incomplete": "warning: incomplete",

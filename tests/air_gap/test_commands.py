@@ -119,7 +119,11 @@ def test_additions_obey_the_rules_and_can_be_dropped(world: World) -> None:
     assert snapshot("--exclude safe --exclude bulb") == {"desk", "lamp", "saw"}
     machine.run("mkdir ../other; echo desk > ../other/requirements.txt")
     assert snapshot("../other") == {"desk"}
-    assert "bulb, lamp, safe, saw" in machine.run("dpip prefetch --forget")
+    # From another folder, the hint has to name the project.
+    exclude = "--exclude safe --exclude bulb"
+    said = machine.run(f"cd ../other; dpip snapshot create $OLDPWD {exclude} -o ../b.car")
+    forget = re.findall("`(dpip prefetch --forget.*?)`", said)[0]
+    assert "bulb, lamp, safe, saw" in machine.run(f"cd ../other; {forget}")
     assert snapshot("") == {"desk"}
 
 

@@ -5,10 +5,21 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.air_gap.random_cases import PublicIndex, old_wheel, source_archive, with_wheels_for_macos
+from tests.air_gap.random_cases import (
+    LINKS,
+    OUTSIDER,
+    PublicIndex,
+    host_with_links,
+    old_wheel,
+    source_archive,
+    with_wheels_for_macos,
+)
 from tests.air_gap.world import World
-from tests.parity.network import COMPANY, PUBLIC, PUBLIC_FILES
+from tests.parity.network import COMPANY, PUBLIC, PUBLIC_FILES, Request, Response
 from tests.simple.fixture_index import Archive
+
+from dpip.store.databases import Databases
+from dpip.store.state.prefetched import prefetched_names
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 PROJECT = "[project]\nname = 'room'\nversion = '1.0'\nrequires-python = '>=3.11'\n"
@@ -44,8 +55,8 @@ def test_uv_adds_a_prefetched_package(world: World, host: str) -> None:
     machine = world.connected("connected")
     machine.write({"pyproject.toml": f"{PROJECT}dependencies = ['lamp', 'desk']\n{settings}"})
     assert "note:" not in machine.run("uv lock; dpip prefetch")
-    # A size limit must spare the source archive too.
-    machine.run("DPIP_STORE_SIZE=1kB dpip store gc --grace 0s")
+    with Databases(machine.home / ".local/share/dpip") as databases:
+        assert cable.filename in prefetched_names(databases.state), "the size limit spares it"
     locked = machine.files()["uv.lock"]
     with machine.disconnected():
         machine.run("dpip run -- uv remove --no-sync desk; dpip run -- uv add --raw desk")
@@ -67,5 +78,27 @@ def test_a_note_names_an_archive_for_other_platforms_that_uv_has_to_build(world:
     assert "may fail: cable-1.0.tar.gz shows its dependencies only in a build" in output
     assert "ready" in output
     machine.run("dpip prefetch -- uv lock --refresh")
+    with machine.disconnected():
+        machine.run("dpip run -- uv version --no-sync 2")
+
+
+@pytest.mark.full
+def test_uv_locks_again_with_indexes_that_lack_a_package(world: World) -> None:
+    """uv asks the company's index for `lamp`, and both indexes for the package of --find-links."""
+    public, company = PublicIndex(), CompanyIndex()
+    public.add("lamp", old_wheel("lamp", "1.0"))
+    public.add("hay", old_wheel("hay", "1.0"))
+    company.add("safe", old_wheel("safe", "1.0"))
+
+    def answer(request: Request) -> Response:
+        return (host_with_links if request.path.startswith("/links/") else company)(request)
+
+    world.network.hosts |= {PUBLIC: public, PUBLIC_FILES: public, COMPANY: answer}
+    settings = f"[tool.uv]\nfind-links = ['{LINKS}']\n"
+    settings += f"[[tool.uv.index]]\nurl = 'https://{COMPANY}/simple'\n"
+    machine = world.connected("connected")
+    dependencies = f"dependencies = ['lamp', 'safe', '{OUTSIDER}']\n"
+    machine.write({"pyproject.toml": PROJECT + dependencies + settings})
+    machine.run("uv lock; dpip prefetch")
     with machine.disconnected():
         machine.run("dpip run -- uv version --no-sync 2")

@@ -394,10 +394,11 @@ def _mention_additions(tasks: Sequence[InstallTask]) -> None:
         line = f"note: it has the {project} from `dpip prefetch -- COMMAND`: {names}"
         sys.stderr.write(f"{printable(line)}\n")
     if added:
+        forget = printable("; ".join(project.forget_command() for project in added))
         sys.stderr.write(
             "note: these are only what your commands have fetched, and not what other environments"
             " of tox and the like need\n"
-            "hint: --exclude NAME leaves one out; `dpip prefetch --forget` drops all\n"
+            f"hint: --exclude NAME leaves one out; `{forget}` drops all\n"
         )
 
 

@@ -258,9 +258,11 @@ def _refuse_repositories(records: Iterable[FileRecord], installs: Iterable[Judge
         "leave each out with --exclude NAME, and bring its wheel from `pip wheel --no-deps"
         " git+URL`; or use --format car, and dpip on the closed machine"
     )
-    additions = (each.task for each in installs if each.task.project.is_additions)
-    if any(file.repository for task in additions for file in task.recorded_files()):
-        hint += ". `dpip prefetch --forget` drops those that a command such as pre-commit has added"
+    for task in (each.task for each in installs if each.task.project.is_additions):
+        if any(file.repository for file in task.recorded_files()):
+            forget = task.project.forget_command()
+            hint += f". `{forget}` drops those that a command such as pre-commit has added"
+            break
     raise NotForWheelhouse(
         f"a wheelhouse cannot hold git dependencies: {', '.join(names)}", hint=hint
     )

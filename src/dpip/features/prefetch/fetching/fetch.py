@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from operator import add
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.urls import index_root, split_credentials
 from dpip.cli.text import printable
@@ -153,6 +154,7 @@ class _Downloads:
         """
         wheels, plans = set[CandidateFile](), []
         for task in tasks:
+            self._planner.store_answers_for_locking(task)
             files = list(files_with_other_metadata(self._view, task))
             wheels.update(file for file in files if file.kind == "wheel")
             plans.append(Plan(other_files=tuple(file for file in files if file.kind == "sdist")))

@@ -118,7 +118,8 @@ def _plan_listed(
     )
     if is_tried and not task.target.admits_python(listed.requires_python):
         reason = f"{file.filename} was recorded, but requires Python {listed.requires_python}"
-        return Plan(concerns=(missing(reason, "drop the recording with `dpip prefetch --forget`"),))
+        remedy = f"drop the recording with `{task.project.forget_command()}`"
+        return Plan(concerns=(missing(reason, remedy),))
     files = {listed}
     if file.kind == "wheel" and not file.filename.endswith("-any.whl"):
         # A command may install for any Python, but a trial was for one.
@@ -177,7 +178,7 @@ def _remedy(task: InstallTask) -> str:
     if task.project.is_additions:
         return (
             "run `dpip prefetch -- COMMAND` again in a new environment, or drop all recordings with"
-            " `dpip prefetch --forget`"
+            f" `{task.project.forget_command()}`"
         )
     pythons = [python for recording in task.recordings for python in recording.pythons]
     return f"run `{task.project.build_command(pythons)}` again"
@@ -306,7 +307,7 @@ def _after_failed_trial(plan: Plan, trial: Trial, task: InstallTask) -> Plan:
     if task.excluded and not trial.command:
         # It has tried to install the excluded packages too, so it says nothing about the rest.
         return plan
-    remedy = f"{_remedy(task)} once that is fixed, or `dpip prefetch --forget`"
+    remedy = f"{_remedy(task)} once that is fixed, or `{task.project.forget_command()}`"
     requirements = task.needs.requirements
     if trial.command and requirements and requirements.universal is not None:
         # It has failed only offline, where the tool had to lock for all other platforms too.

@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import index_root, without_credentials
+from dpip.client.command.project_indexes import project_indexes
 from dpip.features.prefetch.concerns import unbuilt, uncertain, unsolved
 from dpip.features.prefetch.planning.from_recordings import with_recordings
 from dpip.features.prefetch.planning.locked import plan_lock
@@ -23,10 +24,12 @@ from dpip.features.prefetch.planning.solving import RequirementsPlanner
 from dpip.features.prefetch.planning.view import order_for_solving
 from dpip.features.prefetch.reading.build_needs import build_files_in_archive, build_needs
 from dpip.features.prefetch.reading.tasks import shown_path
+from dpip.features.prefetch.reading.tools import tool_of
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import OfferedPackages
 from dpip.resolver.stored import static_metadata
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.tools import IndexChoice
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -72,6 +75,28 @@ class Planner:
         plan = self._with_builds(plan, requirements)
         plan = plan.with_concerns(self._unanswered(plan.looked_up, order))
         return with_recordings(plan, self._view, task)
+
+    def store_answers_for_locking(self, task: InstallTask) -> None:
+        """Store the "not found" of the indexes that uv asks in vain when it locks again.
+
+        An install from the lock file needs none of these answers, so they are no part of a plan.
+        """
+        lock, indexes = task.needs.lock, task.needs.indexes
+        if tool_of(task.project.path).index_choice is not IndexChoice.BY_STRATEGY:
+            return
+        order = order_for_solving(self._stored, indexes)
+        # uv looks a package of --find-links up on all indexes too, but not one of a flat index.
+        declared = {index_root(each.url) for each in project_indexes(task.project.folder)}
+        link_pages = set(map(index_root, order.link_pages)) - declared
+        names = set()
+        for package in (*lock.packages, *lock.others):
+            index = index_root(package.index)
+            if package.url or not index:
+                continue
+            # The name of a package on any other index may be a secret.
+            if index in link_pages or self._stored.index_at(index) == order.urls[-1]:
+                names.add(package.name)
+        list(self._unanswered(names - task.excluded, order))
 
     def _read_link_pages(self, order: IndexOrder) -> Iterator[Concern]:
         for url in order.link_pages:

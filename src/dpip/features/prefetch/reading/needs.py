@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -63,6 +64,12 @@ class LocalProject:
         if self.requirement:
             return build_command((), pythons, [self.requirement])
         return build_command([self.path], pythons)
+
+    def forget_command(self) -> str:
+        """Return the command line that drops its recordings, and not those of its neighbours."""
+        if self.requirement or self.path == Path():
+            return "dpip prefetch --forget"
+        return f"dpip prefetch --forget {shlex.quote(str(self.path))}"
 
     def __str__(self) -> str:
         if self.requirement:
