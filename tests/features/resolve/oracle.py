@@ -229,6 +229,9 @@ class Trial:
         self._check_install(our_pins)
         if not theirs.returncode:
             return SOLVED
+        if "RecursionError" in theirs.stderr:
+            # Its resolver trips over some cycles. pip has just installed dpip's solution.
+            return "pip-compile crashes"
         has_prerelease = any(Version(each).is_prerelease for each in our_pins.values())
         is_last_resort = has_prerelease and "pre" not in self.settings
         assert is_last_resort, f"only dpip has a solution: {our_pins}\n{theirs.stderr[-800:]}"
