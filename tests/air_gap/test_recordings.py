@@ -145,6 +145,13 @@ def test_a_setup_py_is_tried_with_its_extras(world: World) -> None:
     assert advice_in(connected.run(f"echo saw > deps.txt; {HOUSE}", fails=True))
 
 
+def test_an_extra_of_a_setup_py_holds_no_version_back_in_production(world: World) -> None:
+    connected = with_setup_py(world, {"old": ["glue<2"]})
+    connected.run(f"echo glue > deps.txt; dpip prefetch --build; {HOUSE}")
+    assert pins_in(world) == ["glue==1.0"]
+    assert pins_in(world, "requirements-production.txt") == ["glue==2.0"]
+
+
 def test_extras_of_a_setup_py_that_exclude_each_other_are_left_out(world: World) -> None:
     connected = with_setup_py(world, {"old": ["glue<2"], "new": ["glue>=2"]})
     assert "cannot be installed together" in connected.run(HOUSE)

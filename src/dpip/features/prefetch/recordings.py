@@ -101,6 +101,8 @@ class Trial(msgspec.Struct, frozen=True):
     has_everything: bool = False
     """Whether that command has installed all extras and groups."""
     installed: tuple[TriedPackage, ...] = ()
+    without_extras: tuple[TriedPackage, ...] = ()
+    """What an earlier run has installed, if only that could show which extras there are."""
     sources: tuple[str, ...] = ()
     """The `Concern.source` of each build that was in question just before or after it."""
     commits: tuple[str, ...] = ()

@@ -344,10 +344,31 @@ def _release(package: PlannedPackage | TriedPackage | RecordedFile) -> tuple[str
 
 def _as_installed(trial: Trial, plan: Plan, recorded: Plan, task: InstallTask) -> Plan:
     """Return the environment of a trial, made of the `recorded` files."""
+    everything = _environment(trial.installed, plan, recorded, task)
+    sets, concerns = list(everything.sets), everything.concerns
+    if trial.without_extras:
+        production = _environment(trial.without_extras, plan, recorded, task)
+        sets.append(production.sets[0]._replace(is_production=True))
+        concerns += production.concerns
+    elif (names := _production_names(trial, task)) is not None:
+        packages = tuple(each for each in sets[0].packages if each.name in names)
+        sets.append(PackageSet(packages, is_production=True))
+    places, local = plan.local_packages, everything.local_packages
+    if len(local) > len(places):
+        # Only the trial has found some of them, and it has recorded names, but no paths.
+        known = {trial.package, *(normalize(Path(each).resolve().name) for each in places)}
+        places += tuple(f"the path of {name}" for name in local if name not in known)
+    return Plan(sets=tuple(sets), local_packages=places, concerns=concerns)
+
+
+def _environment(
+    installed: Iterable[TriedPackage], plan: Plan, recorded: Plan, task: InstallTask
+) -> Plan:
+    """Return a plan with one set for what a run has installed, and its local packages by name."""
     fetched = {file.name for each in task.recordings for file in each.files}
     subdirectories = {package.name: package.subdirectory for package in plan.packages}
     packages, local, concerns = [], [], []
-    for each in trial.installed:
+    for each in installed:
         if each.name in task.excluded or each.is_from_git:
             continue
         same = [x for x in recorded.packages if x.files and _release(x) == _release(each)]
@@ -357,16 +378,8 @@ def _as_installed(trial: Trial, plan: Plan, recorded: Plan, task: InstallTask) -
             local.append(each.name)
         elif not recorded.concerns:
             concerns.append(missing(f"{each.name} {each.version} has no wheel for this platform"))
-
-    sets = [PackageSet(tuple(packages))]
-    if (names := _production_names(trial, task)) is not None:
-        sets.append(PackageSet(tuple(x for x in packages if x.name in names), is_production=True))
-    places = plan.local_packages
-    if len(local) > len(places):
-        # Only the trial has found some of them, and it has recorded names, but no paths.
-        known = {trial.package, *(normalize(Path(each).resolve().name) for each in places)}
-        places += tuple(f"the path of {name}" for name in local if name not in known)
-    return Plan(sets=tuple(sets), local_packages=places, concerns=tuple(concerns))
+    sets = (PackageSet(tuple(packages)),)
+    return Plan(sets=sets, local_packages=tuple(local), concerns=tuple(concerns))
 
 
 def _production_names(trial: Trial, task: InstallTask) -> set[str] | None:

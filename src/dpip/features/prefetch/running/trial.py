@@ -74,6 +74,8 @@ class _Run(NamedTuple):
     cached: tuple[SeenPackage, ...] = ()
     own: Dependencies | None = None
     """The metadata of the project itself, if that was installed."""
+    without_extras: _Run | None = None
+    """The run that has shown the extras for this one. An extra may hold a version back."""
 
     @property
     def other_hosts(self) -> set[str]:
@@ -133,12 +135,12 @@ class TrialInstall:
 
         # Later plans get the same repositories again, and with the commits that they have then.
         planned = {RecordedFile.named(x.filename, "").repository for x in self.plan.other_files}
-        fetched = online.report.fetched_repositories
+        runs = [online, *filter(None, [online.without_extras])]
+        fetched = dict.fromkeys(each for run in runs for each in run.report.fetched_repositories)
         repositories = [each for each in fetched if repository_name(each.project) not in planned]
-        built = (*online.installed, *online.cached)
-        files, problems = observed_files(
-            self.node, online.report.archive_urls, repositories, built, quiet=True
-        )
+        built = [each for run in runs for each in (*run.installed, *run.cached)]
+        urls = {url for run in runs for url in run.report.archive_urls}
+        files, problems = observed_files(self.node, urls, repositories, built, quiet=True)
         trial = replace(
             trial,
             commits=tuple(each.commit for each in self.plan.commits),
@@ -147,6 +149,8 @@ class TrialInstall:
             installed=tuple(each.as_tried() for each in online.installed),
             sources=self.plan.unbuilt_sources,
         )
+        if plain := online.without_extras:
+            trial = replace(trial, without_extras=tuple(x.as_tried() for x in plain.installed))
         if online.own:
             trial = replace(trial, package=online.own.name, extras=online.own.extras)
         if error := self._error_without_network(command, online) or "; ".join(problems):
@@ -171,7 +175,7 @@ class TrialInstall:
         if widest not in commands:
             with_extras = self._install(widest, {})
             if not with_extras.error:
-                command, run = widest, with_extras
+                command, run = widest, with_extras._replace(without_extras=run)
         return command, run, command == widest
 
     def _commands(self, extras: Sequence[str]) -> list[tuple[str, ...]]:
