@@ -375,7 +375,7 @@ class Story:
         for name in expected.keys() & found.keys():
             if Version(found[name]) <= Version(expected[name]):
                 continue
-            if self.is_limited_by_itself(name, expected[name], found[name]):
+            if self.is_limited_by_rejected(name, expected, found[name]):
                 return True
             # If the newer release fits among the tool's own choices, it had another reason.
             swapped = found | expected | {name: found[name]}
@@ -384,17 +384,21 @@ class Story:
                     return True
         return False
 
-    def is_limited_by_itself(self, name: str, taken: str, skipped: str) -> bool:
-        """Return whether a still newer release requires its own project, but not `skipped`.
+    def is_limited_by_rejected(self, name: str, taken: Versions, skipped: str) -> bool:
+        """Return whether a release that the tool has given up rules out the version `skipped`.
 
         pip gives up fox 3 if that requires `fox<2`, but keeps that limit, and never tries fox 2.
+        It also keeps the cat 1 that it has chosen for an ant that it gives up afterwards.
         """
-        for archive in filter(self.case.allows, self.index.projects[name]):
-            if Version(archive.version) <= Version(skipped):
-                continue
-            for each in map(Requirement, requirements_of(archive)):
-                if each.name == name and taken in each.specifier and skipped not in each.specifier:
-                    return True
+        for project in taken.keys() & self.index.projects.keys():
+            newer_than = Version(skipped if project == name else taken[project])
+            for archive in filter(self.case.allows, self.index.projects[project]):
+                if Version(archive.version) <= newer_than:
+                    continue
+                for each in map(Requirement, requirements_of(archive)):
+                    limit = each.specifier
+                    if each.name == name and taken[name] in limit and skipped not in limit:
+                        return True
         return False
 
     def is_solution(self, found: Versions, wanted: list[str], of_tool: Versions) -> bool:
