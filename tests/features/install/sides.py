@@ -28,6 +28,7 @@ from typing import NamedTuple, Self
 from unittest.mock import patch
 
 import pytest
+from packaging.requirements import Requirement
 from tests import programs
 
 from dpip.base.http.connection_settings import from_environment
@@ -331,7 +332,27 @@ class Sides:
             title = f"{' '.join(argv)} (run {number} in {self.prefix.name})"
             report = "\n".join([title, *shown[:8], ours.output, theirs.output])
             assert (ours.code, ours.fallback_to_pip, different) == (theirs.code, "", []), report
-            assert is_ambiguous or ours.messages() == theirs.messages(), report
+            said = ours.messages() | self._indirect_conflicts(theirs)
+            assert is_ambiguous or said == theirs.messages(), report
+
+    def _indirect_conflicts(self, of_pip: Outcome) -> set[str]:
+        """Return an old pip's complaints about packages that require none of the new ones.
+
+        Whether it makes them depends on the order of a folder's entries. Newer pips never do.
+        """
+        if self._pip.parents[1].name != "old-pip":
+            return set()
+        new = set(re.findall(r"(\S+)-\d", " ".join(_CLOSING.findall(of_pip.output))))
+        found = set()
+        for message in of_pip.messages():
+            if subject := re.match(r"(\S+) (\S+) requires ", message):
+                path = self.site / f"{subject[1]}-{subject[2]}.dist-info/METADATA"
+                text = path.read_text() if path.exists() else ""
+                required = map(Requirement, re.findall(r"(?m)^Requires-Dist: (.*)", text))
+                applying = [x for x in required if not x.marker or x.marker.evaluate({"extra": ""})]
+                if applying and new.isdisjoint(each.name for each in applying):
+                    found.add(message)
+        return found
 
     def files(self) -> dict[str, object]:
         """Return mode, owner and content of all that a command may change, but for INSTALLER."""

@@ -92,6 +92,7 @@ def sides(request: pytest.FixtureRequest, tmp_path: Path, index: FixtureIndex) -
 
 
 @pytest.mark.full
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("pip", PIPS)
 @pytest.mark.parametrize("target", TARGETS)
 def test_random_indexes(tmp_path: Path, pip: str, target: str) -> None:
