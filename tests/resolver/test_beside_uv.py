@@ -30,7 +30,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 EXAMPLES = int(os.environ.get("DPIP_EXAMPLES") or 200)
 TIES = 0.02
 """The part of the answers that may differ in a choice between equals."""
-_LINE = re.compile(r"([\w.-]+)(?:\[[^]]*\])?==([^\s;\\]+)")
+_LINE = re.compile(r"([\w.-]+)(?:\[[^]]*\])?===?([^\s;\\]+)")
 Pins = dict[str, str]
 
 
