@@ -37,7 +37,8 @@ interface is in eleven modules. All others are private, which an import contract
     remote        the client for other gateways
     kubo          the client for Kubo, the IPFS daemon
 
-Of dpip, the library imports only `base.system`, `base.backoff` and `base.http.pool`.
+Of dpip, the library imports only `base.system`, `base.backoff`, `base.hashes` and `base.http.pool`,
+and through these `base.errors`.
 """
 
 from importlib import import_module
