@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from tests import programs
+from tests.features.guard.records import ask, path_of
 from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, IndexHandler, Switches, wheel
 
@@ -116,6 +117,28 @@ def test_an_index_gets_no_names_or_passwords_of_another_on_its_host(host: Shared
     succeed("download", "acme", "-i", url, PDM_PYPI_URL=host.of("a"))
     assert host.a.requests == []
     assert host.main.count("/simple/acme") == 0
+
+
+@pytest.mark.full_except("")
+@pytest.mark.parametrize("credentials", ["", "me:secret"])
+def test_a_locked_file_of_an_unnamed_index_is_not_taken_for_one_that_upstream_has_deleted(
+    host: SharedHost, credentials: str
+) -> None:
+    lamp = wheel("lamp", "1.0")
+    host.a.add("lamp", lamp)
+    host.a.credentials = credentials
+    Path("netrc").write_text("machine 127.0.0.1 login me password secret\n" if credentials else "")
+    url = f"{host.origin}/a/packages/{lamp.filename}"
+    # As `pip lock` writes it, without the key `index`.
+    Path("pylock.toml").write_text(
+        'lock-version = "1.0"\ncreated-by = "pip"\n[[packages]]\nname = "lamp"\n'
+        f'version = "1.0"\nwheels = [{{url = "{url}", hashes = {{sha256 = "{lamp.sha256}"}}}}]'
+    )
+    for folder in ("from-the-host", "from-the-store"):
+        assert "deleted" not in succeed(
+            "download", "-r", "pylock.toml", "-d", folder, NETRC="netrc"
+        )
+    assert ask(host.node.url + path_of(lamp))[0] == 404, "it is for the owner alone"
 
 
 def test_files_may_be_on_a_host_with_its_own_password(host: SharedHost) -> None:

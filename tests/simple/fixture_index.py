@@ -153,6 +153,8 @@ class Switches:
     """max-age of pages in seconds."""
     age: int = 0
     """Seconds for which a CDN has had each page."""
+    vary: str = ""
+    """The header Vary of pages."""
     ranges: bool = True
     status: int | None = None
     """Answer all requests with this status."""
@@ -381,6 +383,8 @@ class IndexHandler(BaseHTTPRequestHandler):
             headers["Cache-Control"] = f"max-age={self.fixture.switches.max_age}"
         if self.fixture.switches.age:
             headers["Age"] = str(self.fixture.switches.age)
+        if self.fixture.switches.vary:
+            headers["Vary"] = self.fixture.switches.vary
         if self.fixture.switches.etag:
             headers["ETag"] = f'"{hashlib.md5(body).hexdigest()}"'
             if self.headers.get("If-None-Match") == headers["ETag"]:

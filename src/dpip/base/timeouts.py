@@ -195,6 +195,8 @@ class Timeouts(NamedTuple):
     """The same while the team server refuses the person's token."""
     confirmed_page: Delay = 2.0
     """For which an index's response is shared by clients that ask for a confirmed page."""
+    answering_host: Delay = 5.0
+    """For which a host counts as reachable after an answer. Then tools get no unconfirmed page."""
     served_page: Delay = 300.0
     """After which a page is requested again because one of its files was served."""
     available_files: Delay = 2.0

@@ -36,8 +36,8 @@ if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.timeouts import Timeouts
 
-RECENTLY = 5.0
-"""Seconds for which a host that has answered counts as answering, and one that has not as down."""
+DOWN_FOR = 5.0
+"""Seconds for which a host that has not answered counts as down."""
 UNRESPONSIVE_FOR = 10.0
 """Seconds for which nobody waits for a host after somebody has done so in vain."""
 SAME_OUTAGE = 20.0
@@ -78,12 +78,12 @@ class HostHealth:
     @property
     def is_answering(self) -> bool:
         """Whether the host has answered a moment ago."""
-        return time.monotonic() - self._answered_at < RECENTLY
+        return time.monotonic() - self._answered_at < self._timeouts.answering_host
 
     @property
     def is_down(self) -> bool:
         """Whether the last request got no response, and that is still likely to be so."""
-        is_current = self.is_watched or time.monotonic() - self._failed_at < RECENTLY
+        is_current = self.is_watched or time.monotonic() - self._failed_at < DOWN_FOR
         return self._down_since is not None and is_current
 
     @property

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 HEADERS = (
     "age", "cache-control", "content-type", "etag", "last-modified", "location", "retry-after",
-    "warning", "www-authenticate", "x-pypi-last-serial",
+    "vary", "warning", "www-authenticate", "x-pypi-last-serial",
 )  # fmt: skip
 """The headers that mean something to a package tool."""
 PARTIAL_WARNING = '110 - "Response is Stale", 214 - "Transformation Applied"'

@@ -101,6 +101,8 @@ class Tool:
     """Whether it says why a release is yanked if it finds no other."""
     trusts_cached_pages = False
     """Whether it installs from its cache without any request while a page is fresh there."""
+    caches_plain_http = True
+    """Whether it caches pages that come without TLS, even if their host is no trusted host."""
     ignores_login_errors = False
     """Whether it goes on to the next index after status 401."""
 

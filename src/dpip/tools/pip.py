@@ -20,6 +20,7 @@ _OWN_AGENT = r"pip/(\d{1,4})\.(\d{1,4})\S* \{"
 
 REFRESH_ALL = {"PIP_REFRESH_PACKAGE": ":all:"}
 """The variable with which pip has each page confirmed, as it always did before 26.3."""
+NO_CACHE_OPTIONS = frozenset({"--no-cache-dir", "--no-cache"})
 
 
 class _Pip(Tool):
@@ -38,6 +39,8 @@ class _Pip(Tool):
     prefers_unyanked_in_installs = True
     # Older versions ask each time by themselves.
     trusts_cached_pages = True
+    # https://github.com/pypa/pip/blob/main/src/pip/_internal/network/session.py
+    caches_plain_http = False
 
     lock_name = "pylock.toml"
     lock_patterns = (lock_name, "pylock.*.toml")

@@ -74,6 +74,24 @@ def test_only_packages_from_an_index_count(
     assert (locked.of("desk-lamp"), locked.of("bulb")) == ({A, B}, set())
 
 
+@pytest.mark.parametrize(
+    ("indexes", "counts"),
+    [
+        (["https://host.example/a/simple"], True),
+        (["https://host.example/simple/"], True),
+        (["https://pages.example/main/simple/"], True),
+        (["https://host.example/main/simple/"], False),
+        (["https://host.example/main/simple/", "https://me:secret@host.example/a/simple/"], True),
+    ],
+)
+def test_a_file_in_an_unknown_repository_of_a_known_host_does_not_count(
+    tmp_path: Path, indexes: list[str], *, counts: bool
+) -> None:
+    (tmp_path / "pylock.toml").write_text(PYLOCK.replace("example/", "example/a/files/"))
+    command = ToolCommand(["pip", "install", "-r", "pylock.toml"], tmp_path, {})
+    assert (A in dict(pins_of_command(command, indexes))["desk-lamp"]) == counts
+
+
 def test_a_lock_file_that_the_command_does_not_read_allows_nothing(tmp_path: Path) -> None:
     (tmp_path / "uv.lock").write_text(UV_LOCK)
     assert not list(

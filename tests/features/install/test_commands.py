@@ -18,7 +18,9 @@ from tests.features.install.oracle import TARGETS
 from tests.features.install.sides import mounted, whole_python
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, Switches, noise, wheel
+from tests.timeouts import expiring
 
+from dpip.base.timeouts import VARIABLE
 from dpip.features.install import known_pips
 from dpip.features.install.decision import check_options, confirms_pages
 from dpip.features.install.environment import PipFacts
@@ -341,7 +343,38 @@ def test_pages_are_confirmed_if_pip_would_confirm_them(
     assert confirms_pages(parse_arguments(line.split()), facts, has_rules=has_rules) == confirms
 
 
+@pytest.fixture
+def answering_host(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the node take the index for reachable, however long the previous install has taken."""
+    monkeypatch.setenv(VARIABLE, expiring(answering_host=3600)[VARIABLE])
+
+
+@pytest.fixture
+def trusted_host(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let pip cache the pages of a `FixtureIndex`, which has no TLS."""
+    monkeypatch.setenv("PIP_TRUSTED_HOST", FixtureIndex.host)
+
+
 @pytest.mark.process
+@pytest.mark.full_except("plain HTTP")
+@pytest.mark.parametrize("case", ["plain HTTP", "plain HTTP, by pip", "Vary"])
+@pytest.mark.usefixtures("answering_host")
+def test_a_page_that_pip_would_not_cache_is_confirmed(tmp_path: Path, case: str) -> None:
+    with FixtureIndex(Switches(max_age=600)) as index:
+        installs, options = Installs(tmp_path, index), []
+        if case == "Vary":
+            index.switches.vary = "*"
+            options.append(f"--trusted-host={index.host}")
+        index.add("lamp", wheel("lamp", "1.0"))
+        assert "installed lamp-1.0" in installs.without_pip("lamp", *options)
+        index.add("lamp", wheel("lamp", "2.0"))
+        if case.endswith("by pip"):
+            options.append("--use-pip")
+        assert "installed lamp-2.0" in installs.again("--upgrade", "lamp", *options)
+
+
+@pytest.mark.process
+@pytest.mark.usefixtures("answering_host", "trusted_host")
 def test_a_fresh_page_is_used_without_the_index_and_without_a_proxy(tmp_path: Path) -> None:
     proxies = Home(find_home()).tools
     with FixtureIndex(Switches(max_age=600)) as index:
@@ -364,6 +397,7 @@ def test_a_fresh_page_is_used_without_the_index_and_without_a_proxy(tmp_path: Pa
 
 
 @pytest.mark.process
+@pytest.mark.usefixtures("answering_host", "trusted_host")
 def test_a_fresh_page_is_confirmed_without_pips_cache_and_with_rules(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -384,6 +418,7 @@ def test_a_fresh_page_is_confirmed_without_pips_cache_and_with_rules(
 
 
 @pytest.mark.process
+@pytest.mark.usefixtures("answering_host", "trusted_host")
 def test_a_page_is_fresh_only_while_the_last_answer_of_its_index_allows(tmp_path: Path) -> None:
     with FixtureIndex(Switches(max_age=600, age=900)) as index:
         installs = Installs(tmp_path, index)

@@ -18,6 +18,8 @@ def max_age(headers: Mapping[str, str]) -> int:
     allowed = _MAX_AGE.search(directives)
     if allowed is None or "no-cache" in directives or "no-store" in directives:
         return 0
+    if "*" in headers.get("vary", ""):
+        return 0  # No other request may get this response (section 4.1).
     # A cache in front of the server, such as a CDN, says how much of that time it has used up.
     spent = _AGE.match(headers.get("age", ""))
     return max(0, int(allowed[1]) - (int(spent[0]) if spent else 0))

@@ -18,6 +18,7 @@ from dpip.client.proxy.environment import run
 from dpip.client.run.temporary_home import without_new_home
 from dpip.client.run.tool_run import run_through_node
 from dpip.client.run.without_node import NO_NODE
+from dpip.tools.pip import NO_CACHE_OPTIONS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -72,6 +73,6 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
             return run(*pip_process(args, way.environ_for_tools()))
         return command_table.run_install(args, way, use_pip=USE_PIP in argv)
 
-    wants_no_cache = name == "install" and not {"--no-cache-dir", "--no-cache"}.isdisjoint(argv)
+    wants_no_cache = name == "install" and not NO_CACHE_OPTIONS.isdisjoint(argv)
     with without_new_home() if wants_no_cache else nullcontext():
         return run_through_node(command, "pip runs with your own settings", command_table, launch)

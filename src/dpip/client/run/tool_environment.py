@@ -54,7 +54,7 @@ from dpip.home import Home
 from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE, Admin
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, own_index_urls, plan_headers
 from dpip.simple.names import project_from_filename
-from dpip.tools.pip import REFRESH_ALL, is_run_as_module
+from dpip.tools.pip import NO_CACHE_OPTIONS, REFRESH_ALL, is_run_as_module
 from dpip.tools.pip_cache import cache_folders
 from dpip.tools.uv import fewer_downloads
 
@@ -331,7 +331,6 @@ def _make_proxy(
     report: ProxyReport,
 ) -> Proxy:
     command = run.command
-    sources = [*routing.find_links, *(index.url for index in node.extra_indexes)]
     proxy = Proxy(
         access,
         routing.origins,
@@ -344,18 +343,21 @@ def _make_proxy(
         expects_tools=command.tool.is_known or run.has_rules,
         may_run_long=command.runs_other_programs,
         named_files=routing.files,
-        locked=_locked_hashes(command, run.settings, sources),
+        locked=_locked_hashes(run, node, routing.find_links),
     )
     proxy.expects_any_url = routing.expects_any_url
     return proxy
 
 
-def _locked_hashes(command: ToolCommand, loaded: Settings, sources: Sequence[str]) -> LockedHashes:
-    """Return the hashes that a command allows. `sources` are its extra indexes and link pages."""
-    read = partial(pins_of_command, command)
+def _locked_hashes(run: ToolRun, node: _NodeFacts, find_links: Sequence[str]) -> LockedHashes:
+    """Return the hashes that a command allows."""
+    extra_indexes = [index.url for index in node.extra_indexes]
+    read = partial(pins_of_command, run.command, [*node.plan["urls"], *extra_indexes])
+    sources = [*find_links, *extra_indexes]
     if not sources:
         return LockedHashes(read, are_public=True)
-    return LockedHashes(read, are_public=all(map(PublicHosts(loaded.public_hosts).lists, sources)))
+    public_hosts = PublicHosts(run.settings.public_hosts)
+    return LockedHashes(read, are_public=all(map(public_hosts.lists, sources)))
 
 
 def _git_variables(
@@ -396,7 +398,7 @@ def _add_variables(environ: dict[str, str], command: ToolCommand, url: str, upst
 def _turns_pip_cache_off(command: ToolCommand) -> bool:
     """Return whether an argument or a setting does so. Any value counts, even "no"."""
     # An argument may be a command too, for `sh -c`.
-    if not {"--no-cache-dir", "--no-cache"}.isdisjoint(" ".join(command.argv).split()):
+    if not NO_CACHE_OPTIONS.isdisjoint(" ".join(command.argv).split()):
         return True
     in_file = settings_on(["no-cache-dir"], command.environ).get("no-cache-dir")
     return bool(command.environ.get("PIP_NO_CACHE_DIR") or in_file)

@@ -88,8 +88,9 @@ class ToolClient(PageClient):
         nearest: NearestPages | None,
     ) -> None:
         has_credentials = connections.sends_credentials(request)
+        max_age = settings.page_max_age if request.would_cache_pages else 0.0
         policy = FreshnessPolicy.for_tool(
-            settings.page_max_age, has_credentials=has_credentials, offline=settings.offline
+            max_age, has_credentials=has_credentials, offline=settings.offline
         )
         super().__init__(policy, connections.health(request), address.root)
         self.request, self.address = request, address

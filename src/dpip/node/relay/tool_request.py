@@ -15,7 +15,7 @@ from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, LOCKED_HASHES
 from dpip.simple.client import ACCEPT
 from dpip.simple.names import project_from_filename
 from dpip.simple.page import Freshness, LockedFiles
-from dpip.simple.server import METADATA_SUFFIX, freshness_of
+from dpip.simple.server import METADATA_SUFFIX, agent_of, freshness_of
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -159,6 +159,13 @@ class ToolRequest:
     def verify_tls(self) -> bool:
         """False if the tool accepts any TLS certificate of the host."""
         return self.identity(self.url).verify_tls
+
+    @property
+    def would_cache_pages(self) -> bool:
+        """Whether the tool would keep the pages of this host in its own cache, without dpip."""
+        if self.url.startswith("https://") or agent_of(self.http).tool.caches_plain_http:
+            return True
+        return self.context.connection.is_trusted(self.url)
 
     def identity(self, url: str) -> Identity:
         """Return as whom the tool connects to an index."""
