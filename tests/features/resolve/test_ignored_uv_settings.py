@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from tests import programs
 from tests.features.resolve.resolving import Resolve
+from tests.node.nodes import node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip import settings
@@ -278,6 +279,18 @@ def test_the_public_index_is_in_the_advice_if_uv_asks_it_first(resolve: Resolve)
     write("uv.toml", "".join(f'[[index]]\nurl = "{url}"\n' for url in urls))
     expected = " ".join(f"--extra-index-url {url}" for url in urls)
     assert advised_options(resolve("r.in", code=2).err) == expected
+
+
+def test_the_own_node_keeps_its_place_in_the_advice(
+    resolve: Resolve, company: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    company.add("desk", wheel("desk", "1.0"))
+    with node(settings.load().home, "--index-url", resolve.index.url) as running:
+        monkeypatch.setenv("UV_INDEX", f"{running.url}/simple/ {company.url}")
+        options = advised_options(resolve("lamp desk", code=2).err)
+        followed = resolve(f"lamp desk {options}")
+    assert followed.pins == {"desk": "1.0", "lamp": "9.0"}
+    assert IGNORED not in followed.err
 
 
 def test_an_index_in_a_folder_is_not_replaced_in_silence(resolve: Resolve) -> None:

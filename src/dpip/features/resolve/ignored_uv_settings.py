@@ -161,10 +161,7 @@ def _without_overridden(found: Iterable[_Setting]) -> Iterator[_Setting]:
 
 
 def _indexes(in_force: list[_Setting], given: CommandInputs) -> list[_Index]:
-    """Return the indexes that uv would ask with this command line, in its order.
-
-    The user's own node is left out, because it stands for indexes that the command asks anyway.
-    """
+    """Return the indexes that uv would ask with this command line, in its order."""
     no_index = any(each.key == "no-index" and each.value is True for each in in_force)
     if no_index or given.options.no_index:
         return []
@@ -186,12 +183,12 @@ def _indexes(in_force: list[_Setting], given: CommandInputs) -> list[_Index]:
         if is_replaced or not url:
             continue
         has_default |= is_default
-        if not row.get("explicit") and not _is_own_node(url, given):
+        if not row.get("explicit"):
             is_flat = row.get("format") == "flat"
             found.append(_Index(setting.location(url), is_default, is_flat, setting))
     found.sort(key=lambda each: each.is_default)
-    # uv asks the public index last anyway, so naming it there changes nothing.
-    while found and _is_public(found[-1].url):
+    # In the last place, such an index changes nothing. Before another one, it hides packages.
+    while found and _stands_for_default(found[-1].url, given):
         found.pop()
     return found
 
@@ -206,6 +203,11 @@ def _index_rows(setting: _Setting) -> Iterator[dict[str, Any]]:
             if named := re.fullmatch(r"([\w.-]+)=(.*)", text):
                 name, url = named.groups()
             yield {"name": name, "url": url, "default": setting.key == "index-url"}
+
+
+def _stands_for_default(url: str, given: CommandInputs) -> bool:
+    """Return whether an index offers the packages that the command gets without any option."""
+    return _is_public(url) or _is_own_node(url, given)
 
 
 def _is_public(url: str) -> bool:
@@ -230,7 +232,9 @@ def _is_asked(index: _Index, given: CommandInputs) -> bool:
     """Return whether the command gets the packages of an index, or those of its own mirror."""
     config = given.index_config
     places = config.find_links if index.is_flat else config.indexes
-    if _normal_location(index.url) in map(_normal_location, places) or _is_public(index.url):
+    if _normal_location(index.url) in map(_normal_location, places):
+        return True
+    if _stands_for_default(index.url, given):
         return True
     return given.node is not None and index_root(index.url) in given.node.answers_for() - {None}
 
@@ -285,7 +289,7 @@ def _how_to_add(indexes: list[_Index], given: CommandInputs) -> str:
     if any(not (each.is_flat or is_on_web(each.url)) for each in indexes):
         return "dpip reads no index in a folder, so serve it over HTTP, and add its URL"
     if all(each.is_flat for each in indexes) and indexes[-1].is_default:
-        return _add(("--find-links", each.url) for each in indexes).replace("`", "`--no-index ", 1)
+        return f"add `--no-index {_as_arguments((each.option, each.url) for each in indexes)}`"
     advice = _add((each.option, each.url) for each in indexes)
     if given.options.extra_index_url:
         advice += " in place of your other --extra-index-url, or before them"
@@ -466,8 +470,12 @@ def _has_requirement(present: Iterable[UserRequirement], item: Any) -> bool:
 
 def _add(options: Iterable[tuple[str, str]]) -> str:
     """Return the advice to add options with their values; "" if there are none."""
-    words = [f"{option} {shlex.quote(without_secrets(value))}" for option, value in options]
-    return f"add `{' '.join(words)}`" if words else ""
+    arguments = _as_arguments(options)
+    return f"add `{arguments}`" if arguments else ""
+
+
+def _as_arguments(options: Iterable[tuple[str, str]]) -> str:
+    return " ".join(f"{option} {shlex.quote(without_secrets(value))}" for option, value in options)
 
 
 def _attribute(key: str) -> str:
