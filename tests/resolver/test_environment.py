@@ -137,6 +137,9 @@ def test_a_tag_for_pip_stands_for_itself() -> None:
         ("macosx_14_0_aarch64", "macosx_14_0_arm64"),
         ("macosx_14_0_universal2", "macosx_14_0_arm64"),
         ("win64", "win_amd64"),
+        ("arm64", "aarch64-apple-darwin"),
+        ("arm64", "aarch64-unknown-linux-gnu"),
+        ("armhf", "armv7l-unknown-linux-gnu"),
         ("Linux", "linux"),
     ],
 )

@@ -127,6 +127,11 @@ def _nearest_names(name: str) -> list[str]:
     from difflib import get_close_matches  # noqa: PLC0415 - rarely needed
 
     wanted = name.lower()
+    architecture = _MISTAKES.get(wanted, wanted)
+    if architecture in _LINUX:
+        # It says nothing about the system, so suggest each one that runs on such a processor.
+        systems = ("unknown-linux-gnu", "apple-darwin", "pc-windows-msvc")
+        return list(filter(_tag_of, (f"{architecture}-{system}" for system in systems)))
     if "linux" in wanted:
         wanted = re.sub(r"[a-z0-9]+", lambda word: _MISTAKES.get(word[0], word[0]), wanted)
     forms = ["{}-unknown-linux-gnu", "{}-unknown-linux-musl", "linux_{}", GLIBC + "_{}"]
