@@ -74,7 +74,11 @@ def test_a_note_names_an_archive_for_other_platforms_that_uv_has_to_build(world:
 
     machine = world.connected("connected")
     machine.write({"pyproject.toml": f"{PROJECT}dependencies = ['lamp']\n"})
-    output = machine.run("uv lock; dpip prefetch")
+    machine.run("uv lock; dpip snapshot create -o ../room.car")
+    with Databases(machine.home / ".local/share/dpip") as databases:
+        [source] = index.projects["cable"]
+        assert not databases.catalog.is_stored(source.sha256), "a snapshot does not need it"
+    output = machine.run("dpip prefetch")
     assert "may fail: cable-1.0.tar.gz shows its dependencies only in a build" in output
     assert "ready" in output
     machine.run("dpip prefetch -- uv lock --refresh")

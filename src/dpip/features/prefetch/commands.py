@@ -164,11 +164,13 @@ def _prefetch(
         for_trials = _build(tasks, loaded, args.command_table, quiet=args.quiet)
         recordings = load_recordings(loaded.home)
         tasks = [with_trials(task, recordings) for task in tasks]
-    fetched = fetch(tasks, loaded, quiet=args.quiet, spares=True)
+    fetched = fetch(tasks, loaded, quiet=args.quiet, for_this_home=True)
     print_commits(fetched.commits)
     for reason in () if args.quiet else fetched.limits_of_locking:
         sys.stderr.write(f"note: offline, changing a lock file may fail: {printable(reason)}\n")
-    seeds = fetch_seeds((task.machines for task in tasks), loaded, quiet=args.quiet, spares=True)
+    seeds = fetch_seeds(
+        (task.machines for task in tasks), loaded, quiet=args.quiet, for_this_home=True
+    )
 
     answers = []
     for answer, plan in zip(_check(tasks, loaded, args), fetched.plans, strict=True):
@@ -191,7 +193,7 @@ def _build(
     """Record a trial install of each project; return what was fetched beforehand."""
     # An earlier trial would hide which builds are in question.
     tasks = [replace(task, recordings=()) for task in tasks if not task.project.is_additions]
-    fetched = fetch(tasks, loaded, quiet=quiet, spares=True)
+    fetched = fetch(tasks, loaded, quiet=quiet, for_this_home=True)
     # The tools run in other folders.
     os.environ["DPIP_HOME"] = str(loaded.home.absolute())
     node, pythons = HomeNode(loaded, ensure_current(loaded)), Pythons(os.environ)

@@ -78,20 +78,24 @@ def print_commits(commits: Iterable[RecordedCommit]) -> None:
 
 
 def fetch(
-    tasks: Sequence[InstallTask], settings: Settings, *, quiet: bool, spares: bool = False
+    tasks: Sequence[InstallTask], settings: Settings, *, quiet: bool, for_this_home: bool = False
 ) -> FetchedPlans:
-    """Plan tasks, and store their files. If it `spares` them, the size limit leaves them alone."""
+    """Plan tasks, and store their files.
+
+    `for_this_home`: the projects are to work offline here, and not from a snapshot. The size limit
+    then leaves their files alone, and what their tools need to lock again is stored too.
+    """
     began = time.time()
     with _connected(tasks, settings, quiet=quiet) as downloads:
         while True:
             plans = downloads.plan(tasks)
-            if spares:
+            if for_this_home:
                 # Before the download, so that the size limit does not remove the first files to
                 # make room for the last.
                 keep(settings.home, tasks, plans, is_final=False)
             if not downloads.get(Plan.sum(plans).files):
                 break
-        for_locking = downloads.get_other_metadata(tasks)
+        for_locking = downloads.get_other_metadata(tasks) if for_this_home else []
         records = downloads.records_of(Plan.sum(plans).files)
         plans = [downloads.checked(plan, records) for plan in plans]
         downloaded = downloads.arrived(records, began)
@@ -99,7 +103,7 @@ def fetch(
     not_stored = tuple(control.admin(settings.home).post(END_COMMAND, since=began))
     # First, because a long list of problems is cut off, and this is their reason.
     plans = [Plan(concerns=tuple(map(missing, not_stored))) + plan for plan in plans]
-    if spares:
+    if for_this_home:
         keep(settings.home, tasks, list(map(add, plans, for_locking)), is_final=True)
     return FetchedPlans(tuple(plans), records, downloaded, not_stored, notes)
 

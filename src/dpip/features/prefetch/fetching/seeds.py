@@ -46,7 +46,7 @@ def fetch_seeds(
     *,
     quiet: bool,
     excluded: frozenset[str] = frozenset(),
-    spares: bool = False,
+    for_this_home: bool = False,
 ) -> Seeds:
     """Fetch the newest seed packages for some machines. `excluded` are normalized names."""
     remote, tasks = RemoteIncludes(offline=settings.offline), []
@@ -57,7 +57,7 @@ def fetch_seeds(
                 tasks.append(replace(task, excluded=excluded))
     if not tasks:
         return Seeds()
-    fetched = fetch(tasks, settings, quiet=quiet, spares=spares)
+    fetched = fetch(tasks, settings, quiet=quiet, for_this_home=for_this_home)
     records = []
     for plan in fetched.plans:
         if not any(each.is_problem for each in plan.concerns):

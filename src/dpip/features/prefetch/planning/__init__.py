@@ -15,6 +15,7 @@ from the result, and solve again, until nothing changes. From the outermost to t
 
 1. `fetch` in `fetching/fetch.py` plans, downloads, and plans again. A downloaded source archive
    shows its build requirements. It ends when there is nothing new to download.
+   `plan_without_wheels` beside it is the same loop, but downloads no wheels.
 2. `Planner._with_builds` adds the requirements of each build, which may have to be built in turn.
    It ends when all builds are planned.
 3. `RequirementsPlanner._with_git` follows git dependencies. A package in the solution may require
@@ -24,11 +25,14 @@ from the result, and solve again, until nothing changes. From the outermost to t
 5. `ToolSolver.solve` adds the dependencies that recorded builds have shown for the chosen source
    archives. It ends when these stay the same, or after `MAX_AMENDMENTS`.
 6. `SearchAsPip.solve`, for pip only, allows the pre-releases that the solution asks for, and
-   excludes what pip would refuse. It ends when pip would accept all, or after `MAX_SEARCHES`.
+   excludes what pip would refuse. It ends when pip would accept all. If there is no solution, or
+   none after `MAX_SEARCHES`, it starts over with only final releases of the refused packages.
 7. `ToolSolver._without_git` keeps from the resolver the names that any metadata requires from git.
    It ends when the search reads no further such name.
+8. `NodeView.solve` in `fetching/node_view.py`, for poetry only, asks the supplemental sources for
+   the names that the other indexes cannot provide. It ends when there is no further such name.
 
 In a usual project, each loop ends after one or two rounds. Repeating is cheap too, because
 `ToolSolver` remembers the result of each request. If a solution for pip has a pre-release, loops 3
-to 7 run twice: once by the rules of the newest pip, and once by those of the oldest.
+to 8 run twice: once by the rules of the newest pip, and once by those of the oldest.
 """

@@ -73,7 +73,8 @@ class Planner:
         elif needs.has_packages:
             plan += plan_lock(self._view, git, task)
         plan = self._with_builds(plan, requirements)
-        plan = plan.with_concerns(self._unanswered(plan.looked_up, order))
+        self._store_answers(plan.looked_up, order)
+        plan = plan.with_concerns(self._about_unanswered(plan.looked_up, order))
         return with_recordings(plan, self._view, task)
 
     def store_answers_for_locking(self, task: InstallTask) -> None:
@@ -96,7 +97,7 @@ class Planner:
             # The name of a package on any other index may be a secret.
             if index in link_pages or self._stored.index_at(index) == order.urls[-1]:
                 names.add(package.name)
-        list(self._unanswered(names - task.excluded, order))
+        self._store_answers(names - task.excluded, order)
 
     def _read_link_pages(self, order: IndexOrder) -> Iterator[Concern]:
         for url in order.link_pages:
@@ -152,8 +153,20 @@ class Planner:
         concern = unbuilt(doubt, package.name, place.sha256_of(file))
         return Plan(builds=(build,), concerns=(concern,))
 
-    def _unanswered(self, looked_up: Iterable[str], order: IndexOrder) -> Iterator[Concern]:
-        """Yield a concern for each index of which an answer that a tool may ask for is not stored.
+    def _store_answers(self, looked_up: Iterable[str], order: IndexOrder) -> None:
+        # One index after the other: an answer of the first may spare the next one the question.
+        for index, names in self._unanswered(looked_up, order):
+            self._view.store_answers(index, names)
+
+    def _about_unanswered(self, looked_up: Iterable[str], order: IndexOrder) -> Iterator[Concern]:
+        for index, names in self._unanswered(looked_up, order):
+            shown = index.replace(OWN, "the index")
+            yield uncertain(f"the answer of {shown} about {', '.join(names)} is not stored")
+
+    def _unanswered(
+        self, looked_up: Iterable[str], order: IndexOrder
+    ) -> Iterator[tuple[str, list[str]]]:
+        """Yield each index with the names that a tool may ask it for, if no answer is stored.
 
         uv fails if an index does not answer, even if that could only have said "not found".
         """
@@ -172,10 +185,7 @@ class Planner:
             may_be_first = order.rule.strategy == "first-index" and index != order.urls[-1]
             asked = [name for name in names if may_be_first or index in offered.asked_for(name)]
             if lacking := stored.unanswered(index, asked):
-                self._view.store_answers(index, lacking)
-            if lacking := stored.unanswered(index, lacking):
-                shown = index.replace(OWN, "the index")
-                yield uncertain(f"the answer of {shown} about {', '.join(lacking)} is not stored")
+                yield index, lacking
 
 
 def _as_argument(path: Path) -> str:
