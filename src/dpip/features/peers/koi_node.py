@@ -213,7 +213,7 @@ class KoiNode:
         should_publish = partial(self._should_publish, node)
         try:
             yield {
-                # These names are labels of metrics, so they keep the earlier word for events.
+                # These names are labels of metrics, so users' dashboards depend on them.
                 "peers: incoming events": importer.run,
                 "peers: outgoing events": lambda: publisher.run(should_publish, self._contacted),
                 "peers: index heads": lambda: self._publish_heads(node),

@@ -314,6 +314,7 @@ class PipCandidates:
 
     def _upgrade(self, versions: int, seen: SeenRequirements) -> _Choice | None:
         """Return the best listed file if it is newer than the installed version, else None."""
+        # The bit of the installed version, and all bits below it.
         installed_or_older = 2 * self._installed - 1
         newer = ~installed_or_older
         uncertain = PipMayDiffer(f"pip may or may not upgrade {self._name}")
