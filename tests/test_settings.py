@@ -151,13 +151,19 @@ def test_a_high_limit_for_files_does_not_lift_that_for_pages(files: int, pages: 
 
 
 @pytest.mark.parametrize(
-    ("text", "feeds"),
+    ("value", "feeds"),
     [
         ("on", (settings.OSV_FEED,)),
         ("ON, own.zip", (settings.OSV_FEED, "own.zip")),
         ("https://feeds.example/all.zip", ("https://feeds.example/all.zip",)),
         ("off", ()),
+        ("on,on", (settings.OSV_FEED,)),
+        # As they may be written in config.toml.
+        (["on", "own.zip"], (settings.OSV_FEED, "own.zip")),
+        (["off"], ()),
+        (True, (settings.OSV_FEED,)),
+        (False, ()),
     ],
 )
-def test_one_word_stands_for_the_public_malware_feed(text: str, feeds: tuple[str, ...]) -> None:
-    assert settings.coerce("osv_feeds", text) == feeds
+def test_one_word_stands_for_the_public_malware_feed(value: object, feeds: tuple[str, ...]) -> None:
+    assert settings.coerce("osv_feeds", value) == feeds

@@ -284,7 +284,7 @@ def doctor_of_folder() -> list[Callable[[Settings], DoctorReport]]:
 
 
 def setting_checks(name: str) -> list[Callable[[Settings], None]]:
-    """Return the checks of a changed setting. They raise UsageError if no node would start.
+    """Return the checks of a changed setting. They raise UsageError if it cannot work.
 
     They get settings in which all others have their defaults.
     """
@@ -296,6 +296,10 @@ def setting_checks(name: str) -> list[Callable[[Settings], None]]:
         from dpip.features.peers.configuration import check_settings
 
         return [check_settings]
+    if name == "osv_feeds":
+        from dpip.features.guard.feeds.feeds import check_feeds
+
+        return [check_feeds]
     return []
 
 

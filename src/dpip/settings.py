@@ -120,7 +120,7 @@ def _parse_feeds(text: str) -> tuple[str, ...]:
             feeds.append(OSV_FEED)
         elif entry.lower() not in OFF:
             feeds.append(entry)
-    return tuple(feeds)
+    return tuple(dict.fromkeys(feeds))
 
 
 def _parse_hosts(text: str) -> tuple[str, ...]:
@@ -500,6 +500,11 @@ def coerce(name: str, value: Any) -> Any:
     check_name(name)
     value_type, kind = get_args(Settings.__annotations__[name])
     try:
+        if kind.parse is _parse_feeds and isinstance(value, bool):
+            value = str(value)
+        elif kind.parse is _parse_feeds and isinstance(value, list | tuple):
+            # In a list too, "on" must not pass for the name of a file.
+            value = ",".join(_validated(value, value_type, kind))
         parsed = kind.parse(value) if isinstance(value, str) else value
         if kind.parse is parse_size and str(value).strip().isdecimal() and 0 < parsed < 10**6:
             # Nobody means 20 bytes, and such a limit would empty the store.

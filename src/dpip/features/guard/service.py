@@ -79,6 +79,7 @@ MAX_WAITS = 10
 """How often alarms are put off because there was no pause between requests."""
 LOCK_AGE = 3600.0
 """Seconds after which the lock files of a command no longer count."""
+_FEEDS_TASK = "guard: OSV feeds"
 
 
 class GuardService(Service, Explainer):
@@ -94,6 +95,8 @@ class GuardService(Service, Explainer):
         self._locked: dict[tuple[int, str | None], tuple[float, frozenset[str]]] = {}
         """By process ID and start time of a command: since when it has locked which hashes."""
         self._fetching_feeds: asyncio.Task[None] | None = None
+        self._feeds_error = ""
+        """Why the last attempt to load the feeds has failed; empty if it has not."""
         self._downloaded: set[str] = set()
         self.guards = rules.guards
         self.guard = rules.guards.main
@@ -154,7 +157,8 @@ class GuardService(Service, Explainer):
         # Another server of the team may add a feed later.
         if self.policy.settings.osv_feeds or self._core.stored.state.is_in_postgres:
             self.policy.overdue_feeds.start_fetch = self._start_fetching_feeds
-            supervisor.start("guard: OSV feeds", self._follow_feeds, longest_backoff=60.0)
+            supervisor.start(_FEEDS_TASK, self._follow_feeds, longest_backoff=60.0)
+            supervisor.include(self._unloaded_feeds, NoOsvData.default_hint)
 
     async def aclose(self) -> None:
         """Save the last activity and close the history."""
@@ -387,6 +391,14 @@ class GuardService(Service, Explainer):
                 loaded, loaded_at = states, time.time()
             await asyncio.sleep(INTERVAL / 2)
 
+    def _unloaded_feeds(self) -> dict[str, str]:
+        """Return the last error while a feed has no copy, by the name of its task.
+
+        The supervisor takes a task for healthy while it tries again, which lasts minutes if the
+        feed's host hangs.
+        """
+        return {} if self.policy.advisories.is_complete else {_FEEDS_TASK: self._feeds_error}
+
     def _start_fetching_feeds(self) -> asyncio.Task[None]:
         """Return the task that loads the feeds: the running one, or else a new one."""
 
@@ -425,4 +437,6 @@ class GuardService(Service, Explainer):
         await self._spread_rules()
         if child.returncode:
             message = errors.decode(errors="replace").partition("\nhint: ")[0]
-            raise NoOsvData(message.removeprefix("error: ")[-500:])
+            self._feeds_error = message.removeprefix("error: ")[-500:]
+            raise NoOsvData(self._feeds_error)
+        self._feeds_error = ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import threading
 import zipfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,7 +13,7 @@ from typing import Any
 import pytest
 from tests.features.guard.records import ask, command, path_of, record, wait_for_feeds
 from tests.features.peers.processes import filenames
-from tests.node.nodes import AnyNode, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
 from tests.waiting import until
 
@@ -112,6 +113,44 @@ def test_one_record_cannot_fill_the_disk(tmp_path: Path) -> None:
     affected = [{"package": {"ecosystem": "PyPI", "name": f"a{n}"}} for n in range(2500)]
     (tmp_path / "feed").write_text(json.dumps([*RECORDS, {"id": "X-1", "affected": affected}]))
     assert feeds.update(tmp_path, "feed", Transport()).invalid == 1
+
+
+@pytest.mark.parametrize("value", ["enabled", "none", "on https://me:secret@feed.example/all.zip"])
+def test_a_mistyped_word_does_not_replace_the_feeds(value: str) -> None:
+    assert dpip("config", "set", "osv_feeds", "later.zip").returncode == 0
+    refused = dpip("config", "set", "osv_feeds", value)
+    assert (refused.returncode, "secret" in refused.stderr) == (2, False)
+    assert dpip("config", "get", "osv_feeds").stdout == "later.zip\n"
+
+
+def test_a_feed_protects_only_once_it_is_loaded(tmp_path: Path) -> None:
+    feed = tmp_path / "all.zip"
+    assert dpip("config", "set", "osv_feeds", str(feed)).returncode == 0
+    assert "blocks nothing" in dpip("rules", "osv", "update").stderr
+    assert "malware: 1 feed not loaded yet" in dpip("rules").stdout
+    feed.write_bytes(FORMS["zip"])
+    assert dpip("rules", "osv", "update").returncode == 0
+    feed.unlink()
+    assert "an earlier copy stays in use" in dpip("rules", "osv", "update").stderr
+    assert "malware: refused by 1 feed\n" in dpip("rules").stdout
+
+
+@pytest.mark.process
+@pytest.mark.full
+def test_a_node_without_its_feed_is_not_ready_while_it_tries_again(tmp_path: Path) -> None:
+    with FixtureIndex() as index, FixtureIndex() as host:
+        environ: dict[str, Any] = {"DPIP_OSV_FEEDS": f"{host.origin}/packages/all.zip"}
+        with node(tmp_path, "--index-url", index.url, **environ) as running:
+            policy, tasks = running.node.features.guard.policy, running.node.core.supervisor.tasks
+            until(policy.feeds_tried.is_set)
+            host.switches.gate = gate = threading.Event()
+            asked = len(host.requests)
+            until(lambda: len(host.requests) > asked and not tasks["guard: OSV feeds"].failure)
+            assert ask(f"{running.url}/readyz")[0] == 503
+            assert "so it blocks nothing" in policy.overdue_feeds.warnings()[0]
+            host.add("feed", Archive("all.zip", FORMS["zip"]))
+            gate.set()
+            until(lambda: ask(f"{running.url}/readyz")[0] == 200)
 
 
 @pytest.fixture

@@ -131,7 +131,8 @@ def _add(entry: RuleEntry, home: Path, *, is_member: bool) -> list[str]:
             )
         elif action is Action.BLOCK and admin.get(IS_PRIVATE, subject=subject):
             lines.append(
-                "The package is private, so only members and other token holders are told."
+                "Only members and other token holders are told, because the package is private or"
+                " share_upstream is off."
             )
     if action is Action.BLOCK:
         shown = f"'{subject}'" if subject.is_range else subject

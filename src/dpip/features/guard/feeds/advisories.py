@@ -95,6 +95,7 @@ class Advisories:
 
     def __init__(self, home: Path, feeds: Sequence[str], stored: State | None = None) -> None:
         self._shared = stored if stored is not None and stored.is_in_postgres else None
+        self._feeds = feeds
         self._paths = [copy_of(home, feed) for feed in feeds]
         self._advisories: dict[str, list[Advisory]] | NoOsvData = {}
         self.version: tuple[str, ...] = ()
@@ -105,6 +106,11 @@ class Advisories:
     def is_complete(self) -> bool:
         """Whether each feed has a copy."""
         return all(self.version)
+
+    @property
+    def never_loaded(self) -> list[str]:
+        """The feeds that have no copy, and so block nothing."""
+        return [feed for feed, copy in zip(self._feeds, self.version, strict=True) if not copy]
 
     def reload(self) -> None:
         """Read the copies again if one was replaced."""

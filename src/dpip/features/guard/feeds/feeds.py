@@ -7,6 +7,7 @@ empty, truncated or unreachable never lifts a block.
 from __future__ import annotations
 
 import io
+import re
 import time
 import zipfile
 import zlib
@@ -19,7 +20,7 @@ import msgspec
 from filelock import FileLock
 
 from dpip.base.cache_directory import state
-from dpip.base.errors import DpipError
+from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import local_path, without_credentials
 from dpip.base.system.files import write_atomically
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from dpip.base.http.transport import Transport
+    from dpip.settings import Settings
     from dpip.store.state.state import State
 
 MAX_FEED = 256 * 2**20
@@ -62,6 +64,19 @@ def local_place(home: Path, feed: str) -> Path | None:
     if feed.startswith("file:"):
         return local_path(feed)
     return Home(home).shared.root / Path(feed).expanduser()
+
+
+def check_feeds(settings: Settings) -> None:
+    """Raise UsageError for a word, such as "enabled", that would pass for the name of a file."""
+    for feed in settings.osv_feeds:
+        place = local_place(settings.home, feed)
+        # Any other path may get its file later, or exist only on another server of the team.
+        word = re.match(r"\w+(?= |$)", feed)
+        if word and place is not None and not place.exists():
+            raise UsageError(
+                f"setting osv_feeds: the entry that begins with {word[0]!r} is no file and no URL",
+                hint="use on, off, a path or a URL, and separate several of them with commas",
+            )
 
 
 def update(
@@ -135,7 +150,7 @@ def _share(shared: State, path: Path, new: FeedCopy, *, may_lift_blocks: bool) -
 
 def _read_file(path: Path) -> bytes:
     if not path.is_file():
-        raise ValueError("it is not a file; a feed is a ZIP or JSON file, or the URL of one")
+        raise ValueError(f"{path} is not a file; a feed is a ZIP or JSON file, or the URL of one")
     if path.stat().st_size > MAX_FEED:
         raise ValueError("the feed is too large")
     return path.read_bytes()

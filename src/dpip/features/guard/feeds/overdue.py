@@ -18,7 +18,7 @@ from dpip.base.system.clock import is_recent
 from dpip.base.units import format_duration
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Collection
 
 log = logging.getLogger(__name__)
 MAX_FEED_AGE = 12 * 3600.0
@@ -50,6 +50,8 @@ class OverdueFeeds:
     def __init__(self) -> None:
         self.fetched_at: dict[str, float] = {}
         """For each feed, when its records in memory were last current; 0 if that is unknown."""
+        self.never_loaded: Collection[str] = ()
+        """Those of them that have no records at all."""
         self.start_fetch: Callable[[], asyncio.Task[None]] | None = None
         """Set by a running node. Returns the task that fetches and applies all feeds."""
         self._outage_seen_at = 0.0
@@ -74,10 +76,13 @@ class OverdueFeeds:
         """Return a sentence about each overdue feed."""
         warnings = []
         for feed, fetched_at in self._overdue().items():
+            shown = shown_location(feed)
+            if feed in self.never_loaded:
+                warnings.append(f"the malware feed {shown} is not loaded yet, so it blocks nothing")
+                continue
             age = "has not been fetched lately"
             if 0 < fetched_at < time.time():
                 age = f"was last fetched {format_duration(time.time() - fetched_at)} ago"
-            shown = shown_location(feed)
             warnings.append(f"the malware feed {shown} {age}, so new malware may not be blocked")
         return warnings
 

@@ -164,6 +164,7 @@ class GuardPolicy:
             times = {feed: last_fetch(copy_of(settings.home, feed)) for feed in settings.osv_feeds}
             self._reload_rules(settings)
             self.overdue_feeds.fetched_at = times
+            self.overdue_feeds.never_loaded = self.advisories.never_loaded
 
     def _reload_rules(self, settings: Settings) -> None:
         self.advisories.reload()

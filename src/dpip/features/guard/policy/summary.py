@@ -43,8 +43,8 @@ class CooldownRule(msgspec.Struct, frozen=True):
 class RuleSummary(msgspec.Struct, frozen=True):
     """The rules in force. `routes` has the source of each name or pattern, without credentials.
 
-    `malware_feeds` counts the home's own feeds, `team_malware` the projects that its team knows as
-    malware.
+    `malware_feeds` counts the home's own feeds, and `unloaded_feeds` those of them that were never
+    loaded. `team_malware` counts the projects that its team knows as malware.
     """
 
     blocks: list[RuleEntry]
@@ -54,6 +54,7 @@ class RuleSummary(msgspec.Struct, frozen=True):
     malware_feeds: int
     team_malware: int
     quarantines: int = 0
+    unloaded_feeds: int = 0
 
     @classmethod
     def of(cls, policy: GuardPolicy, routes: Mapping[str, str]) -> RuleSummary:
@@ -71,6 +72,7 @@ class RuleSummary(msgspec.Struct, frozen=True):
             malware_feeds=policy.feed_count,
             team_malware=len(team.malicious),
             quarantines=len(policy.quarantines.in_force),
+            unloaded_feeds=len(policy.advisories.never_loaded),
         )
 
     def routes_by_source(self, *, with_urls: bool) -> dict[str, list[str]]:
@@ -84,7 +86,11 @@ class RuleSummary(msgspec.Struct, frozen=True):
     @property
     def malware(self) -> str:
         """What is known of malware, in words; empty if nothing."""
-        parts = [f"refused by {counted(self.malware_feeds, 'feed')}"] if self.malware_feeds else []
+        parts = []
+        if loaded := self.malware_feeds - self.unloaded_feeds:
+            parts.append(f"refused by {counted(loaded, 'feed')}")
+        if self.unloaded_feeds:
+            parts.append(f"{counted(self.unloaded_feeds, 'feed')} not loaded yet, blocking nothing")
         if self.team_malware:
             parts.append(f"{counted(self.team_malware, 'project')} known to the team server")
         if self.quarantines:
