@@ -73,7 +73,7 @@ def warn_if_mirror_seems_to_bind(home: Path) -> None:
         has_team = state.admits_members()
     if has_team:
         sys.stderr.write(
-            "warning: the mirror's rules, such as its allow list, do not bind the members of your"
+            "warning: the mirror's rules, such as its allow list, do not bind the members of a"
             " team: they get from the index what the mirror leaves out\n"
             "hint: what binds them is `dpip block`, the settings cooldown and osv_feeds, and"
             " `dpip rules route`\n"

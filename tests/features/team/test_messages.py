@@ -160,6 +160,18 @@ def test_a_mirror_does_not_seem_to_bind_a_team(tmp_path: Path, order: int) -> No
     assert "`dpip block`" in second.stderr
 
 
+def test_rules_that_are_written_by_hand_get_that_warning_once(tmp_path: Path) -> None:
+    with FixtureIndex() as index, node(tmp_path / "server", "--index-url", index.url) as running:
+        index.add("lamp", wheel("lamp", "1.0"))
+        home = ("--home", str(running.home))
+        assert dpip("invite", "alice", *home).returncode == 0
+        (running.home / "mirror.toml").write_text('[mirror]\nallow = ["lamp"]\n')
+        first, second = (dpip("mirror", "sync", *home, DPIP_INDEX_URL=index.url) for _ in range(2))
+    assert (first.returncode, second.returncode) == (0, 0)
+    assert first.stderr.count("do not bind the members") == 1
+    assert "do not bind" not in second.stderr
+
+
 def test_an_invitation_has_the_public_url_of_the_running_node(tmp_path: Path) -> None:
     with node(tmp_path / "server", port=0, DPIP_PUBLIC_URL="https://packages.example") as running:
         invited = dpip("invite", "--home", str(running.home), DPIP_PUBLIC_URL="")
