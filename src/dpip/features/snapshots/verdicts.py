@@ -72,6 +72,8 @@ def refuse_if_incomplete(installs: Sequence[JudgedInstall], *, has_store_failed:
     hints = []
     if has_store_failed:
         hints.append("see `dpip doctor`")
+    elif all(task.downloads for task, _ in problems):
+        hints.append("without --with-python, the snapshot contains only the packages")
     elif any(not x.remedy and x not in task.needs.concerns for task, x in problems):
         # That would not help with an error in a file.
         hints.append("--exclude NAME makes the snapshot without that package")
