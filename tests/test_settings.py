@@ -161,6 +161,7 @@ def test_a_high_limit_for_files_does_not_lift_that_for_pages(files: int, pages: 
         # As they may be written in config.toml.
         (["on", "own.zip"], (settings.OSV_FEED, "own.zip")),
         (["off"], ()),
+        (["a,b.zip"], ("a,b.zip",)),
         (True, (settings.OSV_FEED,)),
         (False, ()),
     ],

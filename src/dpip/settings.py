@@ -114,8 +114,12 @@ def _parse_list(text: str) -> tuple[str, ...]:
 
 
 def _parse_feeds(text: str) -> tuple[str, ...]:
+    return _expand_feeds(_parse_list(text))
+
+
+def _expand_feeds(entries: Iterable[str]) -> tuple[str, ...]:
     feeds = []
-    for entry in _parse_list(text):
+    for entry in entries:
         if entry.lower() in _ON:
             feeds.append(OSV_FEED)
         elif entry.lower() not in OFF:
@@ -504,7 +508,7 @@ def coerce(name: str, value: Any) -> Any:
             value = str(value)
         elif kind.parse is _parse_feeds and isinstance(value, list | tuple):
             # In a list too, "on" must not pass for the name of a file.
-            value = ",".join(_validated(value, value_type, kind))
+            value = _expand_feeds(_validated(value, value_type, kind))
         parsed = kind.parse(value) if isinstance(value, str) else value
         if kind.parse is parse_size and str(value).strip().isdecimal() and 0 < parsed < 10**6:
             # Nobody means 20 bytes, and such a limit would empty the store.

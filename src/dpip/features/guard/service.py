@@ -97,6 +97,7 @@ class GuardService(Service, Explainer):
         self._fetching_feeds: asyncio.Task[None] | None = None
         self._feeds_error = ""
         """Why the last attempt to load the feeds has failed; empty if it has not."""
+        self._created_at = time.monotonic()
         self._downloaded: set[str] = set()
         self.guards = rules.guards
         self.guard = rules.guards.main
@@ -392,12 +393,19 @@ class GuardService(Service, Explainer):
             await asyncio.sleep(INTERVAL / 2)
 
     def _unloaded_feeds(self) -> dict[str, str]:
-        """Return the last error while a feed has no copy, by the name of its task.
+        """Return why a feed has no copy, by the name of its task.
 
-        The supervisor takes a task for healthy while it tries again, which lasts minutes if the
+        The supervisor takes a task for healthy during an attempt, which lasts minutes if the
         feed's host hangs.
         """
-        return {} if self.policy.advisories.is_complete else {_FEEDS_TASK: self._feeds_error}
+        policy = self.policy
+        if policy.advisories.is_complete:
+            return {}
+        is_late = time.monotonic() - self._created_at > policy.settings.timeouts.first_feeds
+        if is_late and not policy.feeds_tried.is_set():
+            # Requests no longer wait for it, so they may get malware.
+            return {_FEEDS_TASK: "the first download of a feed has not ended yet"}
+        return {_FEEDS_TASK: self._feeds_error}
 
     def _start_fetching_feeds(self) -> asyncio.Task[None]:
         """Return the task that loads the feeds: the running one, or else a new one."""
@@ -437,6 +445,6 @@ class GuardService(Service, Explainer):
         await self._spread_rules()
         if child.returncode:
             message = errors.decode(errors="replace").partition("\nhint: ")[0]
-            self._feeds_error = message.removeprefix("error: ")[-500:]
+            self._feeds_error = message.removeprefix("error: ")[-500:] or "loading was interrupted"
             raise NoOsvData(self._feeds_error)
         self._feeds_error = ""

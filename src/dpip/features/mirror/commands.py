@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base.errors import UsageError
+from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import index_root, is_on_web, shown_location
 from dpip.base.units import counted, format_size
 from dpip.cache.upstream_index import upstream_of
@@ -188,7 +188,8 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
 def _warn_once_about_members(home: Path) -> None:
     """Warn if the rules are new. They may be written by hand, and cron may sync them each hour."""
     rules = hashlib.sha256(Home(home).mirror_config.read_bytes()).hexdigest()
-    with Databases(home) as databases:
+    # A catalog that is full or damaged is for the sync to report.
+    with contextlib.suppress(DpipError), Databases(home) as databases:
         if databases.catalog.get_mark(_SEEN_RULES) != rules:
             warn_if_mirror_seems_to_bind(home)
             databases.catalog.set_mark(_SEEN_RULES, rules).result()

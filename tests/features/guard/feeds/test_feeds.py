@@ -15,6 +15,7 @@ from tests.features.guard.records import ask, command, path_of, record, wait_for
 from tests.features.peers.processes import filenames
 from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
+from tests.timeouts import expiring
 from tests.waiting import until
 
 from dpip.base.http.transport import Transport
@@ -123,29 +124,39 @@ def test_a_mistyped_word_does_not_replace_the_feeds(value: str) -> None:
     assert dpip("config", "get", "osv_feeds").stdout == "later.zip\n"
 
 
+def test_the_error_about_a_mistyped_url_has_no_password(tmp_path: Path) -> None:
+    with pytest.raises(NoOsvData) as raised:
+        feeds.update(tmp_path, "htps://me:secret@feed.example/all.zip", Transport())
+    assert "secret" not in raised.value.message
+
+
 def test_a_feed_protects_only_once_it_is_loaded(tmp_path: Path) -> None:
     feed = tmp_path / "all.zip"
     assert dpip("config", "set", "osv_feeds", str(feed)).returncode == 0
-    assert "blocks nothing" in dpip("rules", "osv", "update").stderr
+    assert dpip("rules", "osv", "update").returncode == 1
     assert "malware: 1 feed not loaded yet" in dpip("rules").stdout
     feed.write_bytes(FORMS["zip"])
     assert dpip("rules", "osv", "update").returncode == 0
     feed.unlink()
-    assert "an earlier copy stays in use" in dpip("rules", "osv", "update").stderr
+    assert dpip("rules", "osv", "update").returncode == 1
     assert "malware: refused by 1 feed\n" in dpip("rules").stdout
 
 
 @pytest.mark.process
 @pytest.mark.full
-def test_a_node_without_its_feed_is_not_ready_while_it_tries_again(tmp_path: Path) -> None:
+def test_a_node_without_its_feed_is_not_ready_while_the_host_hangs(tmp_path: Path) -> None:
     with FixtureIndex() as index, FixtureIndex() as host:
         environ: dict[str, Any] = {"DPIP_OSV_FEEDS": f"{host.origin}/packages/all.zip"}
+        environ |= expiring(first_feeds=0)
+        host.switches.gate = gate = threading.Event()
         with node(tmp_path, "--index-url", index.url, **environ) as running:
+            assert ask(f"{running.url}/readyz")[0] == 503
+            gate.set()  # The first attempt gets a 404, and a later one hangs again.
             policy, tasks = running.node.features.guard.policy, running.node.core.supervisor.tasks
             until(policy.feeds_tried.is_set)
-            host.switches.gate = gate = threading.Event()
-            asked = len(host.requests)
-            until(lambda: len(host.requests) > asked and not tasks["guard: OSV feeds"].failure)
+            gate.clear()
+            until(lambda: len(host.requests) > 1)
+            until(lambda: not tasks["guard: OSV feeds"].failure)
             assert ask(f"{running.url}/readyz")[0] == 503
             assert "so it blocks nothing" in policy.overdue_feeds.warnings()[0]
             host.add("feed", Archive("all.zip", FORMS["zip"]))

@@ -13,7 +13,7 @@ from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
 from dpip.features.guard.feeds import feeds
-from dpip.features.guard.feeds.advisories import Advisories, NoOsvData
+from dpip.features.guard.feeds.advisories import NoOsvData
 from dpip.ipc.admin import RELOAD, Admin
 from dpip.store.state.roles import Role, role_of
 from dpip.store.state.state import State
@@ -68,9 +68,7 @@ def _update(args: argparse.Namespace, loaded: settings.Settings, shared: State |
     if (admin := Admin.find(loaded.home)) is not None:
         admin.post(RELOAD)
     if errors:
-        effect = "an earlier copy stays in use"
-        if not Advisories(loaded.home, loaded.osv_feeds, shared).is_complete:
-            effect = "a feed blocks nothing until it has been loaded once"
-        raise NoOsvData("; ".join(errors), hint=f"check osv_feeds; {effect}")
+        hint = "check osv_feeds; an earlier copy stays in use, and without one nothing is blocked"
+        raise NoOsvData("; ".join(errors), hint=hint)
     print_result(results, *lines, as_json=args.json, is_prose=True)
     return 0

@@ -150,7 +150,11 @@ def _share(shared: State, path: Path, new: FeedCopy, *, may_lift_blocks: bool) -
 
 def _read_file(path: Path) -> bytes:
     if not path.is_file():
-        raise ValueError(f"{path} is not a file; a feed is a ZIP or JSON file, or the URL of one")
+        # Without the path, which may be a mistyped URL with a password.
+        raise ValueError(
+            "it is not a file; a feed is a ZIP or JSON file, or the URL of one, and a relative"
+            " path starts at the data directory"
+        )
     if path.stat().st_size > MAX_FEED:
         raise ValueError("the feed is too large")
     return path.read_bytes()
