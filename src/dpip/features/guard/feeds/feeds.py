@@ -69,10 +69,11 @@ def local_place(home: Path, feed: str) -> Path | None:
 def check_feeds(settings: Settings) -> None:
     """Raise UsageError for a word, such as "enabled", that would pass for the name of a file."""
     for feed in settings.osv_feeds:
-        place = local_place(settings.home, feed)
-        # Any other path may get its file later, or exist only on another server of the team.
         word = re.match(r"\w+(?= |$)", feed)
-        if word and place is not None and not place.exists():
+        if word is None:
+            continue  # A path may get its file later, or exist only on another server of the team.
+        place = local_place(settings.home, feed)
+        if place is not None and not place.exists():
             raise UsageError(
                 f"setting osv_feeds: the entry that begins with {word[0]!r} is no file and no URL",
                 hint="use on, off, a path or a URL, and separate several of them with commas",
