@@ -234,13 +234,14 @@ def test_an_environment_of_another_group_gets_copies_and_leaves_the_entry(
         pytest.skip("only root can give a folder to any group")
     first, second = (environment(tmp_path, index, "hardlink", name) for name in ("a", "b"))
     install(first, "bulb")
+    [linked] = kept(first)  # The copies will get an entry of their own.
     for folder, _, _ in os.walk(second.prefix):
         os.chown(folder, -1, 12345)
         Path(folder).chmod(0o2755)
     output = second.by_dpip("install", "bulb").output
     assert "dpip: link mode: copy, because files cannot be linked" in output
     assert (second.site / "bulb/wire.py").stat().st_gid == 12345
-    assert kept(first)[0].samefile(first.site / "bulb/wire.py")
+    assert linked.samefile(first.site / "bulb/wire.py")
 
 
 def test_verbose_names_the_link_mode(tmp_path: Path, index: FixtureIndex) -> None:
