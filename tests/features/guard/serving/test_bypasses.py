@@ -72,7 +72,7 @@ def test_installers_with_an_extra_index(
         assert "exempt" in command(home, "rules", "explain", "acme==2")
         assert index.count("/simple/acme") == 0
         assert b"2.0+cpu" in proxied(running, f"{extra.url}acme/", extra.url)[1]
-        assert "only members" in command(home, "block", "acme==2", "--why", "steals tokens")
+        assert "Only members" in command(home, "block", "acme==2", "--why", "steals tokens")
         Path(".venv").rename("removed")
         assert "steals tokens" in said(*sync, fails=True)
         command(home, "config", "set", "cache_extra_indexes", "off")
