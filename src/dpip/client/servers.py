@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import sys
 from typing import TYPE_CHECKING
 
@@ -12,6 +13,7 @@ from dpip.base.invitation import Invitation
 from dpip.base.once import is_first
 from dpip.home import Home
 from dpip.ipc.admin import SERVERS, Admin
+from dpip.store.databases import Databases
 from dpip.store.state.roles import Role, role_of
 from dpip.store.state.state import State
 
@@ -20,6 +22,9 @@ if TYPE_CHECKING:
 
     from dpip.settings import Settings
     from dpip.store.state.postgres.servers import ListedServer
+
+_WARNED_OF_RULES = "warned of mirror rules"
+"""Key in the catalog for the hash of the mirror's rules that the last warning was about."""
 
 
 def listed_servers(home: Path) -> list[ListedServer]:
@@ -62,22 +67,30 @@ def note_only_here(home: Path, what: str) -> None:
 
 
 def warn_if_mirror_seems_to_bind(home: Path) -> None:
-    """Say that a mirror does not bind members, if a home has both. Raises DpipError."""
+    """Say that a mirror does not bind members, if a home has both.
+
+    It is said once for each version of the rules, and not at every invitation or hourly sync.
+    """
     try:
         rules = toml.parse(Home(home).mirror_config.read_text("utf-8")).get("mirror")
     except (OSError, ValueError):
         return  # There is no mirror, or its own commands report the error.
     if not isinstance(rules, dict) or not rules.keys() - {"publish"}:
         return
-    with contextlib.closing(State(home)) as state:
-        has_team = state.admits_members()
-    if has_team:
+    version = hashlib.sha256(repr(rules).encode()).hexdigest()
+    # A database that is full or damaged is for the command itself to report.
+    with contextlib.suppress(DpipError), Databases(home) as databases:
+        if not databases.state.admits_members():
+            return
+        if databases.catalog.get_mark(_WARNED_OF_RULES) == version:
+            return
         sys.stderr.write(
             "warning: the mirror's rules, such as its allow list, do not bind the members of a"
             " team: they get from the index what the mirror leaves out\n"
             "hint: what binds them is `dpip block`, the settings cooldown and osv_feeds, and"
             " `dpip rules route`\n"
         )
+        databases.catalog.set_mark(_WARNED_OF_RULES, version).result()
 
 
 def on_the_server(member: Settings) -> str:

@@ -154,8 +154,9 @@ def test_a_mirror_does_not_seem_to_bind_a_team(tmp_path: Path, order: int) -> No
     commands = [("mirror", "init", "--allow", "lamp"), ("invite", "alice")][::order]
     with node(tmp_path / "server") as running:
         first, second = (dpip(*each, "--home", str(running.home)) for each in commands)
-    assert (first.returncode, second.returncode) == (0, 0)
-    assert "do not bind" not in first.stderr
+        later = dpip("invite", "bob", "--home", str(running.home))
+    assert (first.returncode, second.returncode, later.returncode) == (0, 0, 0)
+    assert "do not bind" not in first.stderr + later.stderr
     assert second.stderr.count("do not bind the members") == 1
     assert "`dpip block`" in second.stderr
 

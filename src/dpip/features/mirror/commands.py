@@ -11,7 +11,6 @@ changes of it also to what is stored. The node of the home downloads and serves 
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import os
 import sys
 import time
@@ -20,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base.errors import DpipError, UsageError
+from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root, is_on_web, shown_location
 from dpip.base.units import counted, format_size
 from dpip.cache.upstream_index import upstream_of
@@ -34,7 +33,6 @@ from dpip.features.mirror.sync import queue
 from dpip.features.mirror.sync.sync import SyncLimits
 from dpip.features.mirror.sync_node import node_for_sync
 from dpip.features.published.own_index import head_status
-from dpip.home import Home
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -47,8 +45,6 @@ if TYPE_CHECKING:
 
 SHOWN = 20
 """Maximum number of failing projects and missing files that are listed."""
-_SEEN_RULES = "seen rules"
-"""Key in the catalog for the hash of the last mirror.toml that a command has seen."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -179,26 +175,16 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
             "warning: this mirrors every project, which is many terabytes for PyPI;"
             " choose projects with --allow or --requirements\n"
         )
-    _warn_once_about_members(config.home)
+    warn_if_mirror_seems_to_bind(config.home)
     sys.stdout.write(f"{path}\n")
     print_summary("Wrote the rules of the mirror; `dpip mirror sync` fills it")
     return 0
 
 
-def _warn_once_about_members(home: Path) -> None:
-    """Warn if the rules are new. They may be written by hand, and cron may sync them each hour."""
-    rules = hashlib.sha256(Home(home).mirror_config.read_bytes()).hexdigest()
-    # A catalog that is full or damaged is for the sync to report.
-    with contextlib.suppress(DpipError), Databases(home) as databases:
-        if databases.catalog.get_mark(_SEEN_RULES) != rules:
-            warn_if_mirror_seems_to_bind(home)
-            databases.catalog.set_mark(_SEEN_RULES, rules).result()
-
-
 def _sync(config: Settings, args: argparse.Namespace) -> int:
     limits = SyncLimits(workers=max(1, args.workers), recheck=args.recheck)
     mirror.read(config.home)
-    _warn_once_about_members(config.home)
+    warn_if_mirror_seems_to_bind(config.home)  # The rules may have been written by hand.
     with mirror.sync_lock(config.home), _index_for_node(args.index_url):
         while True:
             code = _one_round(config, limits, args)
