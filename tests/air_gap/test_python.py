@@ -122,6 +122,16 @@ def test_uv_refuses_a_forged_one(world: World, download: Download) -> None:
 
 
 @pytest.mark.full
+def test_a_python_that_cannot_be_downloaded_is_no_package_to_exclude(world: World) -> None:
+    world.network.hosts[PYTHONS] = lambda _request: Response(404)
+    connected = world.connected("connected")
+    connected.write({"requirements.txt": "desk"})
+    output = connected.run("dpip snapshot create --with-python --python 3.13 -o a.car", fails=True)
+    assert "without --with-python" in output
+    assert "--exclude" not in output
+
+
+@pytest.mark.full
 def test_each_version_and_platform_gets_the_archive_that_uv_names(world: World) -> None:
     world.network.hosts[PYTHONS] = lambda request: Response(200, request.path.encode())
     connected = world.connected("connected")
