@@ -25,7 +25,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.credentials import RenewedCredentials
-from dpip.base.http.pip_config import configuration, public_index_url
+from dpip.base.http.pip_config import configuration, is_public_index
 from dpip.base.http.urls import filename_in, index_root, without_credentials
 from dpip.cache.outages import HostHealth
 from dpip.cache.sharing import UpstreamSharing
@@ -335,10 +335,7 @@ class ConfiguredIndex:
     @cached_property
     def _is_public_index(self) -> bool:
         """The public index ignores credentials, such as the `default` entry of a netrc file."""
-        try:
-            return self.root == index_root(public_index_url())
-        except DpipError:
-            return False
+        return is_public_index(self.root)
 
     def _current_url(self) -> str:
         """Return upstream's URL with the credentials that pip's configuration has for it now."""

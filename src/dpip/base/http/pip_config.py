@@ -355,6 +355,15 @@ def public_index_url(python: Path | None = None) -> str:
     return cached_output(python, ["default index"], {}, ask)
 
 
+def is_public_index(url: str) -> bool:
+    """Return whether a URL is that of `public_index`; False if pip cannot be asked."""
+    root = index_root(url)
+    try:
+        return root is not None and root == index_root(public_index_url())
+    except DpipError:
+        return False
+
+
 class PipIndexes(NamedTuple):
     """Where to look for packages, and how to connect."""
 

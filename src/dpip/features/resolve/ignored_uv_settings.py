@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.base.http.pip_config import PipMissing, is_on_node, public_index_url
+from dpip.base.http.pip_config import is_on_node, is_public_index
 from dpip.base.http.urls import index_root, is_on_web, local_path, origin, without_secrets
 from dpip.base.invitation import Invitation
 from dpip.base.system.places import environment_of
@@ -207,13 +207,7 @@ def _index_rows(setting: _Setting) -> Iterator[dict[str, Any]]:
 
 def _stands_for_default(url: str, given: CommandInputs) -> bool:
     """Return whether an index offers the packages that the command gets without any option."""
-    return _is_public(url) or _is_own_node(url, given)
-
-
-def _is_public(url: str) -> bool:
-    with suppress(PipMissing):
-        return bool(index_root(url)) and index_root(url) == index_root(public_index_url())
-    return False
+    return is_public_index(url) or _is_own_node(url, given)
 
 
 def _is_own_node(url: str, given: CommandInputs) -> bool:

@@ -18,6 +18,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
 from tests.timeouts import expiring
 from tests.waiting import until
 
+from dpip.base.http.pip_config import public_index_url
 from dpip.base.http.transport import Transport
 from dpip.features.guard.feeds import feeds
 from dpip.features.guard.feeds.advisories import Advisories, NoOsvData, copy_of
@@ -128,6 +129,19 @@ def test_the_error_about_a_mistyped_url_has_no_password(tmp_path: Path) -> None:
     with pytest.raises(NoOsvData) as raised:
         feeds.update(tmp_path, "htps://me:secret@feed.example/all.zip", Transport())
     assert "secret" not in raised.value.message
+
+
+def test_a_route_to_pypi_does_not_lift_blocks_silently() -> None:
+    def warns(source: str) -> bool:
+        routed = dpip("rules", "route", "set", "six", source)
+        assert routed.returncode == 0, routed.stderr
+        return "malware feeds do not block" in routed.stderr
+
+    assert not warns(public_index_url())
+    assert dpip("config", "set", "osv_feeds", "all.zip").returncode == 0
+    assert not warns("https://company.example/simple/")
+    assert not warns("upstream")
+    assert warns(public_index_url())
 
 
 def test_a_feed_protects_only_once_it_is_loaded(tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from dpip import settings
+from dpip.base.http.pip_config import is_public_index
 from dpip.base.http.urls import without_credentials
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
@@ -50,6 +51,13 @@ def run(args: argparse.Namespace) -> int:
             sys.stderr.write(f"Nothing has changed: {args.pattern} is already routed to {source}\n")
         if args.source != PRIVATE:
             _warn_of_uploads(home, args.pattern)
+        # A member gets the records about malware from its team server.
+        if (loaded.osv_feeds or loaded.team) and is_public_index(args.source):
+            sys.stderr.write(
+                "warning: malware feeds do not block a project that is routed to a URL, even to"
+                " that of PyPI\n"
+                "hint: to keep that protection, use `upstream` as the source\n"
+            )
     elif args.action == "remove":
         changes.change(home, remove_route, pattern=args.pattern, user=user)
         print_summary(f"Removed the route of {args.pattern}")
