@@ -106,6 +106,13 @@ def test_invalid_routes(pattern: str, source: str) -> None:
         normalize_route(pattern, source)
 
 
+@pytest.mark.parametrize("host", ["[x", "", "index.example:port"])
+def test_a_malformed_url_is_no_source(host: str) -> None:
+    with pytest.raises(UsageError) as raised:
+        normalize_route("lamp", f"https://me:secret@{host}/simple/")
+    assert "secret" not in raised.value.message
+
+
 @pytest.mark.parametrize(
     ("pattern", "stored"),
     [("Acme_Tool", "acme-tool"), ("Acme_*", "acme-*"), ("acme.x-*", "acme-x-*"), ("*", "*")],

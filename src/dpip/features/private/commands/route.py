@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.http.pip_config import is_public_index
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import shown_location
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
@@ -44,7 +44,7 @@ def run(args: argparse.Namespace) -> int:
     loaded = settings.load()
     home, user = loaded.home, changes.user_name()
     if args.action == "set":
-        source = without_credentials(args.source)
+        source = shown_location(args.source)
         if changes.change(home, set_route, pattern=args.pattern, source=args.source, user=user):
             print_summary(f"Routed {args.pattern} to {source}")
         else:
