@@ -23,6 +23,7 @@ from dpip.simple.model import File, Project
 from dpip.simple.page import Validators
 from dpip.store.catalog import page_rows
 from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.file_records import to_record
 from dpip.store.catalog.senders import forget_senders
 
 LIAR, HONEST = "team:liar", "peer:honest"
@@ -57,24 +58,26 @@ def test_a_page_with_the_yank_of_another_sender_needs_both(catalog: Catalog, rem
 
 @pytest.mark.parametrize("later", [None, (), (REAL,)], ids=["kept", "unlisted", "replaced"])
 def test_forged_provenance_is_forgotten(catalog: Catalog, later: tuple[File, ...] | None) -> None:
-    send(catalog, LIAR, structs.replace(REAL, provenance="https://liar/provenance"))
-    catalog.put_provenance(KEY, REAL.filename, b"forged").result()
+    forged = structs.replace(REAL, provenance="https://liar/provenance")
+    send(catalog, LIAR, forged)
+    catalog.put_provenance(to_record("demo", forged), b"forged").result()
+    assert catalog.provenance(to_record("demo", REAL)) is None
     if later is not None:
         send(catalog, "", *later)
     distrust(catalog, LIAR)
-    assert catalog.provenance(KEY, REAL.filename) is None
+    assert catalog.provenance(to_record("demo", forged)) is None
 
 
 def test_the_page_of_the_index_inherits_no_forged_facts(catalog: Catalog) -> None:
     """The index gives no hash for the metadata, and no size."""
     send(catalog, LIAR, structs.replace(REAL, core_metadata={"sha256": "f" * 64}, size=666))
-    catalog.put_metadata(KEY, b"Requires-Dist: malware").result()
+    catalog.put_sent_metadata(to_record("demo", REAL), b"Requires-Dist: malware").result()
     # A file that is no longer listed gets a row.
     send(catalog, LIAR)
     send(catalog, "", REAL)
     distrust(catalog, LIAR)
     assert catalog.project("demo") == Project("demo", files=(REAL,), last_serial=5)
-    assert catalog.metadata(KEY) is None
+    assert catalog.metadata(to_record("demo", REAL)) is None
 
 
 def as_tool(member: Member, index: FixtureIndex) -> tuple[str, dict[str, str]]:

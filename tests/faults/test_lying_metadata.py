@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import json
+import sqlite3
 import urllib.error
 import urllib.request
+import zlib
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -40,6 +43,11 @@ def get(url: str, known: str = "") -> tuple[int, bytes, str, str]:
             return error.code, b"", "", ""
 
 
+def _replace_metadata(row: tuple[str, str, bytes], connection: sqlite3.Connection) -> None:
+    connection.execute("DELETE FROM metadata")
+    connection.execute("INSERT INTO metadata VALUES (?,?,?)", row)
+
+
 @pytest.mark.parametrize("old_home", [False, True])
 def test_metadata_of_the_downloaded_wheel_replaces_a_wrong_metadata_file(
     tmp_path: Path, old_home: bool
@@ -61,7 +69,8 @@ def test_metadata_of_the_downloaded_wheel_replaces_a_wrong_metadata_file(
                 # As an earlier version left it, which did not compare.
                 running.stop()
                 catalog = Catalog(tmp_path / "home/cache.db")
-                catalog.put_metadata(HONEST.sha256, LIE).result()
+                row = "", HONEST.sha256, zlib.compress(LIE)
+                catalog.write(partial(_replace_metadata, row)).result()
                 catalog.close()
         if old_home:
             again = node(tmp_path / "home", "--index-url", index.url)

@@ -37,6 +37,8 @@ class NodeUpstream(TypedDict):
     """With its credentials; empty if the node has found none."""
     connection: Sequence[Any]
     """The fields of `ConnectionSettings`, in order."""
+    sources_digest: str
+    """See `Index.sources_digest`."""
 
 
 def upstream_of(settings: Settings) -> PipIndexes:

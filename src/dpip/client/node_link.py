@@ -25,7 +25,7 @@ class NodeLink:
     """Connects to `node`, which has the settings of this command, and restarts it if it ends.
 
     `may_go_without` returns whether tools may ask their hosts themselves if that fails with an
-    error; with `index_url` or `offline` they never do. Raises the errors of `Admin`.
+    error. Raises the errors of `Admin`.
     """
 
     def __init__(
@@ -74,8 +74,7 @@ class NodeLink:
         try:
             self.node = control.ensure_running(self._settings)
         except DpipError as error:
-            has_own_index = self._settings.index_url or self._settings.offline
-            if has_own_index or not self._may_go_without(error):
+            if not self._may_go_without(error):
                 raise
             self._is_given_up = True
         else:

@@ -160,4 +160,9 @@ class ProxyPlan(NodeIndexes):
 
     file_origins: dict[str, list[str]]
     has_rules: bool
+    is_offline: bool
+    replaced_origins: list[str]
+    """The origins of PyPI, if the node answers for them from another index."""
+    sources_digest: str
+    """See `Index.sources_digest`."""
     has_snapshots: bool

@@ -61,7 +61,7 @@ class PackageHandlers:
             get_page=self._with_uploads(view).get,
             files=self.core.files,
             offline=self.core.settings.offline,
-            stored_metadata=self.core.stored.catalog.metadata,
+            has_metadata=self.core.files.has_metadata,
         )
 
         async def answer(request: Request, file: RequestedFile) -> Response:
@@ -86,7 +86,7 @@ class PackageHandlers:
         if self.core.files.whole(file.key, file.archive_name) is not None:
             return True
         if file.is_metadata:
-            return self.core.stored.catalog.metadata(file.key) is not None
+            return self.core.files.has_metadata(file.key, file.archive_name)
         return self.core.stored.contents.find(file.key) is not None
 
     def attestations(self, _view: View) -> Endpoint:

@@ -52,6 +52,10 @@ class IndexConfig(msgspec.Struct, frozen=True):
     """What is asked in place of the hosts, such as a node."""
     relay_kind: RelayKind = RelayKind.NONE
     """What the `relay` does."""
+    relay_sources: str = ""
+    """Identifies whose word the relay takes in place of an index, such as a team's server.
+
+    What cannot be verified is cached under this text, and so is not used once that has changed."""
     routes: Routes | None = None
     """Projects that are routed elsewhere are never requested from the indexes."""
     may_build: bool = True

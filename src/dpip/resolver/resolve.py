@@ -34,6 +34,7 @@ from dpip.resolver.fetcher import FactFetcher
 from dpip.resolver.locked_hashes import HashedFacts, with_locked_hashes
 from dpip.resolver.markers.environment import current_target
 from dpip.resolver.metadata import records
+from dpip.resolver.metadata.cache_keys import CacheKeys
 from dpip.resolver.metadata.sources import MetadataReader
 from dpip.resolver.missing_hashes import with_hashes
 from dpip.resolver.search.report import CONCLUSION
@@ -109,6 +110,7 @@ class Resolver:
         )
         self.downloads = Downloads(directory / "files", self.transport, offline=config.offline)
         self.indexes = ProjectPages(config, self.transport, cache, now)
+        self.cache_keys = CacheKeys(config, self.transport, self.indexes.find_links.place_of)
         self.readers = DependencyReaders(self)
         self.facts = self.readers.open_facts(progress)
 
@@ -218,24 +220,28 @@ class Resolver:
         file, readers = pin.file, readers or self.readers
         if not pin.has_file:
             # A folder or a repository has no hash to cache its wheel by. It is built in each run,
-            # but only once.
+            # but only once. Two projects may build wheels of one name at the same time.
             if pin.url not in self._built:
-                self._built[pin.url] = readers.direct_urls.wheel(pin.url, self._directory / "built")
+                folder = self._built_folder(self.cache_keys.of_source_tree(pin.url))
+                self._built[pin.url] = readers.direct_urls.wheel(pin.url, folder)
             return self._built[pin.url]
         path, sha256 = self.downloads.get(file.url.partition("#")[0], file.filename, file.sha256)
         if file.kind == "wheel":
             return path
         # Not beside the archive: that may be in a cloned repository, with wheels of a stranger.
-        folder = self.downloads.folder(sha256)
-        built = sorted((folder / "built").glob("*.whl"))
+        folder = self._built_folder(self.cache_keys.of_build(sha256, file.filename))
+        built = sorted(folder.glob("*.whl"))
         # dpip on another Python may have built one.
         built = [wheel for wheel in built if current_target().rank(wheel.name) is not None]
         # Options such as --config-settings may give another wheel than that of a plain build.
         if built and not self.config.builds:
             return built[0]
         # The second folder is never looked into, so later plain runs do not get such a wheel.
-        target = folder / ("built-otherwise" if self.config.builds else "built")
+        target = folder / "with-options" if self.config.builds else folder
         return self._build(path, file.filename, readers.sdists, target)
+
+    def _built_folder(self, key: str) -> Path:
+        return self._directory / "built" / key
 
     def _build(self, path: Path, filename: str, sdists: SdistReader, target: Path) -> Path:
         """Build the wheel of a source archive, and move it into `target` when it is complete."""
@@ -284,9 +290,14 @@ class DependencyReaders:
         self._resolver = resolver
         self._chain = chain
         self.metadata = MetadataReader(
-            resolver.config, resolver.transport, resolver.cache, resolver.downloads,
-            lambda: self.sdists, on_wheel=resolver.on_wheel,
-        )  # fmt: skip
+            resolver.config,
+            resolver.transport,
+            resolver.cache,
+            resolver.downloads,
+            lambda: self.sdists,
+            keys=resolver.cache_keys,
+            on_wheel=resolver.on_wheel,
+        )
 
     def open_facts(self, progress: Callable[[int, int], Any] = lambda *_: None) -> FactFetcher:
         """Return the facts for one resolve. Only the pages are shared with others."""

@@ -4,18 +4,24 @@ A row has an id such as `pylock.toml:sha256:relative-path`. To run one row, or o
 
     .venv/bin/pytest tests/attacks/hostile_values -m '' -k pylock.toml:sha256:relative-path
     .venv/bin/pytest tests/attacks/hostile_values -m '' -k uv.lock-git:
+
+The last test has values that are well formed, but untrue (`lies.py`).
 """
 
 from __future__ import annotations
 
+import itertools
 import os
 import shutil
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import cache
 from pathlib import Path
+from typing import Any
 
 import pytest
 from tests.air_gap.forge import Forge
+from tests.attacks.hostile_values import lies
 from tests.attacks.hostile_values.fields import fields_of, filled, hostile_values
 from tests.attacks.hostile_values.judge import judge
 from tests.attacks.hostile_values.samples import SAMPLES
@@ -97,3 +103,46 @@ def test_a_hostile_value_does_no_harm(world: World, row: str) -> None:
     text = before + sample.syntax.escape(value) + filled(field.after, world.variables)
     if faults := judge(world, sample, text).faults:
         pytest.fail("\n".join([*faults, "", "The input was:", text]), pytrace=False)
+
+
+LIE_ROWS = [
+    f"{way}:{lie}:{command}:{habit}"
+    for way, lie, command, habit in itertools.product(lies.WAYS, lies.LIES, lies.USES, lies.HABITS)
+    # These two leave a URL to pip, which never runs here.
+    if not (way == "url" and command in {"install", "download"})
+]
+BASIC_LIE_ROWS = (
+    "index:true-hash:resolve:pypi",
+    "file-host:true-hash:download:pypi",
+    "url:only-ranges:resolve:pypi",
+    "find-links:no-hash:resolve:no-hash",
+    "other-route:own-hash:resolve:pypi",
+    "former-team:no-hash:resolve:no-hash",
+)
+
+
+@pytest.fixture(scope="module")
+def results_in_new_home(machine: Machine) -> Callable[[str], dict[str, Any]]:
+    @cache
+    def results(habit: str) -> dict[str, Any]:
+        with World(machine) as world:
+            lies.publish_honestly(world, habit)
+            world.start_node()
+            return lies.honest_results(world)
+
+    return results
+
+
+@pytest.mark.full_except(*BASIC_LIE_ROWS)
+@pytest.mark.parametrize("row", LIE_ROWS)
+def test_a_lie_to_one_project_changes_nothing_for_another(
+    machine: Machine, results_in_new_home: Callable[[str], dict[str, Any]], row: str
+) -> None:
+    way, lie, command, habit = row.split(":")
+    expected = results_in_new_home(habit)
+    assert expected["resolve"] == (0, ["lamp"])
+    with World(machine) as world:
+        lies.publish_honestly(world, habit)
+        liar = lies.use_liar(world, way, lie, command)
+        assert liar.requests, "the row shows nothing unless the liar was asked"
+        assert lies.honest_results(world) == expected

@@ -364,15 +364,19 @@ class World(contextlib.ExitStack):
             until(lambda: not database.pending())
 
     def as_team_page(self, text: str) -> None:
-        self._join_team('{"routes": {"lamp": "team"}}', text)
+        self._only_from_sender()
+        self.join_team('{"routes": {"lamp": "team"}}', text)
 
     def as_team_rules(self, text: str) -> None:
         self.stranger.switches.absolute_urls = True
-        self._join_team(text, self.stranger.page("lamp")[1].decode())
-
-    def _join_team(self, rules: str, page: str) -> None:
-        """Start a team server that signs these rules and this page in place of its own."""
         self._only_from_sender()
+        self.join_team(text, self.stranger.page("lamp")[1].decode())
+
+    def join_team(self, rules: str, page: str, page_url: str = "") -> LocalNode:
+        """Start a team server that signs these rules and this page in place of its own.
+
+        Returns the node of the member.
+        """
         sign = protocol.sign
 
         def sign_another(request: bytes, answer: protocol.Answer, key: Any) -> bytes:
@@ -382,7 +386,7 @@ class World(contextlib.ExitStack):
             if isinstance(answer, protocol.RulesAnswer):
                 answer = msgspec.structs.replace(answer, rules=rules.encode())
             elif isinstance(query, protocol.AskPage) and query.name == "lamp":
-                response = PageResponse("", 200, {"content-type": JSON}, page.encode())
+                response = PageResponse(page_url, 200, {"content-type": JSON}, page.encode())
                 answer = protocol.PageAnswer(response)
             return sign(request, answer, key)
 
@@ -390,4 +394,4 @@ class World(contextlib.ExitStack):
         server = self.enter_context(node(self.own / "team", "--index-url", self.upstream.url))
         invited = dpip("invite", "--json", "--url", server.url, "--home", str(server.home))
         os.environ["DPIP_TEAM"] = json.loads(invited.stdout)["invitation"]
-        self.start_node()
+        return self.start_node()

@@ -31,7 +31,7 @@ def test_peers_learn_only_of_public_files_whose_hash_they_know(
     question = (OLD.sha256[:PREFIX_LENGTH], lambda _: obstacle != "guessed hash")
     with GuardedHome(tmp_path) as home:
         home.note_download(OLD)
-        home.catalog.put_metadata(OLD.sha256, b"Name: lamp").result()
+        home.catalog.put_archive_metadata(OLD.sha256, b"Name: lamp").result()
         if obstacle == "block":
             home.policy.add(entry("lamp"))
         access = PeerAccess(

@@ -43,7 +43,7 @@ class Site:
             source = Routes.from_patterns(self.routes).source_of(name)
             self.catalog.put_page(PageRecord(name, 1, source=source), Project(name, files=(file,)))
             metadata = f"Summary: {summary}\nRequires-Dist: six\n"
-            written = self.catalog.put_metadata(key_of(name), metadata.encode())
+            written = self.catalog.put_archive_metadata(key_of(name), metadata.encode())
         written.result()
 
     def update(self) -> None:

@@ -120,9 +120,13 @@ def test_file_stays_known_when_its_page_drops_it(catalog: Catalog) -> None:
 def test_indexes_share_archives_but_no_pages_or_metadata(catalog: Catalog) -> None:
     other = catalog.for_index(OTHER)
     put(other, page_of("a", 1))
-    other.put_metadata(key(1), b"Name: forged").result(60)
+    other.put_archive_metadata(key(1), b"Name: forged").result(60)
     other.put_archive(ArchiveRecord(key(1), "a-1.tar.gz", 1, None, "upstream", 1.0)).result(60)
-    assert (catalog.page("a"), catalog.files_with_key(key(1)), catalog.metadata(key(1))) == (
+    assert (
+        catalog.page("a"),
+        catalog.files_with_key(key(1)),
+        catalog.archive_metadata(key(1)),
+    ) == (
         None,
         [],
         None,

@@ -126,6 +126,10 @@ class Transport:
         self._lock = threading.Lock()
         self._is_closed = False
 
+    def checks_certificate(self, url: str) -> bool:
+        """Return False for an HTTPS URL of a trusted host, for which anybody may answer."""
+        return not (url.startswith("https:") and self._settings.is_trusted(url))
+
     def send(self, request: Request) -> Response:
         """Return the response after redirects, whatever its status. The body is not read yet.
 

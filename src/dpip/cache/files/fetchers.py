@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from dpip.simple.repository import UpstreamInvalid
+
 if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager
 
@@ -49,3 +51,33 @@ class FilesByScheme(FilesByUrl):
     def fetcher_for_url(self, url: str) -> FileFetcher:
         """Return the fetcher for the URL's scheme."""
         return self._content if url.startswith(self._scheme) else self._default
+
+
+class ExposedFiles(FilesByUrl):
+    """Files that anybody on the network could alter, while their pages and hashes are signed.
+
+    That is the case with a team server without HTTPS. Only a hash can show that such bytes are
+    right. A range has none, so ranges are refused, and callers download the whole file instead.
+    """
+
+    def __init__(self, fetcher: FileFetcher) -> None:
+        self._fetcher = fetcher
+
+    def fetcher_for_url(self, url: str) -> FileFetcher:
+        """Return the fetcher for whole files."""
+        del url
+        return self._fetcher
+
+    async def read_tail(self, url: str, length: int) -> Range:
+        """Raise UpstreamInvalid."""
+        return await self.read_range(url, 0, length)
+
+    async def read_range(self, url: str, offset: int, length: int) -> Range:
+        """Raise UpstreamInvalid."""
+        del url, offset, length
+        raise UpstreamInvalid("a range that comes without HTTPS cannot be verified")
+
+
+def is_exposed(fetcher: FileFetcher) -> bool:
+    """Return whether nothing from a fetcher may be used before a hash has confirmed it."""
+    return isinstance(fetcher, ExposedFiles)

@@ -18,6 +18,9 @@ but need not be.
   the sidecar stands in for it. Then the two are compared, and the wheel wins.
 - A tool behind the proxy has the page of the index itself, and gets the sidecar
   (`_relayed_metadata`): pip compares it with the hash on that page, and uv locks what it says.
+
+The catalog stores the two apart (`store/catalog/metadata_keys.py`). What is read from the URL of
+a wheel by ranges counts as a sidecar, and must have the sidecar's hash if the page gives one.
 """
 
 from __future__ import annotations
@@ -42,6 +45,7 @@ from dpip.cache.files.archive_metadata import (
     read_wheel_metadata,
 )
 from dpip.cache.files.downloads import Waiter
+from dpip.cache.files.fetchers import is_exposed
 from dpip.ipfs.archive import RemoteStoreError
 from dpip.ipfs.archive.zips import TAIL
 from dpip.simple.archive_metadata import MAX_METADATA
@@ -63,6 +67,7 @@ from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable
+    from concurrent.futures import Future
 
     from dpip.cache.files.downloads import Downloader
     from dpip.cache.files.partial_download import PartialDownload
@@ -130,8 +135,8 @@ class Files:
         """By URL."""
         self._verified: set[str] = set()
         """Keys of wheels whose metadata is verified: by the hash on their page, or by the wheel."""
-        self._metadata: dict[str, asyncio.Task[bytes]] = {}
-        """The running searches for metadata, by key."""
+        self._metadata: dict[tuple[str, str], asyncio.Task[bytes]] = {}
+        """The running searches for metadata, by the key and the URL of the wheel."""
 
     def for_index(self, catalog: Catalog) -> Files:
         """Return the stored files of another index. Downloads need credentials: see `for_file`."""
@@ -345,10 +350,10 @@ class Files:
 
         # Whoever reads the end of a wheel is after its metadata, and will want that offline too.
         is_for_metadata = record.filename.endswith(".whl") and offset + count == size
-        if is_for_metadata and not record.sidecar and self._catalog.metadata(record.key) is None:
+        if is_for_metadata and not record.sidecar and self._catalog.metadata(record) is None:
             with contextlib.suppress(DpipError):
                 body = await read_remote_metadata(record.filename, size, read_again)
-                await self._store_metadata(record.key, body)
+                await _wait_for_write(self._catalog.put_sent_metadata(record, body))
         return data
 
     async def _open_remote(
@@ -433,22 +438,30 @@ class Files:
             return await self._relayed_metadata(self._record(key, filename))
         return await self._own_metadata(key, filename)
 
+    def has_metadata(self, key: str, filename: str) -> bool:
+        """Return whether the catalog has the metadata of a file."""
+        record = self._find(key, filename)
+        stored = self._catalog.metadata(record) if record else self._catalog.archive_metadata(key)
+        return stored is not None
+
     async def _relayed_metadata(self, record: FileRecord) -> bytes:
         """Return the metadata file of the index; in an outage, at least that of the wheel.
 
-        The wheel's own metadata may replace what is stored under its key, and the hash in
-        `record`. So a sidecar without a hash, or one that differs from the wheel, is also kept
-        under a second key.
+        If the index gives no hash for it, `record` may have the hash of the wheel's own metadata.
         """
         key, filename, expected = record.key, record.filename, record.metadata_sha256
-        sidecar_key = f"{key}.metadata"
+        stored_sidecar = self._catalog.sent_metadata(record)
+        if expected and stored_sidecar is not None and _has_hash(stored_sidecar, expected):
+            self._note_hash_match(record)
+            return stored_sidecar
+
         # Whether `_own_metadata` is being read, is stored, or can be read from a stored wheel.
         has_own = bool(
-            key in self._metadata or self._catalog.metadata(key) or self._find_stored(key, filename)
+            (key, record.url) in self._metadata
+            or self._catalog.metadata(record)
+            or self._find_stored(key, filename)
         )
-        stored_sidecar = self._catalog.metadata(sidecar_key)
-
-        # The usual case: the hash on the page shows that the two are the same.
+        # The hash on the page may show that the two are the same.
         if expected and has_own and stored_sidecar is None:
             with contextlib.suppress(NotAWheel):
                 body = await self._own_metadata(key, filename)
@@ -458,16 +471,10 @@ class Files:
         # Clients must not keep the following for ever. This object is a copy for one request
         # (`for_file`), so a new set changes only this response.
         self._verified = set()
-        if stored_sidecar is not None and _has_hash(stored_sidecar, expected):
-            return stored_sidecar
-
         # Without a hash, the index may have changed the file, so it is asked each time.
         sent = await self._sent_metadata(record)
         if sent is not None and sent != stored_sidecar and _is_metadata(sent, expected):
-            if not has_own:
-                await self._store_metadata(key, sent)
-            if has_own or not expected:
-                await self._store_metadata(sidecar_key, sent)
+            await _wait_for_write(self._catalog.put_sent_metadata(record, sent))
         # Even a wrong file is passed on, so that the tool says what it would say without dpip.
         # The other two are for outages.
         return sent or stored_sidecar or await self._own_metadata(key, filename)
@@ -487,31 +494,42 @@ class Files:
 
     async def _own_metadata(self, key: str, filename: str) -> bytes:
         """Return the metadata of the wheel itself, or the sidecar until the wheel is stored."""
-        stored = self._catalog.metadata(key)
-        if stored is not None and not self._needs_verification(key, filename, stored):
-            return stored
-        task = self._metadata.get(key)
+        record = self._find(key, filename)
+        sha256 = record.sha256 if record and record.sha256 else key
+        if (of_wheel := self._catalog.archive_metadata(sha256)) is not None:
+            self._add_verified(key)
+            return of_wheel
+        if record and (claimed := self._catalog.claimed_metadata(record)) is not None:
+            if record.metadata_sha256:
+                self._note_hash_match(record)
+                return claimed
+            # Without a hash on the page, it is compared with the wheel as soon as that is stored.
+            if self._find_stored(key, filename) is None:
+                self._verified.discard(key)
+                return claimed
+        # A request for another URL may claim the same hash, and must not supply this one's answer.
+        search = key, record.url if record else ""
+        task = self._metadata.get(search)
         if task is None:
-            task = self._metadata[key] = asyncio.create_task(self._find_metadata(key, filename))
-            task.add_done_callback(lambda _: self._metadata.pop(key))
+            task = self._metadata[search] = asyncio.create_task(self._find_metadata(key, filename))
+            task.add_done_callback(lambda _: self._metadata.pop(search))
         # A client that disconnects must not cancel the search for the others.
         return await asyncio.shield(task)
 
     def is_metadata_verified(self, key: str) -> bool:
-        """Return whether the metadata returned for a wheel is verified."""
+        """Return whether clients may keep the metadata that was just returned for a wheel."""
         return key in self._verified
 
-    def _needs_verification(self, key: str, filename: str, stored: bytes) -> bool:
-        """Return whether stored metadata must still be compared with the wheel on disk."""
-        if key in self._verified:
-            return False
-        record = self._find(key, filename)
-        if record is not None and _has_hash(stored, record.metadata_sha256):
-            self._mark_verified(key)
-            return False
-        return self._find_stored(key, filename) is not None
+    def _note_hash_match(self, record: FileRecord) -> None:
+        """Note that metadata has the hash on its page, if the index itself has sent that page."""
+        page = self._catalog.page_record(record.project)
+        # The word of a team server or a peer must not stay in a tool's cache after trust has ended.
+        if page is not None and page.sender:
+            self._verified.discard(record.key)
+        else:
+            self._add_verified(record.key)
 
-    def _mark_verified(self, key: str) -> None:
+    def _add_verified(self, key: str) -> None:
         if len(self._verified) >= MAX_CACHED:
             self._verified.clear()
         self._verified.add(key)
@@ -525,7 +543,7 @@ class Files:
             and (archive := self._find_stored(key, record.filename)) is not None
         ):
             key = archive.sha256
-        if record.filename.endswith(".whl") and self._catalog.metadata(record.key) is not None:
+        if record.filename.endswith(".whl") and self._catalog.metadata(record) is not None:
             try:
                 # Now that the wheel is stored, this reads it, and corrects what differs.
                 await self.metadata(key, record.filename)
@@ -595,20 +613,18 @@ class Files:
         record = self._record(key, filename)
         whole = await self._whole_or_upload(record.key, record.filename)
         stored = whole.archive if whole else await self._rebuild(record)
-        body = await to_storage_thread(
-            read_pkg_info, stored or await self._fetch(record).wait_finished()
-        )
-        await self._store_metadata(record.key, body)
+        archive = stored or await self._fetch(record).wait_finished()
+        body = await to_storage_thread(read_pkg_info, archive)
+        await _wait_for_write(self._catalog.put_archive_metadata(archive.sha256, body))
         return body
 
     async def _read_metadata(self, key: str, filename: str) -> bytes:
         """Return the metadata of a wheel, and store it. A stored wheel need not be on any page."""
         whole = await self._whole_or_upload(key, filename)
         if whole is None:
-            body = await self._fetch_metadata(self._record(key, filename))
-            await self._store_metadata(key, body)
-            return body
-        stored = self._catalog.metadata(key)
+            return await self._fetch_metadata(self._record(key, filename))
+        record = self._find(key, filename)
+        claimed = self._catalog.claimed_metadata(record) if record else None
         try:
             body = await to_storage_thread(read_wheel_metadata, filename, whole.archive)
         except FileUnreadable as error:
@@ -619,52 +635,51 @@ class Files:
             if "://" not in self._record(key, filename).url:
                 log.warning("%s", error.message)
                 raise _store_unavailable(filename) from None
-            return stored or await self._fetch_metadata(self._record(key, filename))
+            return claimed or await self._fetch_metadata(self._record(key, filename))
         except NotAWheel:
             # The page promises a metadata file, and installers fail if it is missing.
-            sidecar = stored or None
-            if sidecar is None and self._record(key, filename).sidecar:
-                sidecar = await self._fetch_sidecar(self._record(key, filename))
+            if claimed is not None:
+                return claimed
+            record = self._record(key, filename)
+            sidecar = await self._fetch_sidecar(record) if record.sidecar else None
             if sidecar is None:
                 raise
-            body = sidecar
-        if stored is None:
-            await self._store_metadata(key, body)
-        elif stored != body:
+            await _wait_for_write(self._catalog.put_sent_metadata(record, sidecar))
+            return sidecar
+        await _wait_for_write(self._catalog.put_archive_metadata(whole.archive.sha256, body))
+        if record and claimed is not None and claimed != body:
             # Otherwise resolvers would go on choosing dependencies that the wheel does not have.
             log.warning("%s: the index serves other metadata than the wheel contains", filename)
-            await asyncio.wrap_future(
-                self._catalog.correct_metadata(self._record(key, filename), body)
-            )
-        self._mark_verified(key)
+            await asyncio.wrap_future(self._catalog.correct_metadata(record, body))
+        self._add_verified(key)
         return body
 
-    async def _store_metadata(self, key: str, body: bytes) -> None:
-        try:
-            await asyncio.wrap_future(self._catalog.put_metadata(key, body))
-        except (DiskFull, HomeNotWritable) as error:
-            log.warning("metadata is forwarded without storing it: %s", error.message)
-
     async def _fetch_metadata(self, record: FileRecord) -> bytes:
-        """Try the metadata file, peers, range requests, and then the whole wheel."""
+        """Return and store the metadata from the sidecar, peers, ranges or the whole wheel."""
         body = None
         if record.sidecar and not self._offline:
             body = await self._fetch_sidecar(record)
         # As with archives, peers take no part in what comes from other indexes.
         if body is None and self._metadata_peers is not None and record.index_url == OWN_INDEX:
             body = await self._metadata_peers(record)
-        if body is not None:
-            return body
-        if not self._offline:
+        if body is None and not self._offline:
             # NotAWheel is among these: only the whole file can be verified.
             with contextlib.suppress(FileNotFound, UpstreamInvalid, UpstreamUnavailable):
-                return await self._metadata_by_range(record)
+                body = await self._metadata_by_range(record)
+        if body is not None:
+            self._verified.discard(record.key)
+            await _wait_for_write(self._catalog.put_sent_metadata(record, body))
+            return body
         # Offline, or if its host has deleted it, a wheel may still come from chunks or a peer.
         whole = await self._rebuild(record) or await self._fetch(record).wait_finished()
-        return await to_storage_thread(read_wheel_metadata, record.filename, whole)
+        body = await to_storage_thread(read_wheel_metadata, record.filename, whole)
+        await _wait_for_write(self._catalog.put_archive_metadata(whole.sha256, body))
+        return body
 
     async def _fetch_sidecar(self, record: FileRecord) -> bytes | None:
         """Return upstream's metadata file, or None if it is unavailable or wrong twice."""
+        if not record.metadata_sha256 and is_exposed(self._fetcher_of(record.project)):
+            return None
         # A file that was damaged on its way is usually right the second time.
         with contextlib.suppress(DpipError):
             for _ in range(2):
@@ -689,7 +704,21 @@ class Files:
                 return tail.data[start - tail.offset : start - tail.offset + count]
             return (await upstream.read_range(record.url, start, count)).data
 
-        return await read_remote_metadata(record.filename, size, read)
+        body = await read_remote_metadata(record.filename, size, read)
+        # Whoever can make the request for the sidecar fail must not get around its hash that way.
+        if record.metadata_sha256 and not _has_hash(body, record.metadata_sha256):
+            raise UpstreamInvalid(
+                f"{record.filename}: its ranges have other metadata than its page"
+            )
+        return body
+
+
+async def _wait_for_write(write: Future[None]) -> None:
+    """Wait for the catalog to store metadata. A request does not fail if it cannot."""
+    try:
+        await asyncio.wrap_future(write)
+    except (DiskFull, HomeNotWritable) as error:
+        log.warning("metadata is forwarded without storing it: %s", error.message)
 
 
 def _has_hash(body: bytes, sha256: str | None) -> bool:

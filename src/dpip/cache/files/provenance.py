@@ -41,12 +41,12 @@ class ProvenanceStore:
 
         Raises FileNotFound if it has none, NotStored, UpstreamUnavailable, UpstreamInvalid.
         """
-        stored = self._catalog.provenance(key, filename)
-        if stored is not None:
-            return stored
         record = self._catalog.file(key, filename)
         if record is None or record.provenance is None:
             raise FileNotFound(f"there is no provenance of {filename[:200]!r}")
+        stored = self._catalog.provenance(record)
+        if stored is not None:
+            return stored
         url = record.provenance
         if self._offline:
             raise NotStored(
@@ -57,7 +57,7 @@ class ProvenanceStore:
             _decoder.decode(body)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise UpstreamInvalid(f"{url} is not a provenance object: {error}") from None
-        await asyncio.wrap_future(self._catalog.put_provenance(record.key, record.filename, body))
+        await asyncio.wrap_future(self._catalog.put_provenance(record, body))
         return body
 
     async def prefetch(self, record: FileRecord) -> None:

@@ -108,7 +108,7 @@ class AvailableFiles:
         def read() -> tuple[dict[str, File], set[str], set[str]]:
             listed = page.content.project.files
             files = dict(zip(file_keys(listed), listed, strict=True))
-            return files, catalog.stored_keys(files), catalog.keys_with_metadata(files)
+            return files, catalog.stored_keys(files), catalog.keys_with_metadata(page.name, files)
 
         files, stored, described = await asyncio.to_thread(read)
         available = set(stored)

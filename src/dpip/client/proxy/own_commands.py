@@ -56,6 +56,9 @@ class HomeNode:
         self._upstream = Admin(settings.home, self.link.node).get(NODE_UPSTREAM)
         self.upstream_url = self._upstream["url"]
         """The node's upstream, with its credentials; empty if the node has found none."""
+        # A node of an older version does not send it.
+        self.sources_digest = self._upstream.get("sources_digest", "")
+        """Identifies who may answer in the place of an index, see `Index.sources_digest`."""
 
     def has_default_index(self) -> bool:
         """Return whether upstream is the index of a command that names none."""

@@ -71,6 +71,11 @@ class NodeAccess(NamedTuple):
     """Replaces connecting to `url`, see `NodeLink.connect`."""
     is_own_command: bool = False
     """Whether the only client is dpip itself, see `own_commands.py`."""
+    is_offline: bool = False
+    replaced_origins: frozenset[Origin] = frozenset()
+    """The origins of PyPI, if the node answers for them from another index."""
+    sources_digest: str = ""
+    """Identifies who may answer in the place of an index, see `Index.sources_digest`."""
 
     def is_at(self, place: Origin) -> bool:
         """Return whether an origin is the node. One on all addresses is also on loopback."""
@@ -172,8 +177,9 @@ class Proxy:
 
     def leave_to_tools(self, place: Origin) -> bool:
         """Make the next connections to a host tunnels; return whether that is allowed."""
-        if self.has_rules:
-            # A blocked release would pass through a tunnel. The command fails, and dpip says why.
+        if self.has_rules or self.node.is_offline or place in self.node.replaced_origins:
+            # A blocked release would pass through a tunnel, or a stranger's package from PyPI in
+            # place of the company's. The command fails, and dpip says why.
             self.report.refused.add(place[1])
             return False
         self.indexes.discard(place)

@@ -127,8 +127,9 @@ class ProxyReport:
             )
         if self.refused:
             lines.append(
-                f"refused: {_named(self.refused)}, because your rules need a TLS connection that"
-                " both the tool and dpip can verify; `--no-node` bypasses the node, and its rules"
+                f"refused: {_named(self.refused)}, because your rules or settings need a TLS"
+                " connection that both the tool and dpip can verify; `--no-node` bypasses the node,"
+                " and its rules"
             )
         if self.rejected:
             lines.append(

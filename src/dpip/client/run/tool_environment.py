@@ -107,7 +107,7 @@ def way_through_node(
     Its environment includes `variables`. After the block, `report` has what the node has answered.
 
     The node is started if necessary. Without one, print a warning that ends with `fallback` and
-    yield None; but raise the error if the home has private packages, routes or other rules.
+    yield None; but raise the error if the home has rules or settings that only the node applies.
     """
     loaded = settings.load(for_node=True)
     user_environ = as_activated(argv[0], {**os.environ, **variables})
@@ -136,7 +136,7 @@ def way_through_node(
         variables={},
         report=report,
     )
-    access = _node_access(argv, node.link)
+    access = _node_access(argv, node)
     # `at_end` waits for the process of the proxy, which meanwhile ends beside the steps in `stack`.
     with contextlib.ExitStack() as at_end, contextlib.ExitStack() as stack:
         for step in additions.steps_around_tool():
@@ -225,7 +225,9 @@ def _indexes_of_node(node_url: str, answered: Sequence[str], loaded: Settings) -
 def _choose_routing(
     command: ToolCommand, loaded: Settings, node: _NodeFacts, *, is_recording: bool
 ) -> _Routing:
-    plan, has_own_tls = node.plan, has_own_certificates(command)
+    plan = node.plan
+    # Offline, the node connects to nobody, and a tool must not do so either.
+    has_own_tls = has_own_certificates(command) and not plan.get("is_offline")
     relayed = [
         index
         for index in node.extra_indexes
@@ -312,13 +314,23 @@ def _hosts_of_files(
 # Starting the proxy
 
 
-def _node_access(argv: Sequence[str], link: NodeLink) -> NodeAccess:
+def _node_access(argv: Sequence[str], node: _NodeFacts) -> NodeAccess:
     started = None
     # For one run of `pip install`, a page that was confirmed after its start is current, however
     # often its builds ask. Any other command may run for hours, or upload a release and install it.
     if is_run_as_module(argv) and not INSTALLS.isdisjoint(argv):
         started = time.time()
-    return NodeAccess(url=link.node.url, token=link.token, started=started, connect=link.connect)
+    link, plan = node.link, node.plan
+    return NodeAccess(
+        url=link.node.url,
+        token=link.token,
+        started=started,
+        connect=link.connect,
+        # A node of an older version does not send these three.
+        is_offline=plan.get("is_offline", False),
+        replaced_origins=frozenset(map(origin, plan.get("replaced_origins", ()))),
+        sources_digest=plan.get("sources_digest", ""),
+    )
 
 
 def _make_proxy(

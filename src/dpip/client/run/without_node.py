@@ -2,9 +2,10 @@
 
 A tool can miss the node for two reasons: it has a setting that leads around dpip's proxy, such as
 `pip --proxy URL`, or no node can be started. Either way, the question is whether the home has
-private packages, routes or other rules. If not, the node is only a cache, and a tool that misses it
-is merely slower, so dpip warns. If it has, the tool might install what the rules forbid, so dpip
-refuses. The option `--no-node` runs a command without the node in any case.
+private packages, routes or other rules, or the setting `index_url` or `offline`. If not, the node
+is only a cache, and a tool that misses it is merely slower, so dpip warns. If it has, the tool
+might install what the rules forbid, or a stranger's package from PyPI in place of the company's, so
+dpip refuses. The option `--no-node` runs a command without the node in any case.
 """
 
 from __future__ import annotations
@@ -22,8 +23,10 @@ from dpip.client.command.tool_settings import (
     unknown_settings,
 )
 from dpip.home import Home
+from dpip.ipc.admin import NODE_SETTINGS, Admin
+from dpip.ipc.process import read_record
 from dpip.settings import saved
-from dpip.store.state.rules_in_force import mark_for_shells
+from dpip.store.state.rules_in_force import RulesInForce, mark_for_shells
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -55,7 +58,7 @@ def check_bypasses(
     # Such a file may set a proxy too. Without rules, it is left to the tool to accept or refuse it.
     # The files come first, because they have been parsed already, and reading the rules is slow.
     problem = unknown_settings(command)
-    if problem and additions.rules_in_force(loaded).forbids_bypass:
+    if problem and _rules(loaded, additions).forbids_bypass:
         raise BypassesNode(
             f"dpip cannot tell whether the command would bypass your rules, because {problem}",
             hint="correct that file",
@@ -76,7 +79,7 @@ def _check_pip_options(command: ToolCommand, loaded: Settings, additions: ToolAd
         return
     # The remaining options are unknown to dpip, perhaps those of a newer pip. Without rules, the
     # worst that one can do is to miss the cache, which is no reason to refuse it.
-    if not options or not additions.rules_in_force(loaded).forbids_bypass:
+    if not options or not _rules(loaded, additions).forbids_bypass:
         return
     if unknown := first_unknown(options, command):
         raise BypassesNode(
@@ -86,7 +89,7 @@ def _check_pip_options(command: ToolCommand, loaded: Settings, additions: ToolAd
 
 
 def _refuse_or_warn(loaded: Settings, additions: ToolAdditions, message: str, hint: str) -> None:
-    if additions.rules_in_force(loaded).forbids_bypass:
+    if _rules(loaded, additions).forbids_bypass:
         raise BypassesNode(message, hint=hint)
     sys.stderr.write(f"dpip: not cached: {message}; {hint}\n")
 
@@ -100,9 +103,12 @@ def go_without_node_or_raise(
         sys.stderr.write(f"dpip: {state} ({error.message}): {fallback}\n")
         if isinstance(error, control.StartFailed):
             sys.stderr.write(f"dpip: hint: {error.hint}\n")
-    elif additions.rules_in_force(loaded).forbids_bypass:
+    elif (rules := _rules(loaded, additions)).forbids_bypass:
         # Otherwise a node that cannot start would leave the user no way to install anything.
-        hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and its rules"
+        lost = "its rules"
+        if rules is RulesInForce.INDEX_SETTINGS:
+            lost = "its settings index_url and offline"
+        hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and {lost}"
         if control.needs_port(loaded.home):
             # The user's own settings lead to the node too.
             hint += ", after `dpip setup --undo`"
@@ -121,10 +127,20 @@ def may_go_without_node(loaded: Settings, additions: ToolAdditions, error: DpipE
     # After `dpip setup`, the user's own settings lead to the very node that has not started.
     if isinstance(error, control.StartFailed) and control.needs_port(loaded.home):
         return False
-    # The tool knows nothing of these two settings, and would ask its own index.
-    if isinstance(error, control.NodeInUse) and (loaded.index_url or loaded.offline):
-        return False
-    return not additions.rules_in_force(loaded).forbids_bypass
+    return not _rules(loaded, additions).forbids_bypass
+
+
+def _rules(loaded: Settings, additions: ToolAdditions) -> RulesInForce:
+    """Return the rules of the home, and the settings that only its running node has."""
+    rules = additions.rules_in_force(loaded)
+    node = read_record(loaded.home)
+    # As after `dpip node start --offline`. A node that a command has started has its `variables`.
+    if node is not None and node.variables is None:
+        with contextlib.suppress(DpipError):
+            of_node = Admin(loaded.home, node).get(NODE_SETTINGS)
+            if of_node.get("index_url") or of_node.get("offline"):
+                rules |= RulesInForce.INDEX_SETTINGS
+    return rules
 
 
 def update_no_rules_mark(home: Path, additions: ToolAdditions) -> None:

@@ -152,9 +152,14 @@ class PipFetcher:
         refresh = confirms_pages(options, pip, has_rules=proxy.has_rules)
         # Each index is asked by name, see `page_key`.
         config = IndexConfig(
-            (), tuple(links), refresh=refresh, relay_kind=RelayKind.FILTER, may_build=False,
+            indexes=(),
+            find_links=tuple(links),
+            refresh=refresh,
+            relay_kind=RelayKind.FILTER,
+            relay_sources=proxy.node.sources_digest,
+            may_build=False,
             whole_up_to=WHOLE_UP_TO,
-        )  # fmt: skip
+        )
         home = Home(find_home(environ=environ))
         # A page that is only confirmed shows no type, so those that must be JSON are kept apart.
         filename = f"json-{FILE_NAME}" if transport.needs_upload_times else FILE_NAME

@@ -39,6 +39,7 @@ class NodeSync:
             "index_url": self._core.settings.index_url,
             "url": url,
             "connection": await asyncio.to_thread(connection_settings),
+            "sources_digest": self._core.index.sources_digest(),
         }
 
     async def sync(

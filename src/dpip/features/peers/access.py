@@ -101,7 +101,7 @@ class PeerAccess:
         for record in await asyncio.to_thread(catalog.files_with_prefix, prefix):
             if not (knows(record.key) and await self.shares_file(record.key, record.filename)):
                 continue
-            if body := catalog.metadata(record.key):
+            if body := catalog.metadata(record):
                 return body
             if wheel := archives.find(record.key, record.filename):
                 with contextlib.suppress(DpipError):

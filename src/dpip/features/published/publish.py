@@ -28,6 +28,7 @@ from dpip.features.published.tree import PAGE, PublishedFile, RootPage, write_pr
 from dpip.ipfs import CID, RAW, BufferedBlockstore, ipns, unixfs
 from dpip.ipfs.unixfs import Directory, named_links
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.file_records import to_record
 from dpip.store.sqlite import open_database
 
 if TYPE_CHECKING:
@@ -310,14 +311,19 @@ def _published_files(
         archive = _archive(file.sha256, file.filename, catalog, archives, split=split)
         # In this order, because a private file is marked before it is stored.
         if archive is not None and not is_private(archive.sha256):
-            metadata = _metadata(file, archive, catalog, archives) if file.is_wheel else None
+            metadata = None
+            if file.is_wheel:
+                stored = catalog.metadata(to_record(project.name, file))
+                metadata = _metadata(file, archive, stored, archives)
             files[file.filename] = PublishedFile(archive.root, tsize(archives, archive), metadata)
     return files
 
 
-def _metadata(file: File, archive: Archive, catalog: Catalog, archives: Archives) -> bytes | None:
+def _metadata(
+    file: File, archive: Archive, stored: bytes | None, archives: Archives
+) -> bytes | None:
     """Return a wheel's metadata: the stored one if the index gives a hash, else the wheel's."""
-    whole, stored = archives.whole(archive), catalog.metadata(archive.sha256)
+    whole = archives.whole(archive)
     if whole is None or (file.core_metadata and stored is not None):
         return stored
     try:

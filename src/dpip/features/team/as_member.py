@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError
 from dpip.base.invitation import Invitation
+from dpip.cache.files.fetchers import ExposedFiles
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.guard.rules import Subject, short_line
 from dpip.features.identity.client.renewal import CHECK_INTERVAL
@@ -82,7 +83,7 @@ class TeamSource:
                 TEAM,
                 index,
                 PAGE_POLICY,
-                files=index,
+                files=index if index.url.startswith("https:") else ExposedFiles(index),
                 url=index.url,
                 check_access=index.check_access,
             )

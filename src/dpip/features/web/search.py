@@ -27,6 +27,7 @@ from dpip.base.errors import DpipError
 from dpip.features.web.visitors import may_describe
 from dpip.simple.names import normalize
 from dpip.simple.routing import DEFAULT_SOURCE, project_of
+from dpip.store.catalog import metadata_keys
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -296,7 +297,8 @@ def _read_catalog(
     # `uv lock` fetches metadata without its file, which the catalog does not list as a change.
     query = "SELECT rowid, key FROM metadata WHERE rowid>? ORDER BY rowid LIMIT ?"
     keys = dict(catalog.read(query, position.metadata_row, RELEASES_PER_STEP))
-    described = [file.project for key in keys.values() for file in catalog.files_with_key(key)]
+    file_keys = map(metadata_keys.file_key_in, keys.values())
+    described = [file.project for key in file_keys for file in catalog.files_with_key(key)]
     pages = map(catalog.page_record, [*changes.values(), *described])
     next_position = _Position(
         name=max(listed, default=position.name),

@@ -110,6 +110,15 @@ class DefaultIndexes:
         """
         return self._index.is_composed or (self._is_chosen and root != self.roots[0])
 
+    def replaced_origins(self) -> list[str]:
+        """Return the origins of the public index if the node's own index stands in for it."""
+        return self._public_origins() if self.replaces(self.roots[-1]) else []
+
+    def _public_origins(self) -> list[str]:
+        if self.public is None:
+            return []
+        return [_origin(self.public.url), f"https://{self.public.files}"]
+
     def replaces_file(self, location: str) -> bool:
         """Return whether the node's own index answers for the file at a location."""
         return any(map(self.replaces, self.roots_with_files_at(location)))
@@ -139,8 +148,7 @@ class DefaultIndexes:
         await self.load()
         if len(set(self.roots)) > 1 or self.public is None:
             self._own |= await self._of_files(pages)
-        public = {_origin(self.public.url), f"https://{self.public.files}"} if self.public else ()
-        return sorted(self._own.union(public))
+        return sorted(self._own.union(self._public_origins()))
 
     def project_in(self, location: str) -> str | None:
         """Return the last part of a page's location, such as "flask/"; None for other locations."""

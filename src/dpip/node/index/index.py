@@ -7,10 +7,12 @@ file     →  the source of its project; for upstream, through each `UpstreamLay
 
 from __future__ import annotations
 
+import hashlib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from dpip.base.http.urls import index_root, location_of
+from dpip.base.http.urls import index_root, location_of, without_credentials
+from dpip.base.invitation import Invitation
 from dpip.cache.configured import ConfiguredIndex
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of
 from dpip.store.state.rules_in_force import RulesInForce
@@ -204,9 +206,27 @@ class Index:
         rules = RulesInForce.WITHHELD_RELEASES if release_rules.has_any else RulesInForce.NONE
         if self.routes().sources != {DEFAULT_SOURCE}:
             rules |= RulesInForce.ROUTES
+        if self._settings.index_url or self._settings.offline:
+            rules |= RulesInForce.INDEX_SETTINGS
         for layer in self.layers:
             rules |= layer.rules
         return rules
+
+    def sources_digest(self) -> str:
+        """Return a hash of all who may answer in the place of an index; "" if there is nobody.
+
+        A command cannot see who has answered. So it caches under this hash what it cannot verify,
+        and stops using that when the node leaves its team, for example.
+        """
+        settings = self._settings
+        sources = [*settings.trusted_nodes, *settings.followed_indexes, *self.snapshot_roots]
+        sources += sorted(without_credentials(url) for url in self.routes().sources if "://" in url)
+        if settings.index_url:
+            sources.append(without_credentials(settings.index_url))
+        if settings.team:
+            # Not the whole invitation, whose token is renewed from time to time.
+            sources.append(Invitation.parse(settings.team).key)
+        return hashlib.sha256(ascii(sources).encode()).hexdigest() if sources else ""
 
     @property
     def closed_since(self) -> float:

@@ -62,6 +62,7 @@ def build_relay(core: NodeCore, own: HostPaths) -> Relay:
         rules=core.rules,
         pages=core.pages,
         files=core.files,
+        is_offline=core.settings.offline,
         certificates=core.stored.home.tools,
     )
     return Relay(

@@ -34,6 +34,7 @@ class CommandStart:
     rules: ReleaseRules
     pages: Pages
     files: Files
+    is_offline: bool
     certificates: Path
     """The folder in which commands look for the certificate of their proxy."""
 
@@ -55,6 +56,9 @@ class CommandStart:
             **hosts,
             "file_origins": origins,
             "has_rules": self.index.rules_in_force(self.rules).changes_pages,
+            "is_offline": self.is_offline,
+            "replaced_origins": self.defaults.replaced_origins(),
+            "sources_digest": self.index.sources_digest(),
             "has_snapshots": self.index.has_snapshots(),
         }
 

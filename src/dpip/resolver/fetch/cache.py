@@ -4,7 +4,7 @@ Everything in it can be fetched again. A damaged file is therefore renamed with 
 replaced, and a failed write does not fail the command. Two tables:
 
     pages     parsed project pages with their validators
-    metadata  dependency records by file hash, which never expire
+    metadata  dependency records, which never expire; for their keys see `metadata/cache_keys.py`
 
 Write-ahead logging lets several processes read while one writes, and makes a transaction for each
 row cheap.

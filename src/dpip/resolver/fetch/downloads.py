@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 ATTEMPTS = 4
 """Number of attempts for an interrupted download."""
+PART_SUFFIX = ".part"
 MAX_TRANSFERS = 8
 """Limit of concurrent downloads, which are limited by bandwidth and not by latency."""
 
@@ -58,11 +59,10 @@ class Downloads:
 
     def path(self, digest: str, filename: str) -> Path:
         """Return the path of a file in the cache, whether it exists or not. Raises UnsafePath."""
-        return inside(self.folder(digest), filename)
-
-    def folder(self, digest: str) -> Path:
-        """Return the folder for the file with a SHA-256, and for the wheels built from it."""
-        return inside(self._directory, digest)
+        if filename.endswith(PART_SUFFIX):
+            # Otherwise the unverified beginning of another download could pass for this file.
+            filename += ".whole"
+        return inside(inside(self._directory, digest), filename)
 
     def path_of(self, file: CandidateFile) -> Path:
         """Return the path of a file, downloaded if it is not cached. Raises the errors of `get`."""
@@ -187,7 +187,7 @@ def fetch(
 
 def _part_of(target: Path) -> Path:
     """Return the path under which a file is written until it is complete."""
-    part = target.with_name(target.name + ".part")
+    part = target.with_name(target.name + PART_SUFFIX)
     if part.is_symlink():
         # It may have come with a cloned repository, and lead to any file of the user's.
         part.unlink(missing_ok=True)

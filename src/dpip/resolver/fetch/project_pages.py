@@ -81,7 +81,7 @@ class ProjectPages:
         name, source = split_page_key(key)
         records: dict[str, bytes] = {}
         for index in self._indexes_to_ask(name, source, records):
-            cached = self._cache.page(without_credentials(page_url(index, name)))
+            cached = self._cache.page(self._cache_key(index, name))
             if cached is None or not self._is_usable(cached):
                 return None
             self._note_expiry(cached)
@@ -139,6 +139,12 @@ class ProjectPages:
         pages = {index: page for index, page in facts.items() if isinstance(page, ProjectPage)}
         return self._config.rule.merge(pages) if pages else self._fact(name, source, NOT_FOUND)
 
+    def _cache_key(self, index: str, name: str) -> str:
+        url = without_credentials(page_url(index, name))
+        # Any requirements file can say --trusted-host. A page that was read like that, perhaps from
+        # an impostor, must not serve the runs that check the certificate.
+        return url if self._transport.checks_certificate(url) else f"unverified {url}"
+
     def _is_usable(self, cached: CachedPage) -> bool:
         """Return whether a cached page will do without a request."""
         config = self._config
@@ -167,7 +173,7 @@ class ProjectPages:
     def _current(self, index: str, name: str) -> CachedPage | UnavailableFact:
         if self._config.relay_kind is not RelayKind.NONE:
             return self._from_relay(index, name)
-        key = without_credentials(page_url(index, name))
+        key = self._cache_key(index, name)
         cached = self._cache.page(key)
         if cached is None or not self._is_usable(cached):
             if self._config.offline:
@@ -182,9 +188,9 @@ class ProjectPages:
     def _from_relay(self, index: str, name: str) -> CachedPage | UnavailableFact:
         """Return a page as the relay has it now: what it withholds may change at any moment."""
         self.fresh_until = 0.0
-        url = without_credentials(page_url(index, name))
+        direct_key = self._cache_key(index, name)
         # The relay's page may differ from that of the index, so a run without it must not get it.
-        key = f"proxy {url}"
+        key = f"proxy {direct_key}"
         try:
             page = self._request(index, name, key, self._cache.page(key))
         except NotOffline:
@@ -192,7 +198,7 @@ class ProjectPages:
         is_absent = isinstance(page, CachedPage) and page.record == NOT_FOUND
         if is_absent and self._config.offline and self._config.relay_kind is RelayKind.CACHE:
             # An earlier run may have read the index without the relay.
-            return self._cache.page(url) or page
+            return self._cache.page(direct_key) or page
         return page
 
     def _request(

@@ -7,6 +7,10 @@ If one source fails, the next is tried. A host whose metadata files are mostly m
 something else, is not asked for them again in this run. An error that the author made in the
 metadata is no reason to read it from somewhere else.
 
+Whoever controls the network can make a source fail, so no source is checked less than the one
+before it: if the page gives a hash for the metadata, what is read by ranges must have that hash.
+`cache_keys.py` says who is served from the cache afterwards.
+
 A file that cannot be read does not end the resolve. The result is an `UnavailableFact`, and the
 solver goes on to another file or version. Its cause says whether another attempt could help:
 
@@ -22,6 +26,7 @@ choose an older version.
 from __future__ import annotations
 
 from collections import Counter
+from contextlib import suppress
 from functools import partial
 from hashlib import sha256
 from typing import TYPE_CHECKING
@@ -51,6 +56,7 @@ if TYPE_CHECKING:
     from dpip.resolver.config import IndexConfig
     from dpip.resolver.fetch.cache import ResolveCache
     from dpip.resolver.fetch.downloads import Downloads
+    from dpip.resolver.metadata.cache_keys import CacheKeys
     from dpip.resolver.metadata.core_metadata import CoreMetadata
     from dpip.resolver.metadata.sdist import SdistReader
     from dpip.resolver.search.facts import CandidateFile
@@ -64,7 +70,7 @@ class MetadataReader:
     """Reads the dependencies of listed files. Thread-safe.
 
     `builder` returns the reader of source archives, which is slow to import. `on_wheel` is called
-    with each wheel that is downloaded because of `whole_up_to`, and its path.
+    with each wheel that is downloaded whole for its metadata, and its path.
     """
 
     def __init__(
@@ -75,6 +81,7 @@ class MetadataReader:
         downloads: Downloads,
         builder: Callable[[], SdistReader],
         *,
+        keys: CacheKeys,
         on_wheel: Callable[[CandidateFile, Path], object] = lambda _file, _path: None,
     ) -> None:
         self._config = config
@@ -82,6 +89,7 @@ class MetadataReader:
         self._cache = cache
         self._downloads = downloads
         self._builder = builder
+        self._keys = keys
         self._on_wheel = on_wheel
         self._first_wheels: dict[str, str] = {}
         """By project, the URL of the first wheel of unknown size that was read."""
@@ -96,36 +104,35 @@ class MetadataReader:
 
     def cached(self, file: CandidateFile) -> Dependencies | None:
         """Return the cached dependencies of a file, or None."""
-        key = self._cache_key(file)
-        data = self._cache.metadata(key) if key else None
-        try:
-            return _decode(data) if data else None
-        except msgspec.DecodeError:
-            return None
+        for key in self._usable_keys(file):
+            if data := self._cache.metadata(key):
+                with suppress(msgspec.DecodeError):
+                    return _decode(data)
+        return None
 
-    def _cache_key(self, file: CandidateFile) -> str | None:
-        """Return the key of a file's dependencies; None if another run might read other ones."""
-        if file.sha256 is None or (self._config.builds and file.kind == "sdist"):
-            return None
-        # With the source in the key, no index can supply metadata for another's file.
-        return f"{file.sha256} {file.metadata_sha256 or file.index}"
+    def _usable_keys(self, file: CandidateFile) -> list[str]:
+        """Return the keys of the cache that count for a file. With none, it is not cached."""
+        if file.sha256 is None:
+            return []
+        if file.kind == "sdist":
+            # With options for builds, another run might find other dependencies.
+            return [] if self._config.builds else [self._keys.of_build(file.sha256, file.filename)]
+        if file.metadata_sha256:
+            return [self._keys.of_metadata_file(file), self._keys.of_wheel(file)]
+        return [self._keys.of_wheel(file), self._keys.of_claim(file)]
 
     def read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
-        """Return the dependencies of a file from the first source that works."""
+        """Return the dependencies of a file from the first source that works.
+
+        Errors become the causes above. Raises Unreachable.
+        """
         known = self.cached(file)
         if known is not None:
             return known
-        dependencies = self._read(file)
-        if isinstance(dependencies, Dependencies) and (key := self._cache_key(file)):
-            self._cache.put_metadata(key, msgspec.msgpack.encode(dependencies))
-        return dependencies
-
-    def _read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
-        """Read without the cache, and turn errors into the causes above. Raises Unreachable."""
         if not is_readable(file.url):
             return UnavailableFact("broken", f"{file.filename}: invalid URL on the index page")
         try:
-            read = self._sdist(file) if file.kind == "sdist" else self._wheel(file)
+            metadata, key = self._sdist(file) if file.kind == "sdist" else self._wheel(file)
         except NotOffline as error:
             return UnavailableFact("offline", error.message)
         except BuildFailed as error:
@@ -135,31 +142,45 @@ class MetadataReader:
         # So far, BadMetadata has meant that the wrong bytes have arrived. From here on they are the
         # right ones, and the error is the author's: an invalid requirement or version.
         try:
-            return records.from_metadata(read, file.filename)
+            dependencies = records.from_metadata(metadata, file.filename)
         except BadMetadata as error:
             return UnavailableFact("invalid", error.message)
+        if key in self._usable_keys(file):
+            self._cache.put_metadata(key, msgspec.msgpack.encode(dependencies))
+        return dependencies
 
-    def _sdist(self, file: CandidateFile) -> CoreMetadata:
-        path = self._downloads.path_of(file)
-        return identified(self._builder().metadata(path, file.filename), file)
+    def _sdist(self, file: CandidateFile) -> tuple[CoreMetadata, str]:
+        """Return the metadata of a source archive, and its key in the cache."""
+        path, digest = self._downloads.get(file.url.partition("#")[0], file.filename, file.sha256)
+        metadata = identified(self._builder().metadata(path, file.filename), file)
+        return metadata, self._keys.of_build(digest, file.filename)
 
-    def _wheel(self, file: CandidateFile) -> CoreMetadata:
-        """Read the metadata of a wheel from the first source that has it."""
+    def _wheel(self, file: CandidateFile) -> tuple[CoreMetadata, str]:
+        """Return the metadata of a wheel from the first source that has it, and its key."""
+        key_of_wheel = self._keys.of_wheel(file)
         if file.url.startswith("file:") or self._downloads.cached(file.sha256, file.filename):
-            return identified(wheel_metadata(self._downloads.path_of(file), file.filename), file)
+            return _read_wheel(self._downloads.path_of(file), file), key_of_wheel
         # With a relay, requests go on offline: it may have the answers.
         if self._config.offline and not self._transport.only_cached:
             raise NotOffline(f"the metadata of {file.filename} is not cached")
+
+        if file.metadata_sha256:
+            key = self._keys.of_metadata_file(file)
+        else:
+            key = self._keys.of_claim(file)
         text = self._metadata_file(file)
         if text is not None:
             try:
-                return identified(text, file)
+                return identified(text, file), key
             except BadMetadata:
                 # It is no metadata, or that of another release. The wheel itself may be fine.
                 self._balance[host_of(file.url)] = DISTRUSTED
-        if self._is_read_whole(file):
-            return self._from_whole_wheel(file)
-        return identified(self._by_ranges(file), file)
+        if not self._is_read_whole(file):
+            text = self._by_ranges(file)
+            if _fits_page(text, file):
+                return identified(text, file), key
+            # Either the ranges are forged, or the page is wrong. The hash of the wheel decides.
+        return self._from_whole_wheel(file), key_of_wheel
 
     # -- the metadata file
 
@@ -180,8 +201,7 @@ class MetadataReader:
             # This says nothing about the host's metadata files, so it is not counted. If the host
             # is down, the request for the wheel will report it.
             return None
-        # A page may offer a metadata file without giving its hash (PEP 658).
-        if file.metadata_sha256 not in {"", sha256(text).hexdigest()}:
+        if not _fits_page(text, file):
             self._balance[host] = DISTRUSTED
             return None
         self._balance[host] += 1
@@ -204,7 +224,7 @@ class MetadataReader:
         if file.sha256 is None:
             file = self._downloads.hashed(msgspec.structs.replace(file, url=url), keep=True)
         path = self._downloads.path_of(file)
-        metadata = identified(wheel_metadata(path, file.filename), file)
+        metadata = _read_wheel(path, file)
         self._on_wheel(file, path)
         return metadata
 
@@ -221,6 +241,15 @@ class MetadataReader:
             raise BadMetadata(f"{file.filename}: {error}") from None
         finally:
             remote.close()
+
+
+def _fits_page(text: bytes, file: CandidateFile) -> bool:
+    """Return whether metadata has the hash that the page gives. It need not give one (PEP 658)."""
+    return not file.metadata_sha256 or file.metadata_sha256 == sha256(text).hexdigest()
+
+
+def _read_wheel(path: Path, file: CandidateFile) -> CoreMetadata:
+    return identified(wheel_metadata(path, file.filename), file)
 
 
 def identified(text: bytes, file: CandidateFile) -> CoreMetadata:

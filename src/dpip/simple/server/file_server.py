@@ -72,8 +72,8 @@ class FileServer:
     """Returns a project's page, which is read again if a file is not listed."""
     offline: bool = False
     """Whether the node runs without asking its indexes."""
-    stored_metadata: Callable[[str], bytes | None] = lambda _: None
-    """Returns the metadata of a file by its key, if that needs no download."""
+    has_metadata: Callable[[str, str], bool] = lambda _key, _filename: False
+    """Returns whether the metadata of the file with a key and a name needs no download."""
     renews_links: bool = True
     """Whether a download that is refused is tried again with the link on a new page.
 
@@ -142,7 +142,7 @@ class FileServer:
         # complete page. If that cannot be had, the caller reports the outage.
         with contextlib.suppress(DpipError):
             for other in await self._wheels_of_release(PageRequest(release[0]), wheel):
-                if self.stored_metadata(file_key(other)) is not None:
+                if self.has_metadata(file_key(other), other.filename):
                     return other
         return None
 

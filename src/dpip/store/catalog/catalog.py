@@ -24,9 +24,10 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import DpipError
 from dpip.base.system.read_pool import ReadPool
 from dpip.simple.codecs import render
+from dpip.simple.filenames import release_of
 from dpip.simple.model import Project
 from dpip.simple.routing import DEFAULT_SOURCE, project_of, uploads_of
-from dpip.store.catalog import page_rows, schema
+from dpip.store.catalog import metadata_keys, page_rows, schema
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import (
     BY_URL,
@@ -64,11 +65,12 @@ from dpip.store.failures import StoreFailures
 from dpip.store.sqlite import handle_sqlite_error
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Mapping
     from concurrent.futures import Future
     from pathlib import Path
 
     from dpip.simple.codecs import RenderedPage
+    from dpip.simple.model import File
     from dpip.simple.page import PageContent, PageResponse
     from dpip.store.catalog.writer import Write
     from dpip.store.failures import Stored
@@ -321,6 +323,8 @@ class Catalog:
             records.sort(key=lambda file: file.project == project_of(file.project))
             # A public page may list any name and hash, so it must not take over a private file.
             records.sort(key=lambda file: self._source_of(file.project) == DEFAULT_SOURCE)
+            # Nor may the page of any other project, such as one that is routed to another index.
+            records.sort(key=lambda file: release_of(filename, project_of(file.project)) is None)
         return records[0] if records else None
 
     def put_unlisted_file(self, file: FileRecord) -> Future[None]:
@@ -605,48 +609,80 @@ class Catalog:
         """Delete the record of an archive that is missing on disk or damaged."""
         return self._execute("DELETE FROM archives WHERE sha256=?", (sha256,))
 
-    # Metadata files. Each index has its own, because any index can claim any hash.
+    # Metadata files. Any page can claim any hash, so only what was read from a verified archive is
+    # stored under the hash alone: see `metadata_keys.py`.
 
-    def metadata(self, key: str) -> bytes | None:
-        """Return the METADATA bytes of the wheel with this key."""
+    def metadata(self, file: FileRecord) -> bytes | None:
+        """Return the METADATA bytes of a file: those of the archive, else what its URL has sent."""
+        return self.archive_metadata(file.sha256 or file.key) or self.claimed_metadata(file)
+
+    def archive_metadata(self, sha256: str) -> bytes | None:
+        """Return the metadata that was read from the archive with this hash."""
+        return self._metadata_row(metadata_keys.of_archive(sha256))
+
+    def claimed_metadata(self, file: FileRecord) -> bytes | None:
+        """Return what the URL of a file has sent, unless the page gives another hash for it."""
+        body = self.sent_metadata(file)
+        if not file.metadata_sha256:
+            return body
+        # Earlier versions have stored metadata under the key of the file alone.
+        body = body or self._metadata_row(file.key)
+        if body is None or hashlib.sha256(body).hexdigest() != file.metadata_sha256.lower():
+            return None
+        return body
+
+    def sent_metadata(self, file: FileRecord) -> bytes | None:
+        """Return what the URL of a file has sent last as its metadata, whatever its hash is."""
+        return self._metadata_row(metadata_keys.of_url(file))
+
+    def _metadata_row(self, key: str) -> bytes | None:
         query = "SELECT body FROM metadata WHERE index_url=? AND key=?"
         row = self._one(query, self.index_url, key)
         return zlib.decompress(row[0]) if row else None
 
-    def keys_with_metadata(self, keys: Iterable[str]) -> set[str]:
-        """Return those of the file keys whose metadata is stored."""
+    def keys_with_metadata(self, project: str, files: Mapping[str, File]) -> set[str]:
+        """Return the keys of those files whose metadata is stored. `files` is by file key."""
         query = (
-            "SELECT value FROM json_each(?) CROSS JOIN metadata"
-            " WHERE metadata.key=value AND index_url=?"
+            "SELECT DISTINCT listed FROM (SELECT value AS listed FROM json_each(?))"
+            " CROSS JOIN metadata"
+            f" WHERE index_url=? AND {metadata_keys.belongs_to('listed')}"
         )
-        return {key for (key,) in self.read(query, json.dumps(list(keys)), self.index_url)}
+        keys = [key for (key,) in self.read(query, json.dumps(list(files)), self.index_url)]
+        return {
+            key for key in keys if self.metadata(to_record(project, files[key], self.index_url))
+        }
 
-    def put_metadata(self, key: str, body: bytes) -> Future[None]:
-        """Store the METADATA bytes of a wheel."""
+    def put_archive_metadata(self, sha256: str, body: bytes) -> Future[None]:
+        """Store metadata that was read from the verified archive with this hash."""
+        return self._put_metadata(metadata_keys.of_archive(sha256), body)
+
+    def put_sent_metadata(self, file: FileRecord, body: bytes) -> Future[None]:
+        """Store the metadata file of a wheel, or what was read from its URL by ranges."""
+        return self._put_metadata(metadata_keys.of_url(file), body)
+
+    def _put_metadata(self, key: str, body: bytes) -> Future[None]:
         row = (self.index_url, key, zlib.compress(body))
         return self._noting("metadata file", self._execute(_PUT_METADATA, row))
 
-    def provenance(self, key: str, filename: str) -> bytes | None:
-        """Return the stored provenance object of a file (PEP 740)."""
-        row = self._one("SELECT body FROM provenance WHERE key=? AND filename=?", key, filename)
+    def provenance(self, file: FileRecord) -> bytes | None:
+        """Return the provenance object (PEP 740) that is stored for the URL on a file's page."""
+        query = "SELECT body FROM provenance WHERE key=? AND filename=?"
+        row = self._one(query, metadata_keys.of_provenance(file), file.filename)
         return zlib.decompress(row[0]) if row else None
 
-    def put_provenance(self, key: str, filename: str, body: bytes) -> Future[None]:
+    def put_provenance(self, file: FileRecord, body: bytes) -> Future[None]:
         """Store the provenance object of a file of the node's own index."""
-        row = (key, filename, zlib.compress(body))
+        row = (metadata_keys.of_provenance(file), file.filename, zlib.compress(body))
         return self._execute("REPLACE INTO provenance VALUES (?,?,?)", row)
 
     def correct_metadata(self, file: FileRecord, body: bytes | None) -> Future[None]:
-        """Store the metadata read from a wheel if its page has another hash; None if unreadable.
+        """Give a page the hash of the metadata that a wheel really has; None if it is unreadable.
 
-        The page gets the right hash, by which clients notice that their copy is outdated.
+        By that hash, clients notice that their copy is outdated.
         """
 
         def write(connection: sqlite3.Connection) -> None:
-            sha256 = UNREADABLE
-            if body is not None:
-                sha256 = hashlib.sha256(body).hexdigest()
-                connection.execute(_PUT_METADATA, (file.index_url, file.key, zlib.compress(body)))
+            sha256 = UNREADABLE if body is None else hashlib.sha256(body).hexdigest()
             connection.execute(PUT_FILE, file._replace(metadata_sha256=sha256))
             page_rows.revise_page(connection, file)
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.simple.codecs import file_keys
 from dpip.simple.model import Project
-from dpip.store.catalog import arrivals, pinned_elsewhere, tombstones
+from dpip.store.catalog import arrivals, metadata_keys, pinned_elsewhere, tombstones
 from dpip.store.catalog.file_records import (
     BY_URL,
     OWN_INDEX,
@@ -202,7 +202,7 @@ def _delete_doubtful_sidecars(
         if is_back:
             doubtful.append(pair)
     if doubtful:
-        _delete_sidecars(connection, change.index_url, [key for key, _ in doubtful])
+        metadata_keys.delete_rows(connection, change.index_url, [key for key, _ in doubtful])
 
 
 def _record_arrivals(connection: sqlite3.Connection, change: _PageChange) -> None:
@@ -304,7 +304,7 @@ def delete_page(connection: sqlite3.Connection, index_url: str, name: str) -> No
         rows = records_in(connection.execute(FILES_OF_PROJECT, page))
         keys = file_keys(with_known_facts(listed, rows).files)
         connection.execute(_UNLIST, (number, json.dumps(list(map(key_prefix, keys)))))
-        _delete_sidecars(connection, index_url, file_keys(listed.files))
+        metadata_keys.delete_rows(connection, index_url, file_keys(listed.files))
     connection.execute(f"DELETE FROM projects {OF_PAGE}", page)
     connection.execute(f"DELETE FROM tombstones {OF_PROJECT}", page)
     connection.execute(f"DELETE FROM arrivals {OF_PROJECT}", page)
@@ -352,15 +352,6 @@ def note_change(connection: sqlite3.Connection, index_url: str, name: str) -> No
 def new_revision() -> int:
     """Return a revision for a page. It is random, because other processes write pages too."""
     return secrets.randbits(62)
-
-
-def _delete_sidecars(connection: sqlite3.Connection, index_url: str, keys: list[str]) -> None:
-    """Delete the metadata and the provenance of files."""
-    query = "DELETE FROM metadata WHERE index_url=? AND key IN (SELECT value FROM json_each(?))"
-    connection.execute(query, (index_url, json.dumps(keys)))
-    if index_url == OWN_INDEX:
-        query = "DELETE FROM provenance WHERE key IN (SELECT value FROM json_each(?))"
-        connection.execute(query, (json.dumps(keys),))
 
 
 def _by_key_and_name(project: Project) -> dict[tuple[str, str], File]:

@@ -11,6 +11,8 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
+from dpip.store.catalog import metadata_keys
+
 if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Callable, Iterator
@@ -78,11 +80,6 @@ def _forget(catalog: Catalog, connection: sqlite3.Connection, sender: str) -> No
     connection.execute(
         f"DELETE FROM tombstones WHERE (index_url, project, filename, key) IN ({files})", (sender,)
     )
-    connection.execute(
-        f"DELETE FROM metadata WHERE (index_url, key) IN (SELECT index_url, key FROM ({files}))",
-        (sender,),
-    )
-    connection.execute(
-        f"DELETE FROM provenance WHERE key IN (SELECT key FROM ({files}))", (sender,)
-    )
+    for index_url, _, _, key in connection.execute(files, (sender,)).fetchall():
+        metadata_keys.delete_rows(connection, index_url, [key])
     connection.execute(f"DELETE FROM files {of_sender}", (sender,))

@@ -234,8 +234,8 @@ class StoredIndex:
             return UnavailableFact("broken", error.message)
 
     def _metadata(self, file: CandidateFile) -> bytes:
-        stored = self._catalog.metadata(self.key_of(file)) if file.kind == "wheel" else None
-        if stored is not None:
+        record = self._catalog.file(self.key_of(file), file.filename)
+        if record and file.kind == "wheel" and (stored := self._catalog.metadata(record)):
             return stored
         with self.opened(file) as path:
             return metadata_without_build(path, file)

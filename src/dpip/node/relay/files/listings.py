@@ -146,7 +146,7 @@ class ToolListings:
             claim = self._claim(file)
             trust = file_claims.decide(claim, self._wanted(request, query))
             catalog = self.catalog.for_index(file.index_url)
-            has_metadata = query.is_metadata and catalog.metadata(file.key) is not None
+            has_metadata = query.is_metadata and catalog.metadata(file) is not None
             is_in_store = has_metadata or (trust is ClaimDecision.USE and claim.is_stored)
             if trust is ClaimDecision.IGNORE or (query.only_stored and not is_in_store):
                 continue

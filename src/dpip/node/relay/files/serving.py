@@ -201,7 +201,7 @@ class RelayedFiles:
             get_page=partial(self.pages.get, index_url=download.index_url),
             files=files,
             offline=job.query.is_offline,
-            stored_metadata=self.catalog.for_index(download.index_url).metadata,
+            has_metadata=files.has_metadata,
             # The client has the link and the credentials itself, so neither is renewed for it.
             renews_links=False,
         )
