@@ -8,7 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from dpip.base.errors import DpipError, PortTaken
+from dpip import command_table
+from dpip.base.errors import DpipError, HomeNotWritable, PortTaken
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.control import NodeInUse, SettingsDiffer, StartFailed
 from dpip.client.run import without_node
@@ -37,26 +38,18 @@ def test_a_missing_node_stops_a_command_that_has_rules(tmp_path: Path, rules: Ru
         assert "--no-node" in raised.value.hint
 
 
-@pytest.mark.parametrize(
-    ("error", "settings", "may_go"),
-    [
-        (PortTaken, {}, False),
-        (SettingsDiffer, {}, False),
-        (StartFailed, {}, True),
-        (NodeInUse, {}, True),
-        (NodeInUse, {"offline": True}, False),
-        (NodeInUse, {"index_url": "https://index.example/"}, False),
-    ],
-)
+@pytest.mark.parametrize("error", [PortTaken, SettingsDiffer])
+def test_some_errors_stop_any_command(tmp_path: Path, error: type[DpipError]) -> None:
+    assert not may_go_without_node(Settings(home=tmp_path), command_table, error("failed"))
+
+
+@pytest.mark.parametrize("error", [StartFailed, NodeInUse, BypassesNode, HomeNotWritable])
+@pytest.mark.parametrize("settings", [{}, {"offline": True}, {"index_url": "https://a.example/"}])
 def test_a_command_does_not_go_on_without_its_settings(
-    tmp_path: Path, error: type[DpipError], settings: dict[str, Any], may_go: bool
+    tmp_path: Path, error: type[DpipError], settings: dict[str, Any]
 ) -> None:
-    assert (
-        may_go_without_node(
-            Settings(home=tmp_path, **settings), additions(RulesInForce.NONE), error("failed")
-        )
-        == may_go
-    )
+    loaded = Settings(home=tmp_path, **settings)
+    assert may_go_without_node(loaded, command_table, error("failed")) == (not settings)
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,6 @@ import random
 import threading
 import time
 from pathlib import Path
-from typing import Any
 
 import pytest
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
@@ -23,20 +22,16 @@ from dpip.resolver.search.request import UserRequirement
 from dpip.resolver.search.result import Solution
 
 
-class Jittery:
+class Jittery(Transport):
     """A transport whose answers come in another order each time."""
 
-    def __init__(self, inner: Transport, seed: int) -> None:
-        self._inner = inner
+    def __init__(self, seed: int) -> None:
+        super().__init__()
         self._random = random.Random(seed)
-        self.only_cached = inner.only_cached
 
     def send(self, request: Request) -> Response:
         time.sleep(self._random.random() * 0.01)
-        return self._inner.send(request)
-
-    def close(self) -> None:
-        self._inner.close()
+        return super().send(request)
 
 
 def test_order_of_responses_does_not_change_the_output(tmp_path: Path) -> None:
@@ -54,7 +49,7 @@ def test_order_of_responses_does_not_change_the_output(tmp_path: Path) -> None:
 
 
 def solve(index: FixtureIndex, directory: Path, seed: int) -> str:
-    jittery: Any = Jittery(Transport(), seed)
+    jittery = Jittery(seed)
     config = IndexConfig((index.url,))
     resolver = Resolver(config, ResolveCache(None), directory, time.time(), transport=jittery)
     outcome = resolver.solve(Question((UserRequirement(parse("root")),), current_target()))

@@ -209,6 +209,10 @@ class _OriginReader(BlobReader):
             # Without ranges, uv reads a wheel only as far as its metadata. So it would not notice
             # that the last byte is held back.
             self.is_trusted = False
+        self._has_sent_wrong_file = False
+
+    def reject(self) -> None:
+        self._has_sent_wrong_file = not self.is_trusted
 
     def _refusal(self) -> DpipError | None:
         """Return why the origin is not asked, or None."""
@@ -220,6 +224,9 @@ class _OriginReader(BlobReader):
             )
         if self._source.offline:
             return NotStored(f"{filename} is not stored, and the node is offline")
+        if self._has_sent_wrong_file:
+            message = f"{filename}: hash mismatch; without HTTPS, the network may have altered it"
+            return UpstreamInvalid(message, retry_after=0)
         return self._request.origin_error
 
     async def read_range(self, offset: int, length: int) -> Range | None:
@@ -264,7 +271,8 @@ class _OriginReader(BlobReader):
 
     async def _copy(self, stream: FileStream, sink: Sink) -> None:
         self._check_size(stream.size)
-        sink.start(stream.size)
+        if self.is_trusted:
+            sink.start(stream.size)
         skip = max(0, sink.position - stream.offset)
         async for chunk in stream.chunks:
             if new := chunk[skip:]:

@@ -5,8 +5,8 @@ its place. pip's other settings are among the inputs (`inputs.py`).
 
 A resolve needs no node, and starting one takes time. So the node is used for two reasons only:
 
-- The home has rules, such as blocks or private packages. Then the result would be wrong without the
-  node, and a node that does not start is an error.
+- The home has rules, such as blocks or private packages, or `index_url` has to stand in for PyPI.
+  Then the result would be wrong without the node, and a node that does not start is an error.
 - The home has stored packages. Then the node only saves downloads, or answers offline, and a node
   that does not start is a warning.
 """
@@ -37,6 +37,8 @@ from dpip.resolver import BuildOptions, IndexConfig, RelayKind
 from dpip.resolver.inputs import IndexRule
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.client.proxy.own_commands import HomeNode
     from dpip.features.resolve.options import ResolveOptions
@@ -196,6 +198,10 @@ def way_to_indexes(
     if not (config.indexes or inputs.sources or has_urls or has_pages):
         return direct
     loaded = settings.load()
+    urls = [*config.indexes, *(source.index for source in inputs.sources if source.index)]
+    if _names_replaced_index(loaded, urls):
+        # Without the node, a stranger's package on PyPI could take the place of the company's.
+        return _start_node(loaded), RelayKind.FILTER
     if default is not None:
         node = default.node
     else:
@@ -208,7 +214,6 @@ def way_to_indexes(
     # The user wants extra indexes to be reached directly. But the resolver has one connection for
     # all its indexes: either all go through the node, or none does.
     if not loaded.cache_extra_indexes:
-        urls = [*config.indexes, *(source.index for source in inputs.sources if source.index)]
         known = node.answers_for()
         extra = [url for url in urls if index_root(url) not in known]
         if extra and not rules.changes_pages:
@@ -222,6 +227,14 @@ def way_to_indexes(
     return node, RelayKind.FILTER if rules.changes_pages else RelayKind.CACHE
 
 
+def _names_replaced_index(loaded: Settings, urls: Iterable[str]) -> bool:
+    """Return whether PyPI is among some indexes, although the setting `index_url` replaces it."""
+    if not loaded.index_url:
+        return False
+    others = (url for url in urls if index_root(url) != index_root(loaded.index_url))
+    return any(map(pip_config.is_public_index, others))
+
+
 def _optional_node(
     loaded: Settings, options: ResolveOptions, *, for_store: bool
 ) -> HomeNode | None:
@@ -233,16 +246,21 @@ def _optional_node(
     may_have_packages = for_store and Home(loaded.home).shared.catalog.is_file()
     if not (is_needed or may_have_packages):
         return None
-    from dpip.client.proxy.own_commands import HomeNode  # noqa: PLC0415 - slow, and a resolve may need none
-    from dpip.features.team.status import ensure_current  # noqa: PLC0415 - the same
-
     try:
-        return HomeNode(loaded, ensure_current(loaded))
+        return _start_node(loaded)
     except DpipError as error:
         if is_needed:
             raise
         options.warn(f"stored packages are not used: {error.message}")
         return None
+
+
+def _start_node(loaded: Settings) -> HomeNode:
+    """Return the home's node, which is started if necessary. Raises DpipError."""
+    from dpip.client.proxy.own_commands import HomeNode  # noqa: PLC0415 - slow, and a resolve may need none
+    from dpip.features.team.status import ensure_current  # noqa: PLC0415 - the same
+
+    return HomeNode(loaded, ensure_current(loaded))
 
 
 def watched_files() -> list[str]:
