@@ -10,6 +10,7 @@ import pytest
 
 from dpip import command_table
 from dpip.base.errors import DpipError, HomeNotWritable, PortTaken
+from dpip.base.http.pip_config import public_index_url
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.control import NodeInUse, SettingsDiffer, StartFailed
 from dpip.client.run import without_node
@@ -43,6 +44,13 @@ def test_some_errors_stop_any_command(tmp_path: Path, error: type[DpipError]) ->
     assert not may_go_without_node(Settings(home=tmp_path), command_table, error("failed"))
 
 
+@pytest.mark.process
+def test_an_index_url_that_names_pypi_replaces_nothing(tmp_path: Path) -> None:
+    loaded = Settings(home=tmp_path, index_url=public_index_url())
+    assert may_go_without_node(loaded, command_table, StartFailed("failed"))
+
+
+@pytest.mark.process
 @pytest.mark.parametrize("error", [StartFailed, NodeInUse, BypassesNode, HomeNotWritable])
 @pytest.mark.parametrize("settings", [{}, {"offline": True}, {"index_url": "https://a.example/"}])
 def test_a_command_does_not_go_on_without_its_settings(

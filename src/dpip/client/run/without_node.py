@@ -15,6 +15,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, PortTaken, UsageError
+from dpip.base.http.pip_config import is_public_index
 from dpip.client import control
 from dpip.client.command.pip_bypasses import BYPASSES, first_unknown, unsafe_options
 from dpip.client.command.tool_settings import (
@@ -58,7 +59,7 @@ def check_bypasses(
     # Such a file may set a proxy too. Without rules, it is left to the tool to accept or refuse it.
     # The files come first, because they have been parsed already, and reading the rules is slow.
     problem = unknown_settings(command)
-    if problem and _rules(loaded, additions).forbids_bypass:
+    if problem and _needs_node(loaded, additions):
         raise BypassesNode(
             f"dpip cannot tell whether the command would bypass your rules, because {problem}",
             hint="correct that file",
@@ -79,7 +80,7 @@ def _check_pip_options(command: ToolCommand, loaded: Settings, additions: ToolAd
         return
     # The remaining options are unknown to dpip, perhaps those of a newer pip. Without rules, the
     # worst that one can do is to miss the cache, which is no reason to refuse it.
-    if not options or not _rules(loaded, additions).forbids_bypass:
+    if not options or not _needs_node(loaded, additions):
         return
     if unknown := first_unknown(options, command):
         raise BypassesNode(
@@ -89,7 +90,7 @@ def _check_pip_options(command: ToolCommand, loaded: Settings, additions: ToolAd
 
 
 def _refuse_or_warn(loaded: Settings, additions: ToolAdditions, message: str, hint: str) -> None:
-    if _rules(loaded, additions).forbids_bypass:
+    if _needs_node(loaded, additions):
         raise BypassesNode(message, hint=hint)
     sys.stderr.write(f"dpip: not cached: {message}; {hint}\n")
 
@@ -103,11 +104,8 @@ def go_without_node_or_raise(
         sys.stderr.write(f"dpip: {state} ({error.message}): {fallback}\n")
         if isinstance(error, control.StartFailed):
             sys.stderr.write(f"dpip: hint: {error.hint}\n")
-    elif (rules := _rules(loaded, additions)).forbids_bypass:
+    elif lost := _lost_without_node(loaded, additions):
         # Otherwise a node that cannot start would leave the user no way to install anything.
-        lost = "its rules"
-        if rules is RulesInForce.INDEX_SETTINGS:
-            lost = "its settings index_url and offline"
         hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and {lost}"
         if control.needs_port(loaded.home):
             # The user's own settings lead to the node too.
@@ -127,20 +125,31 @@ def may_go_without_node(loaded: Settings, additions: ToolAdditions, error: DpipE
     # After `dpip setup`, the user's own settings lead to the very node that has not started.
     if isinstance(error, control.StartFailed) and control.needs_port(loaded.home):
         return False
-    return not _rules(loaded, additions).forbids_bypass
+    return not _needs_node(loaded, additions)
 
 
-def _rules(loaded: Settings, additions: ToolAdditions) -> RulesInForce:
-    """Return the rules of the home, and the settings that only its running node has."""
-    rules = additions.rules_in_force(loaded)
+def _needs_node(loaded: Settings, additions: ToolAdditions) -> bool:
+    return bool(_lost_without_node(loaded, additions))
+
+
+def _lost_without_node(loaded: Settings, additions: ToolAdditions) -> str:
+    """Return what a tool would not obey without the node, such as "its rules"; "" if nothing."""
+    if additions.rules_in_force(loaded).forbids_bypass:
+        return "its rules"
+    index_url, is_offline = loaded.index_url, loaded.offline
     node = read_record(loaded.home)
-    # As after `dpip node start --offline`. A node that a command has started has its `variables`.
+    # A node that no command has started may have settings of its own, as after `--offline`.
     if node is not None and node.variables is None:
         with contextlib.suppress(DpipError):
             of_node = Admin(loaded.home, node).get(NODE_SETTINGS)
-            if of_node.get("index_url") or of_node.get("offline"):
-                rules |= RulesInForce.INDEX_SETTINGS
-    return rules
+            index_url = index_url or of_node.get("index_url")
+            is_offline = is_offline or bool(of_node.get("offline"))
+    if is_offline:
+        return "its setting offline"
+    # `dpip setup` always sets it. If it names PyPI, the node replaces nothing.
+    if index_url and not is_public_index(index_url):
+        return "its setting index_url"
+    return ""
 
 
 def update_no_rules_mark(home: Path, additions: ToolAdditions) -> None:
@@ -148,5 +157,6 @@ def update_no_rules_mark(home: Path, additions: ToolAdditions) -> None:
     rules = None
     # A home that cannot be read may have rules. One without `dpip setup` needs no mark.
     with contextlib.suppress(DpipError):
-        rules = additions.rules_in_force(saved(home)) if control.needs_port(home) else None
+        if control.needs_port(home) and not _needs_node(saved(home), additions):
+            rules = RulesInForce.NONE
     mark_for_shells(Home(home), rules, may_create=True)

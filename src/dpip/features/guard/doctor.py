@@ -18,7 +18,6 @@ from dpip.features.guard.copies.uv_cache import UvCache, urls_in
 from dpip.features.guard.guarantees import GAPS_HINT, gap_lines, gaps
 from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.ipc.admin import Admin
-from dpip.store.state.rules_in_force import RulesInForce
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -39,8 +38,7 @@ def examine_rules(settings: Settings) -> DoctorReport:
 
     In a home with rules this starts the node, which alone can tell.
     """
-    rules = rules_in_force(settings) & ~RulesInForce.INDEX_SETTINGS
-    if not rules.forbids_bypass:
+    if not rules_in_force(settings).forbids_bypass:
         return DoctorReport({"forbidden": [], "not_guarded": []}, [])
     try:
         breaches = list(dict.fromkeys(_breaches(settings)))

@@ -206,8 +206,6 @@ class Index:
         rules = RulesInForce.WITHHELD_RELEASES if release_rules.has_any else RulesInForce.NONE
         if self.routes().sources != {DEFAULT_SOURCE}:
             rules |= RulesInForce.ROUTES
-        if self._settings.index_url or self._settings.offline:
-            rules |= RulesInForce.INDEX_SETTINGS
         for layer in self.layers:
             rules |= layer.rules
         return rules

@@ -31,8 +31,6 @@ class RulesInForce(enum.Flag):
     """A followed index that is the only source of its projects."""
     OPEN_INDEX = enum.auto()
     """A followed index or a snapshot that adds files to those of upstream."""
-    INDEX_SETTINGS = enum.auto()
-    """The setting `index_url` or `offline`. Without the node, a tool would ask its own index."""
 
     @property
     def forbids_bypass(self) -> bool:
@@ -44,13 +42,13 @@ class RulesInForce(enum.Flag):
 
     @property
     def changes_pages(self) -> bool:
-        """Whether a tool may get other pages from the node than from upstream."""
-        return bool(self & ~RulesInForce.INDEX_SETTINGS)
+        """Whether a tool may get other pages from the node than from its index."""
+        return bool(self)
 
     @property
     def changes_public_pages(self) -> bool:
         """Whether that is so even for projects without a route."""
-        return bool(self & ~RulesInForce.ROUTES & ~RulesInForce.INDEX_SETTINGS)
+        return bool(self & ~RulesInForce.ROUTES)
 
 
 def mark_for_shells(home: Home, rules: RulesInForce | None, *, may_create: bool = False) -> None:

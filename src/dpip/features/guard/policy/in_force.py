@@ -25,8 +25,6 @@ def rules_in_force(settings: Settings) -> RulesInForce:
     home, rules = Home(settings.home), RulesInForce.NONE
     for index in settings.followed_indexes:
         rules |= RulesInForce.CLOSED_INDEX if index.startswith(ONLY) else RulesInForce.OPEN_INDEX
-    if settings.index_url or settings.offline:
-        rules |= RulesInForce.INDEX_SETTINGS
     if home.mirror_config.is_file():
         rules |= RulesInForce.MIRROR
     if role_of(settings.home) is Role.SERVER:
