@@ -183,8 +183,11 @@ def test_a_first_resolve_does_not_ask_pypi_in_place_of_the_index_in_the_settings
 
 
 @pytest.mark.full
-def test_a_home_without_such_settings_keeps_its_fallback(public: FixtureIndex) -> None:
-    done = with_own_proxy("pip", public.origin)
+def test_a_home_without_such_settings_keeps_its_fallback(
+    public: FixtureIndex, tmp_path: Path
+) -> None:
+    with node(tmp_path / "home"):
+        done = with_own_proxy("pip", public.origin)
     assert done.returncode == 0, done.stderr
     assert "not cached" in done.stderr
 

@@ -24,7 +24,7 @@ from dpip.client.command.tool_settings import (
     unknown_settings,
 )
 from dpip.home import Home
-from dpip.ipc.admin import NODE_SETTINGS, Admin
+from dpip.ipc.admin import NODE_UPSTREAM, Admin
 from dpip.ipc.process import read_record
 from dpip.settings import saved
 from dpip.store.state.rules_in_force import RulesInForce, mark_for_shells
@@ -141,9 +141,9 @@ def _lost_without_node(loaded: Settings, additions: ToolAdditions) -> str:
     # A node that no command has started may have settings of its own, as after `--offline`.
     if node is not None and node.variables is None:
         with contextlib.suppress(DpipError):
-            of_node = Admin(loaded.home, node).get(NODE_SETTINGS)
-            index_url = index_url or of_node.get("index_url")
-            is_offline = is_offline or bool(of_node.get("offline"))
+            of_node = Admin(loaded.home, node).get(NODE_UPSTREAM)
+            index_url = index_url or of_node["index_url"]
+            is_offline = is_offline or of_node["offline"]
     if is_offline:
         return "its setting offline"
     # `dpip setup` always sets it. If it names PyPI, the node replaces nothing.
