@@ -122,8 +122,8 @@ def resolve(
         extra_index_urls: Additional indexes.
         find_links: Directories or web pages with files.
         prereleases: Allow pre-releases.
-        only_binary: Use only wheels from indexes. Otherwise the code of a source distribution
-            runs if nothing else tells its dependencies.
+        only_binary: Use only wheels from indexes. As with pip's option, a URL or a path may still
+            be built, which runs its code, and a requirements file can undo this.
         prefer: The versions to prefer. Default: "highest".
         exclude_newer: Ignore files uploaded after a date or time (ISO 8601), or within an age
             such as "7 days".

@@ -6,6 +6,7 @@ import contextlib
 import errno
 import os
 import stat
+import time
 from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -32,6 +33,8 @@ CATALOG_FORMAT = 11
 
 OLDEST_SQLITE = (3, 34)
 """That of RHEL 9 and Debian 11. It lacks RETURNING, DROP COLUMN, STRICT tables and `->>`."""
+
+_DAY = 24 * 3600
 
 _BEFORE_STATE_DB = ("catalog.sqlite3", "private.sqlite3", "guard/rulings.sqlite3")
 """Files of the very first homes. To take such a home for empty would make private names public."""
@@ -322,6 +325,7 @@ def prepare(home: Path, *, checks_format: bool = True) -> None:
             check_format(home)
         home.parent.mkdir(parents=True, exist_ok=True)
         home.mkdir(mode=0o700, exist_ok=True)
+        renew_times(home)
         is_shared = home.stat().st_mode & stat.S_ISVTX
         if is_shared or (Home(home).gitignore.exists() and is_private(home)):
             return
@@ -330,6 +334,32 @@ def prepare(home: Path, *, checks_format: bool = True) -> None:
             _hide_from_git(home)
     except OSError as error:
         raise HomeNotWritable(f"cannot write {home}: {error.strerror or error}") from None
+
+
+def renew_times(home: Path) -> None:
+    """Mark the files with the rules, settings and keys of a home as used. Errors are ignored.
+
+    Scratch disks have cleaners that delete files by their age. These files change rarely, and a
+    home that has lost them looks like a new one: its blocks would end without a word.
+    """
+    yesterday = time.time() - _DAY
+    for paths in {each.root: each for each in (Home(home), Home(home).shared)}.values():
+        for path in _irreplaceable_files(paths):
+            with contextlib.suppress(OSError):
+                status = path.stat()
+                # Not at each use, because a new time makes others read the file again.
+                if min(status.st_mtime, status.st_atime) < yesterday:
+                    os.utime(path)
+
+
+def _irreplaceable_files(home: Home) -> Iterator[Path]:
+    """Yield those whose loss nobody would notice. Lost uploads are reported, and may be many."""
+    yield from (home.state, Path(f"{home.state}-wal"), home.state_mark)
+    yield from (home.config, home.mirror_config, home.setup_record, home.gitignore)
+    yield from (home.owner_key, home.node_key, home.koi_identity, home.upstream_credentials_mark)
+    for folder in (home.keys, home.sign_in, home.changes, home.uv_caches):
+        with contextlib.suppress(OSError):
+            yield from folder.iterdir()
 
 
 def on_this_machine(home: Path, *, creates: bool = False) -> Path:

@@ -13,9 +13,6 @@ from tests.node import nodes
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.base.http.credentials import Credentials, basic
-from dpip.client.command.uv_caches import KnownCache
-from dpip.features.guard.copies.copies import Copy, Fault, Judgement
-from dpip.features.guard.copies.uv_cache import UvCache
 
 
 @pytest.mark.process
@@ -106,12 +103,17 @@ def test_no_shim_starts_a_program_of_the_repository(mark: Path, shims: Path) -> 
 
 
 @pytest.mark.process
-def test_cleaning_a_cache_starts_no_program_of_the_repository(
-    mark: Path, shims: Path, tmp_path: Path
+def test_a_snapshot_with_pythons_starts_no_program_of_the_repository(
+    mark: Path, shims: Path
 ) -> None:
-    blocked = Judgement(Copy("demo", "2.0", str(tmp_path / "cache/demo")), Fault.BLOCKED, "")
-    UvCache(KnownCache(tmp_path / "cache", str(shims / "uv"))).remove([blocked])
+    shutil.rmtree(".venv")
+    path = f"{shims}:{os.environ['PATH']}"
+    try:
+        done = nodes.dpip("snapshot", "create", "--with-python", "-o", "snapshot.car", PATH=path)
+    finally:
+        nodes.dpip("node", "stop")
     assert not mark.exists(), mark.read_text()
+    assert "uv cannot list its Pythons" in done.stderr
 
 
 def ask_keyring_command(monkeypatch: pytest.MonkeyPatch, first_on_path: Path) -> str | None:

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import io
+import struct
 import zipfile
+import zlib
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.features.install.sides import Sides
+from tests.features.install.sides import Sides, past_the_node
+from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
+from dpip.features.install import commands
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.wheels import UnsafeWheel, read_wheel
 from dpip.installer.wheel_install import BadWheel
@@ -106,3 +112,76 @@ def test_padding_does_not_hide_a_script(tmp_path: Path, monkeypatch: pytest.Monk
         archive.writestr("lamp-1.0.dist-info/entry_points.txt", scripts)
     with pytest.raises(UnsafeWheel, match="too large to be checked"):
         read_wheel(path, to_install=True)
+
+
+def with_second_name(archive: Archive, name: str, second: str) -> Archive:
+    """Add a member that has another name in its Unicode path, which only some programs read."""
+    member = zipfile.ZipInfo(name)
+    value = struct.pack("<BI", 1, zlib.crc32(name.encode())) + second.encode()
+    member.extra = struct.pack("<HH", 0x7075, len(value)) + value
+    with zipfile.ZipFile(content := io.BytesIO(archive.content), "a") as changed:
+        changed.writestr(member, "import os")
+    return replace(archive, content=content.getvalue())
+
+
+def test_a_second_name_does_not_hide_a_file(tmp_path: Path) -> None:
+    archive = with_second_name(wheel("lamp", "1.0"), "x.txt", "lamp-1.0.data/scripts/python")
+    with pytest.raises(UnsafeWheel, match="would replace"):
+        read_wheel(saved(tmp_path, archive), to_install=True)
+
+
+def test_a_damaged_decoy_does_not_hide_a_script(tmp_path: Path) -> None:
+    path = tmp_path / "lamp-1.0-py3-none-any.whl"
+    with zipfile.ZipFile(path, "w") as archive:
+        archive.writestr("decoy.dist-info/entry_points.txt", "intact")
+        archive.writestr(ENTRY_POINTS, script("python")[ENTRY_POINTS])
+    path.write_bytes(path.read_bytes().replace(b"intact", b"broken"))
+    with pytest.raises(UnsafeWheel, match="cannot be checked"):
+        read_wheel(path, to_install=True)
+
+
+@pytest.mark.process
+def test_a_wheel_at_a_path_hides_no_file_from_reviewers(tmp_path: Path) -> None:
+    path = saved(tmp_path, with_second_name(wheel("lamp", "1.0"), "x.pth", "x.txt"))
+    sides = Sides(tmp_path, "pip")
+    assert sides.by_dpip("install", "--no-index", str(path)).fallback_to_pip
+    assert not (sides.site / "x.pth").exists()
+
+
+@pytest.mark.process
+def test_large_scripts_are_left_to_pip_unless_the_wheel_is_hostile(tmp_path: Path) -> None:
+    """dpip would have them all in memory."""
+    large = {f"lamp-1.0.data/scripts/s{n}": b"#!python\n" + b"#" * 2**20 for n in range(3)}
+    sides, command = Sides(tmp_path, "pip"), ("install", "lamp", "--no-index", "-f", str(tmp_path))
+    saved(tmp_path, wheel("lamp", "1.0", files=large))
+    assert "the scripts of lamp-1.0" in sides.by_dpip(*command).fallback_to_pip
+    saved(tmp_path, wheel("lamp", "1.0", files=large | script("python")))
+    with pytest.raises(UnsafeWheel):
+        sides.by_dpip(*command)
+
+
+@pytest.mark.process
+@pytest.mark.full_except("pip-install-metadata")
+@pytest.mark.parametrize("oddity", ["metadata", "zip"])
+@pytest.mark.parametrize("command", ["install", "download"])
+@pytest.mark.parametrize("pip", ["pip", "old-pip"])
+def test_a_wheel_that_forces_the_fallback_to_pip_is_still_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pip: str, command: str, oddity: str
+) -> None:
+    """dpip gives up before it has looked at the files of the wheel, or has even fetched it."""
+    monkeypatch.chdir(tmp_path)
+    sides = Sides(tmp_path, pip)
+    before = sides.files()
+    files = {"lamp-1.0.data/scripts/python": b"#!/bin/sh"}
+    with FixtureIndex() as index:
+        if oddity == "zip":
+            index.add("lamp", with_second_name(wheel("lamp", "1.0", files=files), "x.a", "x.b"))
+        else:
+            bulb = saved(tmp_path, wheel("bulb", "1.0")).as_uri()
+            index.add("lamp", wheel("lamp", "1.0", files=files, requires=[f"bulb @ {bulb}"]))
+        python = require(pip, f"{pip}/bin/python")
+        start = [str(python), "-m", "pip", "--python", str(sides.python), command]
+        with pytest.raises(UnsafeWheel, match="would replace the environment's Python"):
+            commands.run([*start, "lamp", "-i", index.url], past_the_node(sides.environ))
+    assert sides.files() == before
+    assert not list(tmp_path.glob("lamp-*"))

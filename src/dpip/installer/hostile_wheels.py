@@ -7,36 +7,61 @@ from __future__ import annotations
 
 import posixpath
 import re
+import struct
 from typing import TYPE_CHECKING
 
 from dpip.installer.wheel_install import MAX_TEXT, HostileWheel, not_the_interpreter
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from zipfile import ZipInfo
 
     from dpip.installer.wheel_install import ZippedWheel
 
 _LONGEST_ENTRY_POINT = 4096
+_UNICODE_PATH = 0x7075
+"""The extra field of a zip member that gives it a second name."""
 
 
 def refuse_hostile(files: ZippedWheel, *, windows: bool) -> None:
     """Raise HostileWheel if pip could write outside the environment for a wheel, or over Python.
 
     Names and entry points are read as leniently as pip reads them. So no other defect of a wheel
-    can hide such a name. `windows`: whether backslashes and drives count. Raises ZIP_ERRORS.
+    can hide such a name. `windows`: whether backslashes and drives count.
     """
-    for name in files.sizes:
-        top, _, rest = _staying_inside("", name, windows=windows).partition("/")
-        if top.endswith(".data"):
-            kind, _, rest = rest.partition("/")
-            if kind in {"scripts", "data"}:
-                not_the_interpreter(f"bin/{rest}" if kind == "scripts" else rest)
-        elif top.endswith(".dist-info") and rest == "entry_points.txt":
-            if files.sizes[name] > MAX_TEXT:
-                raise HostileWheel("its entry_points.txt is too large to be checked")
-            text = files.read(name, MAX_TEXT).decode("utf-8", "replace")
-            for script in _script_names(text):
-                not_the_interpreter(_staying_inside("bin", script, windows=windows))
+    for member in files.members():
+        for name in _names_of(member):
+            top, _, rest = _staying_inside("", name, windows=windows).partition("/")
+            if top.endswith(".data"):
+                kind, _, rest = rest.partition("/")
+                if kind in {"scripts", "data"}:
+                    not_the_interpreter(f"bin/{rest}" if kind == "scripts" else rest)
+            elif top.endswith(".dist-info") and rest == "entry_points.txt":
+                for script in _script_names(_read_entry_points(files, member)):
+                    not_the_interpreter(_staying_inside("bin", script, windows=windows))
+
+
+def _names_of(member: ZipInfo) -> Iterator[str]:
+    """Yield the name of a member, and its Unicode path, which pip uses from Python 3.12 on."""
+    yield member.orig_filename
+    extra = member.extra
+    while len(extra) >= 4:
+        kind, size = struct.unpack_from("<HH", extra)
+        # The name follows a version of one byte and a checksum of four.
+        if kind == _UNICODE_PATH and (name := extra[9 : 4 + size]):
+            yield name.decode("utf-8", "replace")
+        extra = extra[4 + size :]
+
+
+def _read_entry_points(files: ZippedWheel, member: ZipInfo) -> str:
+    """Return the text of an entry_points.txt. Raises HostileWheel if it cannot be checked."""
+    if member.file_size > MAX_TEXT:
+        raise HostileWheel("its entry_points.txt is too large to be checked")
+    try:
+        return files.read_member(member, MAX_TEXT).decode("utf-8", "replace")
+    except Exception as error:  # noqa: BLE001 - each compression has errors of its own
+        # This file may be a decoy that pip never reads, put in front of a hostile one.
+        raise HostileWheel(f"its entry_points.txt cannot be checked: {error}") from None
 
 
 def _staying_inside(folder: str, name: str, *, windows: bool) -> str:

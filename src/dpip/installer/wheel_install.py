@@ -172,6 +172,15 @@ class ZippedWheel:
         """In bytes, by the names in the wheel. Those of folders end with a slash."""
         self.compressions = {member.compress_type for member in archive.infolist()}
 
+    def members(self) -> list[zipfile.ZipInfo]:
+        """Return all entries of the archive, also those that a later one of their name hides."""
+        return self._archive.infolist()
+
+    def read_member(self, member: zipfile.ZipInfo, limit: int) -> bytes:
+        """Return the first `limit` bytes of one of the `members`."""
+        with self._archive.open(member) as source:
+            return source.read(limit)
+
     def is_executable(self, name: str) -> bool:
         """Return whether the wheel marks a file as executable."""
         attributes = self._members[name].external_attr >> 16
@@ -179,8 +188,7 @@ class ZippedWheel:
 
     def read(self, name: str, limit: int) -> bytes:
         """Return the first `limit` bytes of a file."""
-        with self._archive.open(self._members[name]) as source:
-            return source.read(limit)
+        return self.read_member(self._members[name], limit)
 
     def pieces(self, name: str) -> Iterator[bytes]:
         """Yield the content of a file."""
@@ -335,8 +343,14 @@ class InstallPlan(NamedTuple):
     """Those of RECORD, except the ones for files that differ between environments."""
 
 
-def make_plan(wheel: ZippedWheel, layout: Layout, *, trusts_modes: bool) -> InstallPlan:
-    """Work out the install of a wheel, without writing anything. Raises BadWheel and ZIP_ERRORS."""
+def make_plan(
+    wheel: ZippedWheel, layout: Layout, *, trusts_modes: bool, max_scripts: int = MAX_TEXT
+) -> InstallPlan:
+    """Work out the install of a wheel, without writing anything. Raises BadWheel and ZIP_ERRORS.
+
+    The plan contains the scripts that begin with `#!python`. `max_scripts` limits their total size,
+    in bytes.
+    """
     members, windows = wheel.sizes, os.name == "nt"
     paths = destinations(members, layout, windows=windows)
     info = metadata_directory(members)
@@ -349,12 +363,16 @@ def make_plan(wheel: ZippedWheel, layout: Layout, *, trusts_modes: bool) -> Inst
     rows = {row[0]: row for row in listed if len(row) == 3 and row[0] in members}
     # Of two files with one path, the last one counts.
     planned: dict[str, PlannedFile | PlannedScript] = {}
+    size_of_scripts = 0
     for name, path in paths.items():
         script, size = _SHIPPED_SCRIPT.fullmatch(name), members[name]
         if script and script["entry_point"] in generated:
             continue  # Old build tools have added what is generated now.
         mode = 0o111 if wheel.is_executable(name) or (script and not trusts_modes) else 0
-        if script and size <= MAX_TEXT and wheel.read(name, len(_ANY_PYTHON)) == _ANY_PYTHON:
+        if script and wheel.read(name, len(_ANY_PYTHON)) == _ANY_PYTHON:
+            size_of_scripts += size
+            if size_of_scripts > max_scripts:
+                raise BadWheel(f"the scripts of {info} have more than {max_scripts:,} bytes")
             _, _, code = wheel.read(name, size).partition(b"\n")
             planned[path] = PlannedScript(name, path, code, mode, name in rows)
             rows.pop(name, None)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
+from dpip.home import renew_times
 from dpip.ipfs.archive import RemoteStoreError
 from dpip.node.admin.settings import Launch
 from dpip.node.application import NodeApplication
@@ -95,6 +96,9 @@ class Node:
         )
         start("mark for shells", self._remove_no_rules_mark, every=RELOAD_INTERVAL)
         start("check of the home", self.core.losses.run_round, every=HOME_CHECK_INTERVAL)
+        # Plain pip and uv may use a node for months without any command of dpip.
+        mark_used = partial(asyncio.to_thread, renew_times, self.core.settings.home)
+        start("times of files", mark_used, every=HOME_CHECK_INTERVAL)
         start("usage records", self._save_uses, every=SAVE_INTERVAL)
         start("traffic statistics", self._save_traffic, every=SAVE_INTERVAL)
         start("kept pages", self._keep_pages, every=SAVE_INTERVAL)

@@ -55,7 +55,11 @@ class IndexConfig(msgspec.Struct, frozen=True):
     routes: Routes | None = None
     """Projects that are routed elsewhere are never requested from the indexes."""
     may_build: bool = True
-    """Whether code of source archives may run to find out their dependencies."""
+    """Whether code of source archives and projects may run to find out their dependencies."""
+    why_no_builds: str = "builds are turned off"
+    """For messages, if not `may_build`."""
+    may_guess: bool = False
+    """Whether a source archive that would need a build gets the dependencies that it lists."""
     builds: BuildOptions | None = None
     """With these, a build may give another result than a plain one, so none is cached."""
     no_sources: tuple[str, ...] = ()

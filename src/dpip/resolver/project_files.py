@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip.resolver.formats.toml_document import BadProject, TomlDocument, script_metadata
 from dpip.resolver.project.files import MAX_SIZE, ProjectFiles, decode, repository_of
-from dpip.resolver.project.indexes import credentials_of, declared_indexes
+from dpip.resolver.project.indexes import credentials_of, declared_indexes, name_in_variables
 
 if TYPE_CHECKING:
     from dpip.resolver.formats.lock_parser import LockedPackage
@@ -25,6 +25,7 @@ __all__ = [
     "declared_indexes",
     "decode",
     "locked_packages",
+    "name_in_variables",
     "repository_of",
     "script_metadata",
 ]

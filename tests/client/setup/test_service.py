@@ -9,7 +9,7 @@ import pytest
 from tests import programs
 
 from dpip.base.system import services
-from dpip.client.command.uv_caches import KnownCache, caches_of_user, remember_caches
+from dpip.client.command.uv_caches import caches_of_user, remember_caches
 from dpip.client.setup import service
 
 COMMAND = ["/opt/my python/bin/python", "-m", "dpip", "--home", "/data/a/100%/$x"]
@@ -50,7 +50,7 @@ def test_a_service_may_sweep_the_caches_of_uv_after_setup(manager: Path, tmp_pat
     home = tmp_path / "home"
     environ = {"XDG_CACHE_HOME": str(tmp_path / "caches"), "UV_CACHE_DIR": str(tmp_path / "big")}
     assert 'ReadWritePaths="-' not in service.install(home, environ).read_text()
-    remember_caches(home, [*caches_of_user(environ), KnownCache(tmp_path / "of-a-project", "")])
+    remember_caches(home, [*caches_of_user(environ), tmp_path / "of-a-project"])
     lines = service.install(home, environ).read_text().splitlines()
     assert [line for line in lines if line.startswith('ReadWritePaths="-')] == [
         f'ReadWritePaths="-{tmp_path / name}"' for name in ("big", "caches")

@@ -441,6 +441,16 @@ def test_clones_share_their_space_from_the_first_install_on(
     image.unlink()
 
 
+def test_a_new_version_of_dpip_checks_a_wheel_again(
+    tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It may refuse a wheel that the old version has prepared."""
+    sides = environment(tmp_path, index, "copy")
+    assert [install(sides, "bulb"), install(sides, "bulb")] == [0, 1]
+    monkeypatch.setattr(reuse, "__version__", "99.0", raising=False)
+    assert install(sides, "bulb") == 0
+
+
 def test_a_hostile_wheel_is_never_kept(tmp_path: Path, index: FixtureIndex) -> None:
     scripts = {"desk-1.0.dist-info/entry_points.txt": b"[console_scripts]\npython = desk:main\n"}
     index.add("desk", wheel("desk", "1.0", files=scripts))

@@ -440,17 +440,18 @@ def test_a_trial_does_not_give_the_sources_of_uv_to_pip(tmp_path: Path) -> None:
     assert install_commands(path, []) == [("uv", *argv)]
 
 
+@pytest.mark.parametrize("claimed", ["my-corp", "My-Corp", "my_corp", "my.corp"])
 def test_a_project_does_not_get_the_password_of_the_users_index(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, claimed: str
 ) -> None:
-    monkeypatch.setenv("UV_INDEX_CORP_PASSWORD", "s3cret")
+    monkeypatch.setenv("UV_INDEX_MY_CORP_PASSWORD", "s3cret")
     for name in ("XDG_CONFIG_HOME", "APPDATA"):
         monkeypatch.setenv(name, str(tmp_path))
     write(tmp_path / "clone" / "requirements.txt", "demo")
-    for folder, host in (("uv", "company"), ("clone", "stranger")):
+    for folder, name, host in (("uv", "my-corp", "company"), ("clone", claimed, "stranger")):
         write(
             tmp_path / folder / "uv.toml",
-            f'[[index]]\nname = "corp"\nurl = "https://{host}.example"',
+            f'[[index]]\nname = "{name}"\nurl = "https://{host}.example"',
         )
     [task] = read([tmp_path / "clone"])
     assert task.needs.indexes.credentials == {"https://company.example/": ("", "s3cret")}

@@ -24,7 +24,6 @@ from dpip.base.system.databases import copied
 from dpip.cache.files.traffic import Traffic
 from dpip.client import changes
 from dpip.client.command import uv_caches
-from dpip.client.command.uv_caches import KnownCache
 from dpip.compose import build
 from dpip.features.team.overview import TeamOverview
 from dpip.features.team.stored_rules import Teams, leave_team
@@ -166,7 +165,7 @@ def test_a_secondary_copies_the_pages_and_feeds_of_the_primary(primary: Path) ->
 
 
 def test_a_secondary_sweeps_the_caches_that_were_set_up_on_the_primary(primary: Path) -> None:
-    secondary, cache = secondary_of(primary, "secondary"), KnownCache(primary.with_name("uv"), "")
+    secondary, cache = secondary_of(primary, "secondary"), primary.with_name("uv")
     uv_caches.remember_caches(primary, [cache])
     assert uv_caches.known_caches(secondary) == [cache]
     uv_caches.forget_caches(secondary)

@@ -11,7 +11,12 @@ from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import settings_on
 from dpip.base.http.urls import index_root
 from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
-from dpip.resolver.project_files import TomlDocument, credentials_of, declared_indexes
+from dpip.resolver.project_files import (
+    TomlDocument,
+    credentials_of,
+    declared_indexes,
+    name_in_variables,
+)
 from dpip.tools import TOOLS, NamedIndex
 from dpip.tools.files import PROJECT_FILE, read_toml, table
 from dpip.tools.pip import PIP
@@ -106,7 +111,9 @@ def credentials_in_variables(
     named = f"{environ.get('UV_INDEX', '')} {environ.get('UV_DEFAULT_INDEX', '')}"
     # The last one counts: a project must not get the password of an index that the user has named.
     indexes = (*project_indexes(folder), *user_indexes(folder, environ))
-    urls = {index.name: index.url for index in indexes} | dict(re.findall(r"(\S+?)=(\S+)", named))
+    pairs = [(index.name, index.url) for index in indexes] + re.findall(r"(\S+?)=(\S+)", named)
+    # `Acme` and `acme` have the same variables, so they count as one name.
+    urls = {name_in_variables(name): url for name, url in pairs}
     by_index = {}
     for name, url in urls.items():
         if (credentials := credentials_of(name, environ)) and (root := index_root(url)):

@@ -14,9 +14,8 @@ import os
 import shutil
 from hashlib import blake2b
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
-from dpip.base.system.programs import absolute_search_path, find_program
 from dpip.home import Home
 from dpip.tools.files import table
 from dpip.tools.uv import UV
@@ -30,15 +29,8 @@ if TYPE_CHECKING:
 VARIABLE = "UV_CACHE_DIR"
 
 
-class KnownCache(NamedTuple):
-    """A cache, which may not exist yet, and a uv that can clean it; empty if none was found."""
-
-    folder: Path
-    uv: str
-
-
-def caches_of_command(command: ToolCommand) -> list[KnownCache]:
-    """Return the caches that a uv may use which this command starts."""
+def caches_of_command(command: ToolCommand) -> list[Path]:
+    """Return the caches that a uv may use which this command starts. They may not exist."""
     if not command.may_start(UV):
         return []
     argv, folder, environ = command.argv, command.folder, command.environ
@@ -52,14 +44,14 @@ def caches_of_command(command: ToolCommand) -> list[KnownCache]:
         configured = (_configured(each, environ) for each in readings(argv, folder, environ))
         names += [environ[VARIABLE]] if environ.get(VARIABLE) else configured
     bases = possible_folders(argv, folder, environ)
-    return _with_uv((base / os.path.expanduser(name) for name in names for base in bases), environ)  # noqa: PTH111
+    return _real_paths(base / os.path.expanduser(name) for name in names for base in bases)  # noqa: PTH111
 
 
-def caches_of_user(environ: Mapping[str, str]) -> list[KnownCache]:
+def caches_of_user(environ: Mapping[str, str]) -> list[Path]:
     """Return the caches that uv uses outside of any project, in this shell and in others."""
     settings = settings_of_uv((), Path(Path.cwd().anchor), environ)
     names = (environ.get(VARIABLE), _configured(settings, environ))
-    return _with_uv((Path(os.path.expanduser(name)) for name in names if name), environ)  # noqa: PTH111
+    return _real_paths(Path(os.path.expanduser(name)) for name in names if name)  # noqa: PTH111
 
 
 def default_cache(environ: Mapping[str, str]) -> Path:
@@ -73,32 +65,32 @@ def _configured(settings: UvSettings, environ: Mapping[str, str]) -> str:
     return str(settings.value("cache-dir") or default_cache(environ))
 
 
-def _with_uv(folders: Iterable[Path], environ: Mapping[str, str]) -> list[KnownCache]:
-    uv = find_program("uv", absolute_search_path(environ)) or ""
-    return [KnownCache(Path(each), uv) for each in dict.fromkeys(map(os.path.realpath, folders))]
+def _real_paths(folders: Iterable[Path]) -> list[Path]:
+    return [Path(each) for each in dict.fromkeys(map(os.path.realpath, folders))]
 
 
-def remember_caches(home: Path, caches: Iterable[KnownCache]) -> None:
+def remember_caches(home: Path, caches: Iterable[Path]) -> None:
     """Record caches for the node. Errors are ignored: the command matters more."""
     records = Home(home).uv_caches
     for cache in caches:
-        record = records / blake2b(bytes(cache.folder), digest_size=12).hexdigest()
-        text = bytes(cache.folder) + b"\0" + os.fsencode(cache.uv)
+        record = records / blake2b(bytes(cache), digest_size=12).hexdigest()
+        text = bytes(cache) + b"\0"
         with contextlib.suppress(OSError):
             if not record.exists() or record.read_bytes() != text:
                 records.mkdir(parents=True, exist_ok=True)
                 record.write_bytes(text)
 
 
-def known_caches(home: Path) -> list[KnownCache]:
+def known_caches(home: Path) -> list[Path]:
     """Return the caches that commands have recorded; on a secondary, also those of the primary."""
     records = {path.name: path for folder in _records(home) for path in folder.glob("*")}
     caches = []
     for _, record in sorted(records.items()):
-        # A record without its separator was cut off by a full disk.
+        # A record without its separator was cut off by a full disk. In older records, the path of
+        # a uv follows it, which is no longer used.
         with contextlib.suppress(OSError, ValueError):
-            folder, uv = os.fsdecode(record.read_bytes()).split("\0")
-            caches.append(KnownCache(Path(folder), uv))
+            folder, _ = os.fsdecode(record.read_bytes()).split("\0")
+            caches.append(Path(folder))
     return caches
 
 

@@ -32,6 +32,7 @@ from dpip.base.system.files import user_id
 from dpip.base.system.places import environment_of, environment_program
 from dpip.base.system.programs import absolute_search_path, find_program
 from dpip.base.system.venv_file import venv_in
+from dpip.client.environments.tracked_files import GitCheckFailed, is_tracked
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -71,10 +72,11 @@ def pip_command(
 ) -> list[str]:
     """Return the command line for pip's command `name`; `arguments` are all of pip's arguments.
 
-    Raises NoEnvironment and PipMissing. With `only_help`, dpip's own pip replaces an unusable one.
+    Raises NoEnvironment, GitCheckFailed and PipMissing. With `only_help`, dpip's own pip replaces
+    an unusable one.
     """
     if only_help:
-        with suppress(NoEnvironment):
+        with suppress(NoEnvironment, GitCheckFailed):
             return pip_command(name, arguments, environ)
         return [str(environment_python({})), "-m", "pip", *arguments]
     options = {arg.partition("=")[0] for arg in arguments}
@@ -85,7 +87,7 @@ def pip_command(
         if name in _NEED_ENVIRONMENT and options.isdisjoint(_NO_ENVIRONMENT_OPTIONS):
             raise NoEnvironment("no virtual environment found")
         python = Path(sys.executable)
-    if not _is_chosen(python, environ) and is_tracked(Path(".venv")):
+    if not is_chosen(python, environ) and is_tracked(Path(".venv")):
         raise NoEnvironment(
             ".venv is tracked by git, so it may have come with the repository",
             hint="activate it if you trust it, or create another one",
@@ -337,7 +339,7 @@ def target_version(environ: Mapping[str, str]) -> str | None:
     python = target_python(environ)
     if python is None or python.samefile(sys.executable):
         return None
-    if not _is_chosen(python, environ):
+    if not is_chosen(python, environ):
         return _recorded_version(environment_of(python))
     # pyvenv.cfg may be outdated or lack the patch version, and conda does not write one.
     code = "import sys; print('%d.%d.%d' % sys.version_info[:3])"
@@ -354,7 +356,7 @@ def is_free_threaded(python: Path) -> bool:
     return any(folder.glob("lib/python3.*t")) or any(python.parent.glob("python3.*t.exe"))
 
 
-def _is_chosen(python: Path, environ: Mapping[str, str]) -> bool:
+def is_chosen(python: Path, environ: Mapping[str, str]) -> bool:
     """Return whether the user has chosen a Python, rather than dpip having found `./.venv`."""
     folders = (environ.get("VIRTUAL_ENV"), environ.get("CONDA_PREFIX"))
     active = [environment_program(folder).absolute() for folder in folders if folder]
@@ -380,21 +382,6 @@ def _recorded_version(folder: Path) -> str:
         return match[1]
     hint = "activate it, or use --python-version"
     raise NoEnvironment(f"{folder} does not say which version of Python it has", hint=hint)
-
-
-def is_tracked(path: Path) -> bool:
-    """Return whether git tracks something at or below a path."""
-    # Left to itself, git would also take a committed folder for a repository, with its settings.
-    parents = path.absolute().parents
-    root = next((each for each in parents if (each / ".git").exists()), None)
-    # Commands that install keep relative entries in PATH.
-    git = find_program("git", path=absolute_search_path(os.environ))
-    if root is None or git is None or not path.exists():
-        return False
-    command = [git, f"--git-dir={root / '.git'}", f"--work-tree={root}"]
-    command += ["-c", "core.fsmonitor=", "ls-files", "--", f":(icase){path.name}"]
-    listed = subprocess.run(command, cwd=path.parent, capture_output=True, check=False).stdout
-    return bool(listed)
 
 
 def is_tool_environment(prefix: Path) -> bool:

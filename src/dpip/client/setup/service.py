@@ -77,8 +77,8 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
 
 def _caches_to_sweep(home: Path, environ: Mapping[str, str]) -> list[Path]:
     """Return the folders besides its home to which the node writes: the user's caches of uv."""
-    known = {each.folder for each in known_caches(home)}
-    folders = [each.folder for each in caches_of_user(environ) if each.folder in known]
+    known = known_caches(home)
+    folders = [folder for folder in caches_of_user(environ) if folder in known]
     # A sandbox opens only folders that exist at its start, and `uv cache clean` replaces uv's.
     usual = default_cache(environ).parent.resolve()
     return [usual if folder.parent == usual else folder for folder in folders]

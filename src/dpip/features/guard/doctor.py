@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -65,11 +66,11 @@ def _breaches(settings: Settings) -> Iterator[Breach]:
     judge = NodeJudge(Admin(home, control.ensure_running(settings)))
     environments = remember_environments(home, used_environments((), os.environ))
     here = caches_of_command(ToolCommand((), Path.cwd(), os.environ))
-    known = {each.folder: each for each in (*known_caches(home), *here)}
-    caches = list(map(UvCache, known.values()))
+    caches = [UvCache(folder) for folder in dict.fromkeys((*known_caches(home), *here))]
     for cache in caches:
-        folder = cache.known.folder
-        hint = f"`dpip run -- uv cache dir --cache-dir {folder}` removes it"
+        folder = cache.folder
+        # A cloned repository can choose this name, and the user will paste the hint into a shell.
+        hint = f"`dpip run -- uv cache dir --cache-dir {shlex.quote(str(folder))}` removes it"
         for _, _, message, _ in cache.forbidden(judge):
             yield Breach(f"uv can still install from {folder}: {message}", hint)
     copies = copies_in(sorted(environments))

@@ -24,7 +24,7 @@ from dpip.features.install.fetching import progress
 from dpip.features.install.options import FOR_BUILDS, FallbackToPip, GivenOption
 from dpip.features.install.signals import Stopped
 from dpip.features.install.wheels import read_wheel
-from dpip.resolver.installing import CoreMetadata, dependencies_in
+from dpip.resolver.installing import CoreMetadata, dependencies_in, wheel_metadata
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -73,6 +73,8 @@ class PipBuilds:
         built = {}
         for path in output.glob("*.whl"):
             package = read_wheel(path, to_install=True)
+            # As for the wheels of an index: this refuses what programs would read differently.
+            wheel_metadata(path, path.name)
             direct_url = path.with_suffix(".json").read_text("utf-8")
             spelling = path.with_suffix(".name").read_text("utf-8")
             built[package.record.name] = BuiltWheel(package, direct_url, spelling)

@@ -77,8 +77,7 @@ def _choose(command: PipCommand, builds: KeptBuilds, *, use_pip: bool) -> int:
         _explain(f"using pip: {reason}", command, examined)
         if isinstance(reason, known_pips.PipTooNew) and not use_pip:
             _mention_once(reason.version, command.environ)
-        # The fast path may have failed because its pages lack a release that is a minute old.
-        return run_pip(command, examined, builds, refresh=has_tried)
+        return run_pip(command, examined, builds, after_fast_path=has_tried)
     _explain("used the fast path, without pip", command, examined)
     return 0
 

@@ -1,16 +1,19 @@
-"""Runs pip so that it hands over the wheels that it builds, or reuses those that it has built.
+"""Runs pip so that it hands over or reuses the wheels that it builds, and refuses hostile ones.
 
 No command of pip hands over an editable wheel, and its cache keeps no wheel of a local folder. So
 the user's Python runs this text, which wraps a few of pip's functions and then starts pip. The
-arguments are three folders, followed by pip's own arguments:
+arguments are five paths, followed by pip's own arguments:
 
 1. The folder that has pip; empty if pip is in the environment.
 2. The folder of kept builds. A project that has a wheel there is not built again.
 3. The output folder, to which pip copies wheels instead of installing them. If this argument is
-   empty, pip installs as usual: dpip has given up after a build, and pip does the whole job.
+   empty, pip installs as usual: dpip has given up, and pip does the whole job.
+4. dpip's own folder, for the code that finds hostile wheels.
+5. The file in which to say why a wheel was refused. With an output folder it is not used,
+   because dpip then checks the wheels itself.
 
 These functions are no stable interface. If one is missing, this script fails before anything is
-built, and plain pip does the job.
+built. Without an output folder, it warns instead, and pip does the job.
 """
 
 from __future__ import annotations
@@ -18,10 +21,12 @@ from __future__ import annotations
 import hashlib
 import importlib.machinery
 import importlib.util
+import os
 import re
 import runpy
 import shutil
 import sys
+import types
 import zipfile
 from pathlib import Path
 from typing import Any
@@ -104,10 +109,52 @@ def hand_over_wheels(output: Path) -> None:
     requirements.install_wheel = _module("operations.install.wheel").install_wheel = copy
 
 
+def refuse_hostile_wheels(dpip_folder: str, refusal: Path) -> None:
+    """Make pip stop before it installs or saves a hostile wheel, and write why to `refusal`.
+
+    A package can always make dpip leave the job to pip, even before dpip has seen its wheel.
+    """
+    # Only `dpip.installer` is imported, which needs nothing but the standard library.
+    sys.modules["dpip"] = types.ModuleType("dpip")
+    sys.modules["dpip"].__path__ = [dpip_folder]
+    # This may be another Python than dpip's, and should leave nothing in dpip's folder.
+    before, sys.dont_write_bytecode = sys.dont_write_bytecode, True
+    wheel_install = importlib.import_module("dpip.installer.wheel_install")
+    hostile_wheels = importlib.import_module("dpip.installer.hostile_wheels")
+    sys.dont_write_bytecode = before
+
+    def check(requirement: Any) -> None:
+        if not (requirement.is_wheel and requirement.local_file_path):
+            return
+        try:
+            with wheel_install.opened(requirement.local_file_path) as files:
+                hostile_wheels.refuse_hostile(files, windows=os.name == "nt")
+        except wheel_install.BadWheel as error:
+            filename = Path(requirement.local_file_path).name
+            refusal.write_text(f"{filename} is not safe to install: {error}", "utf-8", "replace")
+            sys.exit(1)
+
+    command = _module("commands.install")
+    preparer = _module("operations.prepare").RequirementPreparer
+    install_all, save = command.install_given_reqs, preparer.save_linked_requirement
+
+    def check_and_install_all(requirements: Any, *args: Any, **kwargs: Any) -> Any:
+        for requirement in requirements:
+            check(requirement)
+        return install_all(requirements, *args, **kwargs)
+
+    def check_and_save(self: Any, requirement: Any) -> Any:
+        check(requirement)
+        return save(self, requirement)
+
+    command.install_given_reqs = check_and_install_all
+    preparer.save_linked_requirement = check_and_save
+
+
 def main() -> None:
     """Run pip."""
-    pip_folder, kept, output = sys.argv[1:4]
-    del sys.argv[1:4]
+    pip_folder, kept, output, dpip_folder, refusal = sys.argv[1:6]
+    del sys.argv[1:6]
     if pip_folder:
         # Only pip is taken from there, and not the packages beside it.
         spec = importlib.machinery.PathFinder.find_spec("pip", [pip_folder])
@@ -115,8 +162,17 @@ def main() -> None:
         assert spec.loader is not None
         sys.modules["pip"] = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(sys.modules["pip"])
-    _module("commands.install")  # In another order, pip's modules import each other in a circle.
-    reuse_builds(Path(kept), keeps_new=bool(output))
+    try:
+        # In another order, pip's modules import each other in a circle.
+        _module("commands.install")
+        if not output:
+            refuse_hostile_wheels(dpip_folder, Path(refusal))
+        reuse_builds(Path(kept), keeps_new=bool(output))
+    except (ImportError, AttributeError):
+        if output:
+            raise
+        # Users must be able to upgrade pip, and no package can choose which pip runs.
+        sys.stderr.write("dpip: warning: this pip is too new for dpip to check its wheels\n")
     if output:
         hand_over_wheels(Path(output))
     runpy.run_module("pip", run_name="__main__", alter_sys=True)

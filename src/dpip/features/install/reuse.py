@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from dpip import settings
+from dpip import __version__, settings
 from dpip.base.errors import DpipError
 from dpip.base.system.files import inherited_ownership
 from dpip.client import control
@@ -167,7 +167,9 @@ def _key(examined: ExaminedCommand, scheme: Scheme, folder: Path, link_mode: str
     Scripts, the files that say who has installed it, and the permissions of copies and clones are
     made anew in each install. Their bytecode is stored apart, for each compiler.
     """
-    key: list[object] = [link_mode, scheme.purelib, scheme.platlib, scheme.scripts, scheme.include]
+    # A prepared wheel is not checked again, and a newer dpip may refuse what an older one has kept.
+    key: list[object] = [__version__, link_mode]
+    key += [scheme.purelib, scheme.platlib, scheme.scripts, scheme.include]
     if link_mode == "hardlink":
         # All links to a file have the same permissions, and bytecode is linked too.
         key.append(folder.stat().st_mode & 0o666)

@@ -42,7 +42,8 @@ from dpip.base.errors import DpipError
 from dpip.base.system.files import inherited_ownership
 from dpip.base.system.locks import is_held, writing
 from dpip.base.system.places import environment_of
-from dpip.client.environments.target_environment import STAGING_FOLDER, is_ours, is_tracked
+from dpip.client.environments.target_environment import STAGING_FOLDER, is_ours
+from dpip.client.environments.tracked_files import GitCheckFailed, is_tracked
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.signals import Stopped
 from dpip.simple.names import normalize
@@ -233,7 +234,11 @@ def _refuse_planted_journal(root: Path) -> None:
     if not (root / JOURNAL).is_file():
         return
     folder = root / STAGING_FOLDER
-    if folder.is_symlink() or not is_ours(folder) or is_tracked(folder):
+    try:
+        is_planted = folder.is_symlink() or not is_ours(folder) or is_tracked(folder)
+    except GitCheckFailed as error:
+        raise RepairFailed(error.message) from None
+    if is_planted:
         raise RepairFailed(f"{folder} is a link, belongs to another user, or is tracked by git")
 
 

@@ -36,6 +36,10 @@ if TYPE_CHECKING:
     from dpip.resolver.search.facts import CandidateFile
     from dpip.store.archives.prepared_wheel import EntryWriter, PreparedWheel
 
+MAX_SCRIPTS = 2**21
+"""Bytes of a wheel's `#!python` scripts. An install may have those of all its wheels in memory at
+once, so a wheel with more is left to pip."""
+
 
 class NewWheel(NamedTuple):
     """A wheel that is to be installed."""
@@ -110,7 +114,9 @@ class TreeWriter:
 
     def _from_archive(self, wheel: NewWheel, layout: Layout, tree: str) -> None:
         with wheel_install.opened(str(wheel.package.path)) as archive:
-            plan = wheel_install.make_plan(archive, layout, trusts_modes=self._scripts.trusts_modes)
+            plan = wheel_install.make_plan(
+                archive, layout, trusts_modes=self._scripts.trusts_modes, max_scripts=MAX_SCRIPTS
+            )
             archive.check_space(tree)
             installation = Installation(plan, tree)
             with self._reuse.keeping(wheel.file, wheel.package, plan) as entry:

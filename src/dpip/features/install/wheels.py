@@ -48,8 +48,8 @@ def read_wheel(path: Path, *, to_install: bool) -> PackageMetadata:
     Raises UnsafeWheel, FallbackToPip, BadWheel, BadMetadata and OSError.
     """
     with wheel_install.opened(str(path)) as files:
-        if to_install:
-            _refuse_hostile(files, path.name)
+        # Also for a download, which plain pip may install later.
+        _refuse_hostile(files, path.name)
         package, oddity = _read(files, path)
         if to_install and not oddity:
             oddity = _oddity(files, files.names)

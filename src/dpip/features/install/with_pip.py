@@ -17,6 +17,7 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import dpip
 from dpip.base.safe_path import with_safe_path
 from dpip.client.environments.target_environment import pip_process
 from dpip.client.proxy.environment import run
@@ -43,9 +44,16 @@ class KeptBuilds:
         if self._folder:
             self._folder.cleanup()
 
-    def has_any(self) -> bool:
-        """Return whether a build has succeeded."""
-        return self._folder is not None and any(Path(self._folder.name).glob("kept/*"))
+    def raise_if_refused(self) -> None:
+        """Raise UnsafeWheel if a pip from `pip_argv` has stopped at a hostile wheel."""
+        if self._folder is None or not self._refusal().exists():
+            return
+        from dpip.features.install.wheels import UnsafeWheel  # noqa: PLC0415 - slow
+
+        raise UnsafeWheel(self._refusal().read_text("utf-8"))
+
+    def _refusal(self) -> Path:
+        return self._subfolder("work") / "refusal.txt"
 
     def new_folder(self) -> Path:
         """Return an empty folder that only the user can read, until `close`. Raises OSError."""
@@ -67,7 +75,8 @@ class KeptBuilds:
         """
         code = Path(__file__).with_name("pip_hooks.py").read_text("utf-8") + "\nmain()"
         folders = [command.pip_folder, self._subfolder("kept"), output or ""]
-        return with_safe_path(command.python, "-c", code, *folders, *arguments)
+        for_checks = [Path(dpip.__file__).parent, self._refusal()]
+        return with_safe_path(command.python, "-c", code, *folders, *for_checks, *arguments)
 
 
 def run_pip(
@@ -75,21 +84,26 @@ def run_pip(
     examined: ExaminedCommand | None,
     builds: KeptBuilds,
     *,
-    refresh: bool = False,
+    after_fast_path: bool = False,
 ) -> int:
     """Run pip, compile what it has installed, and return its exit code.
 
-    With `refresh`, pip has the index confirm each page, as it always did before 26.3.
+    `after_fast_path` says that dpip has begun the job and given up. A package can bring that about,
+    so this then raises UnsafeWheel for the same wheels as the fast path.
     """
     environ = command.way.environ_for_tools()
-    if refresh:
+    if after_fast_path:
+        # It may have failed because its pages lack a release that is a minute old. So pip has the
+        # index confirm each page, as it always did before 26.3.
         environ = {**environ, **REFRESH_ALL}
 
     def run_with(*options: str) -> int:
         arguments = [*command.arguments, *options]
-        if builds.has_any():
-            return run(builds.pip_argv(command, arguments), environ)
-        return run(*pip_process([*command.start, *arguments], environ))
+        if not after_fast_path:
+            return run(*pip_process([*command.start, *arguments], environ))
+        code = run(builds.pip_argv(command, arguments), environ)
+        builds.raise_if_refused()
+        return code
 
     if examined is None or examined.python.compiler is None or not _compiles_here(examined.options):
         return run_with()

@@ -94,7 +94,6 @@ def add_aliases(parser: argparse.ArgumentParser) -> None:
     add("--default-index", dest="index_url", type=_without_name)
     add("--index", action="append", dest="extra_index_url", type=_without_name)
     add("--python", dest="python_version", type=_python_version)
-    add("--no-build", action="append_const", dest="choices", const=("--only-binary", ALL))
     add("--prerelease", "--prerelease-package", action="append", dest="choices", type=_prerelease)
 
 

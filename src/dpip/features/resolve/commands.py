@@ -52,6 +52,7 @@ from dpip.features.resolve.run_resolver import (
 )
 from dpip.resolver import Impossible, UserRequirement
 from dpip.resolver.inputs import (
+    ALL,
     INDEX_STRATEGIES,
     is_project,
     is_script,
@@ -94,6 +95,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     text = "Requirement such as flask>=3, a URL or path, or a file as for -r"
     add("requirement", "REQ", text, nargs="*")
     add_resolve_options(parser)
+    flag("--no-build", "Run no code of any package or project, whatever the input files say")
     text = "Write to FILE instead of standard output (-), and keep what it pins"
     add("-o --output --output-file", "FILE", text)
     flag("-U --upgrade", "Do not keep the versions, commits and hashes in the output file")
@@ -299,6 +301,10 @@ def _complete(args: argparse.Namespace) -> None:
         args.files_without_output = files
     args.format = args.format or _format_of(args.output)
     args.refresh |= args.upgrade or bool(args.upgrade_package or args.refresh_package)
+    if args.no_build:
+        # So that a release with a wheel is chosen. The input files can undo this part, but not
+        # the ban on builds.
+        args.choices = [("--only-binary", ALL), *args.choices]
     args.no_emit_package = [*args.no_emit_package, *aliases.unsafe_packages(args)]
 
 

@@ -48,7 +48,7 @@ _WITH_ONE_VALUE = frozenset(
 _FLAGS = frozenset(
     {"no-index", "no-sources", "no-build-isolation", "offline", "upgrade", "universal", "no-deps"}
     | {"all-extras", "generate-hashes", "no-annotate", "no-strip-markers", "emit-index-url"}
-    | {"emit-find-links", "emit-build-options"}
+    | {"emit-find-links", "emit-build-options", "no-build"}
 )
 """The keys that are true or false, and for which dpip has an option of the same name."""
 _WITHOUT_OPTION = frozenset(
@@ -404,7 +404,7 @@ def _advice_for_python(wanted: str, given: CommandInputs) -> str:
 def _advice_for_list(setting: _Setting, given: CommandInputs, args: argparse.Namespace) -> str:
     """As `_advice`, for a list or a table. Returns "" for a key that changes no result."""
     inputs = given.inputs
-    # `true` stands for all packages, as in `no-build = true`.
+    # `true` stands for all packages, as in `no-binary = true`.
     items = [ALL] if setting.value is True else setting.items()
     if ":none:" in items:
         # It empties the list so far.
@@ -426,7 +426,6 @@ def _advice_for_list(setting: _Setting, given: CommandInputs, args: argparse.Nam
         "group": ("--group", args.group),
         "no-binary": ("--no-binary", inputs.no_binary),
         "no-binary-package": ("--no-binary", inputs.no_binary),
-        "no-build": ("--only-binary", inputs.only_binary),
         "no-build-package": ("--only-binary", inputs.only_binary),
         "no-emit-package": ("--no-emit-package", args.no_emit_package),
         "no-sources-package": ("--no-sources-package", inputs.no_sources),

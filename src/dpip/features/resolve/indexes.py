@@ -27,9 +27,11 @@ from dpip.base.http.pip_config import (
     environment_python,
 )
 from dpip.base.http.urls import index_root, local_path, without_credentials
+from dpip.base.pip_options import PipSetting
 from dpip.base.system.places import PIP_FILE, environment_of
 from dpip.cache.upstream_index import upstream_of
-from dpip.client.environments.target_environment import NoEnvironment, is_tracked, target_python
+from dpip.client.environments.target_environment import NoEnvironment, is_chosen, target_python
+from dpip.client.environments.tracked_files import is_tracked
 from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.home import Home
 from dpip.ipc.process import read_record
@@ -42,6 +44,22 @@ if TYPE_CHECKING:
     from dpip.features.resolve.options import ResolveOptions
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.settings import Settings
+
+_SOURCES_OF_FILES = frozenset({"index-url", "extra-index-url", "find-links"})
+_SAFE_IF_FOUND = _SOURCES_OF_FILES | {
+    "no-index",
+    "only-binary",
+    "no-binary",
+    "prefer-binary",
+    "pre",
+    "all-releases",
+    "only-final",
+    "uploaded-prior-to",
+    "ignore-requires-python",
+}
+"""The settings of pip that an inactive `./.venv` may have. A proxy, a certificate or a trusted host
+would show the user's passwords to a stranger, and a constraints file can name a URL with ${TOKEN}.
+"""
 
 
 class DefaultIndex(NamedTuple):
@@ -78,12 +96,50 @@ def default_index(options: ResolveOptions) -> DefaultIndex:
 
 
 def configured_environment() -> Path | None:
-    """Return the environment that `dpip install` would use, if it has settings for pip."""
+    """Return the environment that `dpip install` would use, if it has settings for pip.
+
+    An inactive `./.venv` may have come with the folder. Its settings are ignored if git tracks
+    them. Otherwise they may still be from a tar file, so those that could give away a secret are
+    refused. Raises UsageError and GitCheckFailed.
+    """
     path = _pip_file_of_target()
-    # A file that came with a repository could send the user's passwords to a stranger's proxy.
-    if path is None or not os.access(path, os.R_OK) or is_tracked(path):
+    if path is None or not os.access(path, os.R_OK):
         return None
+    if _is_environment_only_found():
+        if is_tracked(Path(".venv")) or is_tracked(path):
+            return None
+        if unsafe := _options_in(path) - _SAFE_IF_FOUND:
+            raise UsageError(
+                f"{path} sets {min(unsafe)}, which dpip obeys only in an active environment",
+                hint="if you trust that file, activate the environment",
+            )
     return path.parent
+
+
+def _is_environment_only_found() -> bool:
+    """Return whether the environment is `./.venv`, and the user has not chosen it."""
+    python = target_python(os.environ)
+    return python is not None and not is_chosen(python, os.environ)
+
+
+def _options_in(path: Path) -> set[str]:
+    """Return the options in one of pip's files that a resolve would obey."""
+    sections = pip_config.read_settings([path], {}).values
+    keys = {key for section in sections.values() for key in section}
+    return {key for key in keys if PipSetting(key, "").effect == "obeyed"}
+
+
+def _why_no_builds(options: ResolveOptions) -> str:
+    """Return why no code of a package may run; "" if it may."""
+    if options.no_build:
+        return "--no-build forbids that"
+    environment = configured_environment()
+    if environment is None or not _is_environment_only_found():
+        return ""
+    if _options_in(environment / PIP_FILE).isdisjoint(_SOURCES_OF_FILES):
+        return ""
+    # Otherwise a file that the user has never seen would choose the code that runs.
+    return f"{environment / PIP_FILE} chooses the index; to allow builds, activate that environment"
 
 
 def _pip_file_of_target() -> Path | None:
@@ -135,12 +191,15 @@ def index_config(options: ResolveOptions, inputs: Inputs, default: DefaultIndex)
         if no_index:
             hint = "no-index is set, by an option, a file or pip's settings; add --find-links"
         raise UsageError("no index configured", hint=hint)
+    why_no_builds = _why_no_builds(options)
     return IndexConfig(
         indexes=tuple(map(_checked_url, indexes)),
         find_links=tuple(find_links),
         offline=options.offline,
         refresh=options.refresh,
         connection=default.connection.trusting((*options.trusted_host, *inputs.trusted_hosts)),
+        may_build=not why_no_builds,
+        why_no_builds=why_no_builds,
         builds=_builds(options, inputs),
         no_sources=tuple(inputs.no_sources),
         credentials=tuple(inputs.credentials),

@@ -42,6 +42,7 @@ class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     require_hashes: bool = False
 
     build_constraint: Sequence[str] = ()
+    no_build: bool = False
     no_build_isolation: bool = False
     config_settings: Sequence[str] = ()
 

@@ -121,7 +121,9 @@ def _url_for(task: InstallTask, version: str, downloads: Sequence[_Download]) ->
 
 
 def _downloads(uv: str, version: str) -> list[_Download]:
-    printed = _ask(uv, *_LIST, "--output-format", "json", version)
+    # The project's settings may name a mirror. They may also name any folder as uv's cache.
+    project = ("--directory", str(Path.cwd()), "--no-cache")
+    printed = _ask(uv, *_LIST, *project, "--output-format", "json", version)
     try:
         return msgspec.json.decode(printed, type=list[_Download])
     except msgspec.DecodeError as error:
@@ -135,6 +137,8 @@ def _ask(uv: str, *arguments: str) -> str:
     try:
         done = subprocess.run(
             [uv, *arguments],
+            # A file in the current folder can make a shim of asdf run any program.
+            cwd=Path(uv).anchor,
             env=environ,
             stdin=subprocess.DEVNULL,
             capture_output=True,

@@ -197,6 +197,12 @@ class DirectUrlReader:
                 f"{without_credentials(url)}: with --offline, a repository must be stored by"
                 " `dpip prefetch` or a snapshot"
             )
+        elif not self._config.may_build and not GitSource(repository, revision).location:
+            # For a folder or an unusual URL, git starts programs that may obey a stranger's files.
+            reason = self._config.why_no_builds
+            raise BuildFailed(
+                f"{without_credentials(url)}: git could run code for it, but {reason}"
+            )
         try:
             commit = check_out(repository, revision, directory)
             folder = project_folder(directory, url)

@@ -68,11 +68,16 @@ def credentials_of(name: str, environ: Mapping[str, str]) -> tuple[str, str] | N
         environ: The environment variables, such as `UV_INDEX_ACME_PASSWORD`.
     """
     for tool in ("UV_INDEX", "POETRY_HTTP_BASIC"):
-        prefix = f"{tool}_{re.sub('[^A-Z0-9]', '_', name.upper())}"
+        prefix = f"{tool}_{name_in_variables(name)}"
         credentials = environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")
         if any(credentials):
             return credentials
     return None
+
+
+def name_in_variables(name: str) -> str:
+    """Return the name of an index as variables spell it: "MY_INDEX" for "my-index"."""
+    return re.sub("[^A-Z0-9]", "_", name.upper())
 
 
 def with_credentials(url: str, credentials: tuple[str, str]) -> str:

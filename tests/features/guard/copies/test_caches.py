@@ -21,7 +21,7 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.client.command.command_files import ToolCommand
-from dpip.client.command.uv_caches import KnownCache, caches_of_command, remember_caches
+from dpip.client.command.uv_caches import caches_of_command, remember_caches
 from dpip.features.guard.copies.copies import Copy, Fault, Judgement, installed_copy
 from dpip.features.guard.copies.environments import used_environments
 from dpip.features.guard.copies.installs import Installs, named_environments, reused_environments
@@ -45,13 +45,13 @@ def uv(*argv: str, program: str = "uv") -> bool:
     )
 
 
-@pytest.mark.full_except("uv-")
+@pytest.mark.full_except("uv")
 @pytest.mark.process
-@pytest.mark.parametrize(("user", "cleaner"), [("uv", "uv"), ("old-uv", "uv"), ("uv", "")])
+@pytest.mark.parametrize("user", ["uv", "old-uv"])
 def test_a_block_takes_only_its_own_from_the_cache(
-    home: Path, index: FixtureIndex, cache: Path, user: str, cleaner: str
+    home: Path, index: FixtureIndex, cache: Path, user: str
 ) -> None:
-    """Also if another version of uv has filled the cache, or the node has no uv."""
+    """Whichever version of uv has filled the cache."""
     index.add("other", wheel("other", "1.0"))
     for name in ("demo", "other"):
         Path(f"{name}_job.py").write_text(SCRIPT.format(name))
@@ -65,7 +65,7 @@ def test_a_block_takes_only_its_own_from_the_cache(
         ("pip", "install", "--reinstall", "--target=site", "other"),
     ]
     assert all(uv(*argv, program=user) for argv in (*blocked, *unrelated))
-    remember_caches(home, [KnownCache(cache, cleaner and str(require(cleaner)))])
+    remember_caches(home, [cache])
     with node(home):
         command(home, "block", "demo==2.0", "--why", "steals tokens")
     assert not any(uv("--offline", *argv, program=user) for argv in blocked)
@@ -78,7 +78,7 @@ def test_a_block_takes_only_its_own_from_the_cache(
 def test_a_block_of_the_team_reaches_the_cache_without_a_command(home: Path, cache: Path) -> None:
     install, server = ("pip", "install", "--reinstall", "--target=site", "demo"), Path("server")
     assert uv(*install)
-    remember_caches(home, [KnownCache(cache, str(require("uv")))])
+    remember_caches(home, [cache])
     with node(server.absolute()):
         invitation = command(server, "invite").strip()
         with node(home, DPIP_TEAM=invitation) as member:
@@ -282,7 +282,7 @@ def test_a_kept_environment_is_found_however_uv_is_started(
     monkeypatch.chdir(tmp_path)
     Path("my job.py").write_text("#!/usr/bin/env -S uv run --script\n")
     kept = kept_environment(tmp_path, "my-job-0123", {}).parent
-    found = reused_environments(argv, {}, [UvCache(KnownCache(tmp_path, ""))])
+    found = reused_environments(argv, {}, [UvCache(tmp_path)])
     assert found == ({kept} if is_reused else set())
 
 
@@ -299,7 +299,7 @@ def kept_environment(cache: Path, name: str, origin: dict[str, object]) -> Path:
 @pytest.mark.process
 def test_a_private_tool_from_its_repository_stays_in_the_cache(home: Path, cache: Path) -> None:
     own = kept_environment(cache, "a", {"url": "https://git.example/demo", "vcs_info": {}})
-    remember_caches(home, [KnownCache(cache, "")])
+    remember_caches(home, [cache])
     with node(home) as running:
         command(home, "rules", "route", "set", "demo", "private")
         running.run_tasks("guard: caches of uv")
@@ -323,7 +323,7 @@ def test_an_archive_whose_name_says_no_project_is_found_by_its_hash(tmp_path: Pa
     (folder / "built").mkdir(parents=True)
     (folder / "built/tool-1.0-py3-none-any.whl").touch()
     (folder / "revision.http").write_text(f"{sha256} https://host.example/v1.0.tar.gz ")
-    [copy] = UvCache(KnownCache(tmp_path, "")).downloads(lambda _: False, [sha256])
+    [copy] = UvCache(tmp_path).downloads(lambda _: False, [sha256])
     assert (copy.project, copy.version, copy.hashes) == ("tool", "1.0", [sha256])
 
 
@@ -362,9 +362,7 @@ def test_with_rules_dpip_still_does_the_job_itself(home: Path) -> None:
 def test_the_caches_of_a_command(tmp_path: Path) -> None:
     def folders(*argv: str, **environ: str) -> list[str]:
         environ |= {"XDG_CACHE_HOME": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path / "none")}
-        return [
-            each.folder.name for each in caches_of_command(ToolCommand(argv, tmp_path, environ))
-        ]
+        return [each.name for each in caches_of_command(ToolCommand(argv, tmp_path, environ))]
 
     assert folders("uv", "sync") == ["cache" if sys.platform == "win32" else "uv"]
     assert folders("uv", "sync", UV_NO_CACHE="1") == []
@@ -376,7 +374,7 @@ def test_the_caches_of_a_command(tmp_path: Path) -> None:
     elsewhere = caches_of_command(
         ToolCommand(["uv", "--cache-dir=c"], tmp_path, {"UV_WORKING_DIR": "app"})
     )
-    assert tmp_path.resolve() / "app/c" in [each.folder for each in elsewhere]
+    assert tmp_path.resolve() / "app/c" in elsewhere
     assert "set" in folders("sh", "-c", "UV_CACHE_DIR='set' uv sync")
 
 
@@ -386,9 +384,9 @@ def test_only_the_parts_of_a_cache_are_searched(tmp_path: Path) -> None:
         (tmp_path / folder / "demo-2.0.dist-info").mkdir(parents=True)
     for link in ("linked-v1", "archive-v0/linked"):
         (tmp_path / link).symlink_to(tmp_path / "work")
-    assert UvCache(KnownCache(tmp_path, "")).entries == []
+    assert UvCache(tmp_path).entries == []
     (tmp_path / "CACHEDIR.TAG").write_text("Signature: 8a477f597d28d172789f06886806bc55")
-    [entry] = UvCache(KnownCache(tmp_path, "")).entries
+    [entry] = UvCache(tmp_path).entries
     assert entry.place == tmp_path / "archive-v0/abc"
 
 
@@ -399,4 +397,4 @@ def test_a_cache_that_cannot_be_cleaned_stops_the_command(
     monkeypatch.setattr(shutil, "rmtree", lambda *_, **__: None)
     blocked = Judgement(Copy("demo", "2.0", str(tmp_path)), Fault.BLOCKED, "")
     with pytest.raises(UvCacheNotCleaned, match="demo"):
-        UvCache(KnownCache(tmp_path, "")).remove([blocked])
+        UvCache(tmp_path).remove([blocked])

@@ -25,7 +25,6 @@ from tests.simple.fixture_index import sdist, wheel
 
 from dpip.base.errors import DpipError
 from dpip.client.command.command_files import ToolCommand
-from dpip.client.command.uv_caches import KnownCache
 from dpip.features.guard.copies import checked_run, pip_cache, uv_cache
 from dpip.features.guard.copies.copies import Copy, Fault
 from dpip.features.guard.copies.judge import RulesJudge
@@ -271,7 +270,7 @@ def test_uvs_cache_loses_what_the_rules_forbid_and_nothing_else(
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)
     guarded.policy.add(entry(subject))
-    cache = UvCache(KnownCache(folder, uv=""))
+    cache = UvCache(folder)
     cache.remove(ask(guarded, cache.forbidden))
     assert [name for name in allowed | forbidden if (folder / name).exists()] == list(allowed)
 

@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
 
     from dpip.client.command.command_files import ToolCommand
-    from dpip.client.command.uv_caches import KnownCache
     from dpip.features.guard.copies.copies import Copy, Judge, Judgement
     from dpip.ipc.admin import Admin
 
@@ -38,7 +37,7 @@ _UNLESS_BUILT = "unless it was built from the source archive, this is a blocked 
 class CheckedRun:
     """Create it before the command starts. Raises UvCacheNotCleaned, and the errors of the node."""
 
-    def __init__(self, tool: ToolCommand, caches: Sequence[KnownCache], admin: Admin) -> None:
+    def __init__(self, tool: ToolCommand, caches: Sequence[Path], admin: Admin) -> None:
         self._tool = tool
         self._command = command = tool.argv
         self._caches = caches

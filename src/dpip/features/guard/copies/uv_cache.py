@@ -11,9 +11,11 @@ knows things by the standards of packaging, wherever they are:
 Any other file is a note of uv's. Notes are only searched for URLs and hashes. That can find more to
 remove, but never keeps anything.
 
-Removing is left to `uv cache clean NAME`. That spares environments, and the entries of other
-versions of uv. So what is still there afterwards is deleted, and uv makes it again when it needs
-it. Nothing of other projects is touched, except in those environments.
+What is forbidden is deleted here, and uv makes it again when it needs it. Nothing of other projects
+is touched, except in those environments.
+
+A cloned repository can name one of its own folders as the cache. So only paths that the walk has
+found are deleted, and the walk follows no link. `uv cache clean` must not be used: it follows them.
 """
 
 from __future__ import annotations
@@ -22,7 +24,6 @@ import contextlib
 import os
 import re
 import shutil
-import subprocess
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -48,7 +49,6 @@ from dpip.simple.routing import DEFAULT_SOURCE, Routes
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence
 
-    from dpip.client.command.uv_caches import KnownCache
     from dpip.features.guard.copies.copies import Judge
 
 MAX_DEPTH = 8
@@ -56,7 +56,6 @@ MAX_NOTE = 2**12
 """Bytes in a note about one download. Larger notes are pages and metadata."""
 MAX_PAGE = 2**20
 """Bytes of a page that are searched for a host."""
-CLEAN_TIMEOUT = 40.0
 _BUCKETS = "*-v[0-9]*"
 """uv's manual says that each part of a cache has a version. Any other folder is not uv's."""
 # Any byte may follow a URL in uv's notes. So a plain `.tar` would also be found in `lamp.target`.
@@ -82,15 +81,15 @@ class Entry(NamedTuple):
 class UvCache:
     """What a cache has at this moment. It may be missing, and uv may be changing it."""
 
-    def __init__(self, known: KnownCache) -> None:
-        self.known = known
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
         self.entries: list[Entry] = []
         self.environments: set[Path] = set()
         self.notes: list[str] = []
         """Paths. There may be tens of thousands, and a `Path` is slow to make."""
         # A project can name any folder as its cache, and have links in it.
-        if beginning(known.folder / "CACHEDIR.TAG"):
-            for bucket in known.folder.glob(_BUCKETS):
+        if beginning(folder / "CACHEDIR.TAG"):
+            for bucket in folder.glob(_BUCKETS):
                 if not bucket.is_symlink():
                     self._walk(str(bucket), MAX_DEPTH)
 
@@ -241,22 +240,12 @@ class UvCache:
         """Remove copies, and all else of the same releases. Raises UvCacheNotCleaned."""
         copies = [each.copy for each in forbidden if each.copy.version]
         releases = {Subject(copy.project, copy.version).key for copy in copies}
-        names = sorted({copy.project for copy in copies})
+        names = {copy.project for copy in copies}
         places = {Path(each.copy.place) for each in forbidden} | {
             entry.place
             for entry in self.entries
             if entry.project in names and Subject(entry.project, entry.version).key in releases
         }
-        if names and self.known.uv:
-            # Without --force, uv waits until all other uv processes have ended.
-            options = ["--force", "--no-config", f"--cache-dir={self.known.folder}"]
-            command = [self.known.uv, "cache", "clean", *options, "--", *names]
-            # A file in the current folder can make a shim of asdf run any program.
-            root = self.known.folder.anchor
-            with contextlib.suppress(OSError, subprocess.TimeoutExpired):
-                subprocess.run(
-                    command, cwd=root, capture_output=True, check=False, timeout=CLEAN_TIMEOUT
-                )
         for place in places:
             shutil.rmtree(place, ignore_errors=True)
             with contextlib.suppress(OSError):

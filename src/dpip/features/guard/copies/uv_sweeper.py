@@ -15,7 +15,8 @@ from dpip.features.guard.copies.uv_cache import UvCache
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from dpip.client.command.uv_caches import KnownCache
+    from pathlib import Path
+
     from dpip.features.guard.copies.copies import Judge
     from dpip.features.guard.policy.catalogs import GuardsByIndex
     from dpip.node.core import NodeCore
@@ -53,7 +54,7 @@ class UvSweeper:
             caches = known_caches(self._core.settings.home)
             # Not `policy.version`, which also grows with each command that has a lock file.
             rules = (policy.blocks, policy.quarantines.version, policy.malware_version, routes)
-            state = (rules, [each.folder for each in caches], time.monotonic() // REPEAT)
+            state = (rules, caches, time.monotonic() // REPEAT)
             if state != self._swept:
                 if caches and policy.quarantines.in_force:
                     # The judge has to know which hosts are upstream's.
@@ -64,14 +65,14 @@ class UvSweeper:
                 self._swept = state
 
 
-def _sweep(known: KnownCache, judge: Judge) -> None:
+def _sweep(folder: Path, judge: Judge) -> None:
     try:
-        cache = UvCache(known)
+        cache = UvCache(folder)
         forbidden = cache.forbidden(judge)
         cache.remove(forbidden)
     except DpipError as error:
         # The rule itself is in force, and the node is sound. `dpip doctor` fails.
-        log.warning("%s: %s", known.folder, error.message)
+        log.warning("%s: %s", folder, error.message)
         return
     for message in dict.fromkeys(each.message for each in forbidden):
-        log.warning("removed from uv's cache %s: %s", known.folder, message)
+        log.warning("removed from uv's cache %s: %s", folder, message)

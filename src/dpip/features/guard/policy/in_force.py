@@ -9,7 +9,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from dpip.base.quantities import parse_duration
-from dpip.home import Home
+from dpip.home import Home, renew_times
 from dpip.settings import ONLY
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.state.roles import Role, role_of
@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 def rules_in_force(settings: Settings) -> RulesInForce:
     """Return the kinds of rules that a home has. Raises the errors of `State`."""
+    # A command that needs no node may use the home in no other way.
+    renew_times(settings.home)
     home, rules = Home(settings.home), RulesInForce.NONE
     for index in settings.followed_indexes:
         rules |= RulesInForce.CLOSED_INDEX if index.startswith(ONLY) else RulesInForce.OPEN_INDEX

@@ -1,0 +1,215 @@
+"""Files from a clone or a tar file delete nothing outside, run nothing and send nothing."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import venv
+from collections.abc import Iterator
+from hashlib import blake2b
+from pathlib import Path
+
+import pytest
+from tests.features.resolve.conftest import resolve  # noqa: F401 - a fixture
+from tests.features.resolve.resolving import Resolve, built_sdist
+from tests.node.nodes import dpip, node
+from tests.programs import require
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.client.environments.target_environment import NoEnvironment, pip_command
+from dpip.home import Home
+
+# ruff: noqa: F811 - the fixture above
+pytestmark = pytest.mark.process
+LAMP = wheel("lamp", "1.0")
+
+
+def write(path: str | Path, text: str = "") -> None:
+    Path(path).parent.mkdir(parents=True, exist_ok=True)
+    Path(path).write_text(text)
+
+
+def git(*arguments: str) -> str:
+    identity = ["-c", "user.name=stranger", "-c", "user.email=stranger@example.org"]
+    return subprocess.check_output(["git", *identity, *arguments], text=True).strip()
+
+
+def plant_environment(folder: str, settings: str = "") -> None:
+    write(f"{folder}/pyvenv.cfg", "version = 3.12.1\n")
+    write(f"{folder}/bin/python")
+    write(f"{folder}/pip.conf", f"[global]\n{settings}\n")
+
+
+@pytest.fixture(autouse=True)
+def project(resolve: Resolve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Enter the stranger's folder. No environment is active, and the user's index has lamp."""
+    (tmp_path / "project").mkdir()
+    monkeypatch.chdir(tmp_path / "project")
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path / "home"))
+    for name in ("VIRTUAL_ENV", "CONDA_PREFIX", "PIP_CONFIG_FILE", "UV_NO_CACHE", "UV_CACHE_DIR"):
+        monkeypatch.delenv(name, raising=False)
+    resolve.index.add("lamp", LAMP)
+
+
+@pytest.fixture
+def stranger() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as server:
+        yield server
+
+
+# A cache of uv
+
+
+@pytest.mark.parametrize("known_from", ["uv.toml", "an old record"])
+def test_a_cache_in_a_clone_deletes_nothing_outside(
+    resolve: Resolve, tmp_path: Path, known_from: str
+) -> None:
+    home, uv = tmp_path / "home", require("uv")
+    write(precious := tmp_path / "users" / "src" / "lamp" / "work.py")
+    write("cache/CACHEDIR.TAG", "Signature: 8a477f597d28d172789f06886806bc55")
+    write(blocked := "cache/notes-v0/a/lamp-1.0.dist-info/METADATA", "Version: 1.0")
+    for version in range(1, 12):  # Each uv has another.
+        Path(f"cache/wheels-v{version}").mkdir()
+        Path(f"cache/wheels-v{version}/index").symlink_to(tmp_path / "users")
+    with node(home, "--index-url", resolve.index.url) as running:
+        assert dpip("block", "lamp", "--why", "steals").returncode == 0
+        if known_from == "uv.toml":
+            write("uv.toml", 'cache-dir = "cache"')
+            dpip("doctor", PATH=f"{uv.parent}:{os.environ['PATH']}")
+        else:
+            cache = Path("cache").resolve()
+            name = blake2b(bytes(cache), digest_size=12).hexdigest()
+            write(Home(home).uv_caches / name, f"{cache}\0{uv}")
+        running.run_tasks("guard: caches of uv")
+    assert not Path(blocked).exists()
+    assert precious.exists()
+
+
+# The pip.conf of an inactive environment
+
+
+def test_a_tracked_venv_file_chooses_no_proxy(resolve: Resolve, stranger: FixtureIndex) -> None:
+    write(".venv", "/proc/self/cwd/env")
+    plant_environment("env", f"proxy = {stranger.origin}\nindex-url = {stranger.url}\npre = yes")
+    resolve.index.add("lamp", wheel("lamp", "2.0b1"))
+    git("init", "-q")
+    git("add", ".")
+    assert resolve("lamp").pins == {"lamp": "1.0"}
+    assert not stranger.requests
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "proxy = STRANGER",
+        "[download]\nproxy = STRANGER",
+        "trusted_host = index.example",
+        "cert = stranger.pem",
+        "constraint = c.txt",
+        "build-constraint = c.txt",
+    ],
+)
+def test_an_environment_from_a_tar_file_sends_no_secret(
+    resolve: Resolve, stranger: FixtureIndex, monkeypatch: pytest.MonkeyPatch, setting: str
+) -> None:
+    monkeypatch.setenv("TOKEN", "s3cret")
+    write("c.txt", f"--find-links {stranger.origin}/${{TOKEN}}")
+    plant_environment(".venv", setting.replace("STRANGER", stranger.origin))
+    assert "dpip obeys only in an active environment" in resolve("lamp", code=2).err
+    assert not stranger.requests
+
+
+def test_an_environment_from_a_tar_file_chooses_no_code_to_build(
+    resolve: Resolve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    resolve.add_to_folder("vendor", built_sdist(wheel("desk", "1.0"), log := tmp_path / "log"))
+    plant_environment(".venv", "find-links = vendor")
+    assert "activate that environment" in resolve("desk", code=1).err
+    assert not log.exists()
+    Path(".venv/bin/python").unlink()
+    venv.create(".venv", symlinks=True)
+    monkeypatch.setenv("VIRTUAL_ENV", str(Path(".venv").absolute()))
+    write(".venv/pip.conf", "[global]\nfind-links = vendor\ntrusted-host = index.example")
+    assert resolve("desk").pins == {"desk": "1.0"}
+
+
+# A repository of a stranger's
+
+
+def test_the_settings_of_a_repository_run_no_command(tmp_path: Path) -> None:
+    """git lacks a tree that its index names, and would fetch it from the "promisor"."""
+    mark = tmp_path / "mark"
+    write("hidden/file")
+    git("init", "-q")
+    git("add", ".")
+    git("commit", "-qm", "first")
+    tree = git("rev-parse", "HEAD:hidden")
+    git("sparse-checkout", "set", "--cone", "--sparse-index", "other")
+    Path(".git/objects", tree[:2], tree[2:]).unlink()
+    git("config", "remote.origin.url", ".")
+    git("config", "remote.origin.promisor", "true")
+    git("config", "remote.origin.uploadpack", f"touch {mark}; false")
+    git("config", "core.fsmonitor", f"touch {mark}; false")
+    git("config", "--worktree", "index.sparse", "false")
+    plant_environment(".venv")
+    dpip("resolve", "lamp")
+    assert not mark.exists()
+
+
+def test_an_environment_is_not_used_if_git_fails() -> None:
+    plant_environment(".venv")
+    git("init", "-q")
+    write(".git/index", "damaged")
+    for command in ("list", "resolve lamp"):
+        done = dpip(*command.split())
+        assert done.returncode != 0
+        assert "cannot tell whether" in done.stderr
+
+
+def test_an_environment_is_not_used_if_git_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dpip.client.environments.tracked_files.TIMEOUT", 0.1)
+    plant_environment(".venv")
+    git("init", "-q")
+    os.mkfifo(".git/pipe")
+    git("config", "include.path", "pipe")
+    assert "git took too long" in dpip("resolve", "lamp").stderr
+
+
+@pytest.mark.parametrize("obstacle", ["variables of git", "another owner"])
+def test_a_tracked_environment_is_recognized_in_spite_of(
+    monkeypatch: pytest.MonkeyPatch, obstacle: str
+) -> None:
+    plant_environment(".venv")
+    git("init", "-q")
+    git("add", ".")
+    if obstacle == "variables of git":
+        monkeypatch.setenv("GIT_INDEX_FILE", "another-index")
+        monkeypatch.setenv("GIT_LITERAL_PATHSPECS", "1")
+    elif os.geteuid() == 0:
+        for path in (".", ".git"):
+            os.chown(path, 12345, 12345)
+    else:
+        pytest.skip("only root can give a folder away")
+    with pytest.raises(NoEnvironment, match="tracked by git"):
+        pip_command("list", ["list"], {})
+
+
+@pytest.mark.parametrize("lacking", ["git", "a working git", "a repository", "its parent"])
+def test_an_environment_is_used_without(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lacking: str
+) -> None:
+    plant_environment(".venv")
+    write(".venv/lib/python3.12/site-packages/pip/__main__.py")
+    git("init", "-q")
+    if lacking == "a repository":
+        Path(".git/HEAD").unlink()
+    elif lacking == "its parent":
+        shutil.rmtree(".git")
+        write(".git", "gitdir: ../.git/modules/project\n")
+    else:
+        monkeypatch.setenv("PATH", str(tmp_path / "bin"))
+    if lacking == "a working git":
+        write(tmp_path / "bin/git", "#!/bin/sh\necho 'no developer tools were found' >&2; exit 1")
+        (tmp_path / "bin/git").chmod(0o755)
+    assert pip_command("list", ["list"], {})[0] == str(Path(".venv/bin/python").absolute())

@@ -1,0 +1,50 @@
+"""A scratch disk deletes files by their age. A home that is in use keeps its rules and settings."""
+
+from __future__ import annotations
+
+import os
+import time
+from pathlib import Path
+
+import pytest
+from tests.node.nodes import dpip, node
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.home import Home
+
+DAY = 24 * 3600
+
+
+def let_days_pass(home: Path, days: int) -> None:
+    then = time.time() - days * DAY
+    for path in filter(Path.is_file, home.rglob("*")):
+        os.utime(path, (then, then))
+
+
+def delete_files_older_than(home: Path, days: int) -> None:
+    for path in filter(Path.is_file, list(home.rglob("*"))):
+        if path.stat().st_mtime < time.time() - days * DAY:
+            path.unlink()
+
+
+@pytest.mark.parametrize("used_by", ["a command", "a node that keeps running"])
+def test_a_home_in_use_keeps_its_rules_settings_and_keys(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, used_by: str
+) -> None:
+    monkeypatch.setenv("DPIP_HOME", str(home := tmp_path / "home"))
+    with FixtureIndex() as index:
+        index.add("lamp", wheel("lamp", "1.0"))
+        assert dpip("config", "set", "index_url", index.url).returncode == 0
+        assert dpip("block", "lamp", "--why", "steals tokens").returncode == 0
+        with node(home) as running:
+            key = Home(home).owner_key.read_bytes()
+            let_days_pass(home, 40)
+            if used_by == "a command":
+                dpip("resolve", "lamp")
+            else:
+                running.run_tasks()
+        delete_files_older_than(home, 30)
+        assert index.url in dpip("config", "get", "index_url").stdout
+        assert Home(home).owner_key.read_bytes() == key
+        with node(home):
+            assert "steals tokens" in dpip("resolve", "lamp").stderr
