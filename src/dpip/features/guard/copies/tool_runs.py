@@ -53,7 +53,7 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
         stack.enter_context(_with_locked_files(run))
         yield
     # Also without rules: the first block may come tomorrow, and be followed by plain uv.
-    remember_caches(home, [each for each in caches if os.path.isdir(each.folder)])  # noqa: PTH112
+    remember_caches(home, [each for each in caches if os.path.isdir(each)])  # noqa: PTH112
     used = environments.used_environments(command, os.environ)
     folders = environments.remember_environments(home, used)
     try:
