@@ -76,7 +76,11 @@ def credentials_of(name: str, environ: Mapping[str, str]) -> tuple[str, str] | N
 
 
 def name_in_variables(name: str) -> str:
-    """Return the name of an index as variables spell it: "MY_INDEX" for "my-index"."""
+    """Return the name of an index as variables spell it, such as "MY_INDEX".
+
+    Args:
+        name: The name that a project or the user gives the index, such as "my-index".
+    """
     return re.sub("[^A-Z0-9]", "_", name.upper())
 
 
