@@ -246,6 +246,11 @@ class UvCache:
             for entry in self.entries
             if entry.project in names and Subject(entry.project, entry.version).key in releases
         }
+        # With the note of a download, uv would build the release again from sources that it has
+        # kept. Without it, uv asks the node, which then knows the file that is installed.
+        for download in self.downloads(names.__contains__) if names else ():
+            if Subject(download.project, download.version).key in releases:
+                places.add(Path(download.place))
         for place in places:
             shutil.rmtree(place, ignore_errors=True)
             with contextlib.suppress(OSError):
