@@ -46,7 +46,8 @@ SETTING_GROUPS = {
     "Bad releases": ("cooldown*", "osv_feeds"),
     "Serving other machines": (
         *("host", "port", "public_url", "allowed_hosts", "trusted_proxies", "private_readers"),
-        *("share_upstream", "public_hosts", "tls_*", "https_only", "stop_timeout"),
+        *("share_upstream", "public_hosts", "public_services", "tls_*", "https_only"),
+        "stop_timeout",
     ),
     "Peers": (
         *("lan", "cluster", "cluster_secret", "name", "first_contact", "peer_*", "*_nodes"),

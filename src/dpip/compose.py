@@ -33,6 +33,7 @@ from dpip.features.published.service import PublishedService
 from dpip.features.team.as_member import TeamSource, choose_team
 from dpip.features.team.service import TeamService
 from dpip.features.web.service import WebService
+from dpip.node.access.public_services import OwnerChoices
 from dpip.node.core import NodeCore
 from dpip.node.extensions import CacheExtensions, ServerExtensions
 from dpip.node.foundation import Foundation
@@ -148,6 +149,14 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
     identity = features.identity
     web = features.web
     sync = NodeSync(core, published.followed)
+
+    def owner_choices() -> OwnerChoices:
+        return OwnerChoices(
+            has_added_peers=bool(peers.koi_node.added),
+            has_trusted_nodes=bool(peers.koi_node.trust.nodes),
+            publishes_index=bool(core.stored.home.published_names()),
+        )
+
     return ServerExtensions(
         routes=[
             *private.routes,
@@ -157,6 +166,7 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
             *identity.routes,
             *web.routes,
         ],
+        owner_choices=owner_choices,
         remote_blocks=published.remote_blocks,
         before_packages=team.before_packages,
         admin_handlers=[

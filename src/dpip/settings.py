@@ -30,6 +30,8 @@ PUBLIC_HOSTS = (
     "github.com/*/*/releases/download", "codeberg.org/*/*/releases/download",
     "gitlab.com/*/*/-/releases", "releases.astral.sh/github/python-build-standalone",
 )  # fmt: skip
+PUBLIC_SERVICES = ("koi-net", "ipfs-gateway", "ipns-publishing")
+"""What the setting `public_services` may list; see `node/access/public_services.py`."""
 OSV_FEED = "https://osv-vulnerabilities.storage.googleapis.com/PyPI/all.zip"
 """What "on" stands for in the setting `osv_feeds`: the records of osv.dev about PyPI."""
 MIN_SECRET_LENGTH = 32
@@ -133,6 +135,10 @@ def _parse_hosts(text: str) -> tuple[str, ...]:
     return entries
 
 
+def _parse_services(text: str) -> tuple[str, ...]:
+    return tuple(_parse_choice(name, PUBLIC_SERVICES, _SERVICES) for name in _parse_list(text))
+
+
 def _parse_index_url(url: str) -> str:
     if url and not url.lower().startswith(("http://", "https://")):
         # The value is not repeated: there may be a password in it.
@@ -233,6 +239,8 @@ LogLevel = Annotated[_Level, _Kind(_LEVELS, _parse_log_level)]
 _LinkMode = Literal["clone", "copy", "hardlink"]
 _LINK_MODES = "clone, copy or hardlink"
 LinkMode = Annotated[_LinkMode, _Kind(_LINK_MODES, _parse_link_mode)]
+_SERVICES = "koi-net, ipfs-gateway or ipns-publishing"
+ServiceList = Annotated[tuple[str, ...], _Kind("a list of services", _parse_services)]
 
 
 class Settings(NamedTuple):
@@ -281,6 +289,11 @@ class Settings(NamedTuple):
     """DNS servers for DNSLink records: ADDRESS or ADDRESS:PORT. Default: those of the system."""
     public_url: Text = ""
     """URL at which others reach this node, with a proxy's path. Default: where it listens."""
+    public_services: ServiceList = ()
+    """Services that clients without a token may use, separated by commas: "koi-net",
+    "ipfs-gateway" and "ipns-publishing". Without this setting, KOI-net is open only on a node with
+    `first_contact`, `trusted_nodes` or an added peer, and the gateway only on one that publishes an
+    index."""
     allowed_hosts: TextList = ()
     """Additional host names that clients may use, such as pypi.example, separated by commas."""
     trusted_proxies: TextList = ()
@@ -509,6 +522,9 @@ def coerce(name: str, value: Any) -> Any:
         elif kind.parse is _parse_feeds and isinstance(value, list | tuple):
             # In a list too, "on" must not pass for the name of a file.
             value = _expand_feeds(_validated(value, value_type, kind))
+        elif kind.parse is _parse_services and isinstance(value, list | tuple):
+            # The names in a TOML list must be checked too.
+            value = ",".join(_validated(value, value_type, kind))
         parsed = kind.parse(value) if isinstance(value, str) else value
         if kind.parse is parse_size and str(value).strip().isdecimal() and 0 < parsed < 10**6:
             # Nobody means 20 bytes, and such a limit would empty the store.

@@ -112,6 +112,7 @@ WITHHELD: AdminQuery[answers.RefusalJson | None] = AdminQuery("withheld")
 LAST_WITHHELD: AdminQuery[answers.LastWithheld | None] = AdminQuery("last_withheld")
 REFUSED_HOSTS: AdminQuery[list[answers.RefusedHost]] = AdminQuery("refused_hosts")
 STORE_USE: AdminQuery[answers.StoreUse] = AdminQuery("store")
+STRANGER_ACCESS: AdminQuery[answers.StrangerAccess | None] = AdminQuery("strangers")
 LOSSES: AdminQuery[answers.LossesJson] = AdminQuery("losses")
 SERVERS: AdminQuery[list[ListedServer]] = AdminQuery("servers", _decode_servers)
 

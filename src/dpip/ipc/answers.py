@@ -96,6 +96,17 @@ class StoreUse(TypedDict):
     protected: int
 
 
+class StrangerAccess(TypedDict):
+    """What clients on other machines may use without a token.
+
+    `may_use` maps names such as "koi-net" to the setting or command that has opened them; that is
+    empty for what every server offers. Clients in `reader_networks` need no token for anything.
+    """
+
+    may_use: dict[str, str]
+    reader_networks: list[str]
+
+
 class LossesJson(TypedDict):
     """The `Losses` of a home."""
 

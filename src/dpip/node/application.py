@@ -27,10 +27,12 @@ from dpip.ipc.admin import (
     STORE_FROM_PIP_CACHE,
     STORE_REPOSITORY,
     STORE_USE,
+    STRANGER_ACCESS,
     WITHHELD,
 )
 from dpip.node.access.access_control import AccessControl
 from dpip.node.access.policy import Access, Policy, Route
+from dpip.node.access.public_services import open_services, refusal, stranger_access
 from dpip.node.access.sessions import answer_proof, open_page
 from dpip.node.admin.application import answer_admin
 from dpip.node.admin.settings import LiveSettings
@@ -54,7 +56,9 @@ if TYPE_CHECKING:
     from starlette.types import ASGIApp
 
     from dpip.base.handlers.responses import Handler
+    from dpip.ipc.answers import StrangerAccess
     from dpip.node.access.policy import Endpoint, View
+    from dpip.node.access.public_services import PublicService
     from dpip.node.admin.settings import Launch
     from dpip.node.core import NodeCore
     from dpip.node.extensions import ServerExtensions
@@ -67,7 +71,9 @@ class NodeApplication:
         self._core = core
         self._extensions = extensions
         self._stats = RequestStats(traffic=core.traffic)
-        self._settings = LiveSettings(core.settings, launch, extensions.live_settings)
+        # `public_services` is read at each request, so a change needs nothing more.
+        appliers = {("public_services",): lambda _: None, **extensions.live_settings}
+        self._settings = LiveSettings(core.settings, launch, appliers)
         self.shared_home = SharedHome(core, self._settings, self._reload)
         database = core.stored.state.database
         self.follower = DatabaseFollower(core, database, self._reload) if database else None
@@ -76,6 +82,7 @@ class NodeApplication:
             core.owner,
             core.pages,
             rules=core.rules,
+            require_open=self._require_open,
             remote_blocks=extensions.remote_blocks,
             before_packages=[
                 self.shared_home.require_current,
@@ -130,6 +137,19 @@ class NodeApplication:
             Route(f"/open{AND_BELOW}", None, Access.OWN_CREDENTIALS, lambda _: sign_in),
         ]
 
+    def _require_open(self, service: PublicService) -> None:
+        """Raise ServiceClosed unless strangers may use a service."""
+        settings = self._settings.current
+        if service not in open_services(settings, self._extensions.owner_choices()):
+            raise refusal(service, settings.public_services)
+
+    async def _stranger_access(self) -> StrangerAccess | None:
+        return stranger_access(
+            self._settings.current,
+            self._extensions.owner_choices(),
+            shares_packages=not self._core.index.is_restricted(),
+        )
+
     async def _reload(self) -> None:
         """Apply what another process has changed in `state.db`."""
         await asyncio.to_thread(self._core.defaults.reload_public_hosts)
@@ -165,6 +185,7 @@ class NodeApplication:
             LAST_WITHHELD.handled_by(refusals.last_withheld),
             REFUSED_HOSTS.handled_by(self._stats.refused_hosts.latest),
             STORE_USE.handled_by(lambda: asyncio.to_thread(core.maintenance.use)),
+            STRANGER_ACCESS.handled_by(self._stranger_access),
             LOSSES.handled_by(core.losses.check),
             SERVERS.handled_by(lambda: asyncio.to_thread(core.stored.state.listed_servers)),
             RELOAD_SETTINGS.handled_by(live.reload_settings),
@@ -196,4 +217,4 @@ class NodeApplication:
             checked = partial(access_control.answer, handler)
             return RequestMonitor(checked, self._stats, policy.is_owner, segments)
 
-        return router(self.routes, policy.protect, serve)
+        return router(self.routes, policy.protect_route, serve)

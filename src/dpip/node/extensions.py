@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from dpip.node.access.public_services import OwnerChoices
 from dpip.node.interfaces.rules import ReleaseRules
 
 if TYPE_CHECKING:
@@ -67,6 +68,8 @@ class ServerExtensions:
 
     # HTTP
     routes: Sequence[Route] = ()
+    owner_choices: Callable[[], OwnerChoices] = OwnerChoices
+    """Returns what the owner has done so far that opens a route to strangers."""
     remote_blocks: Sequence[Callable[[Blockstore], Blockstore]] = ()
     """What adds the IPFS blocks of another store to the node's."""
     before_packages: Sequence[Callable[[], Awaitable[None]]] = ()

@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from starlette.types import ASGIApp
 
     from dpip.base.handlers.responses import Handler
-    from dpip.node.access.policy import Access, Endpoint, Route, View
+    from dpip.node.access.policy import Endpoint, Route, View
 
-    Protect = Callable[[Access, Callable[[View], Endpoint]], Endpoint]
+    Protect = Callable[[Route, Callable[[View], Endpoint]], Endpoint]
 
 AND_BELOW = "{_:below}"
 """The end of a route's path for a handler that reads the rest of the path itself."""
@@ -53,7 +53,7 @@ def router(
 
 
 def _handler(route: Route, protect: Protect) -> Handler:
-    protected = protect(route.access, partial(_built_later, route))
+    protected = protect(route, partial(_built_later, route))
 
     async def answer(request: Request) -> Response:
         parameters = {name: text for name, text in request.path_params.items() if name != "_"}

@@ -94,6 +94,12 @@ class Caller:
         """Call a node at this URL only, and send the bearer token there and nowhere else."""
         self._contact = _FirstContact(url, node, token)
 
+    def _credentials(self, url: str) -> dict[str, str]:
+        """Return the header with the first contact's token for its URL, and none for any other."""
+        if self._contact is not None and self._contact.token and url == self._contact.url:
+            return {"Authorization": f"Bearer {self._contact.token}"}
+        return {}
+
     def _peer(self, endpoint: Endpoint) -> Peer:
         return self.peers.record(endpoint.rid or endpoint.url)
 
@@ -147,7 +153,9 @@ class Caller:
             return Endpoint(url)
         if known is not None and known.rid is not None and self.envelopes.key_of(known.rid):
             return await self._reintroduce(Endpoint(url, known.rid, self.identity.signs))
-        answer = await self.transport.send(url + NODE_PATH, None, {}, self.timeout)
+        answer = await self.transport.send(url + NODE_PATH, None, self._credentials(url), self.timeout)
+        if answer.status == 403 and (reason := _reason(answer)):
+            raise UnreachablePeer(f"{url} answered 403: {reason}")
         endpoint = Endpoint(url)
         if answer.status == 200:
             endpoint = self._identified(url, answer.body)
@@ -250,8 +258,7 @@ class Caller:
     async def post(self, endpoint: Endpoint, path: str, body: bytes, headers: Any = None) -> Answer:
         """Send an encoded body; raise UnusableAnswer unless the status is 200."""
         sent = {"Content-Type": "application/json", **(headers or {})}
-        if self._contact is not None and self._contact.token and endpoint.url == self._contact.url:
-            sent["Authorization"] = f"Bearer {self._contact.token}"
+        sent |= self._credentials(endpoint.url)
         answer = await self.transport.send(endpoint.url + path, body, sent, self.timeout)
         if answer.status != 200:
             self.peers.remove(endpoint.url)
@@ -263,6 +270,8 @@ class Caller:
                 text += f": the node there is not {endpoint.rid}"
             if answer.status == 401 and "Authorization" in sent:
                 text += ": the token was refused; check FIRST_CONTACT_TOKEN"
+            if answer.status == 403 and (reason := _reason(answer)):
+                text += f": {reason}"
             raise UnusableAnswer(text, status=answer.status, code=code)
         peer = self.peers.get(endpoint.rid) if endpoint.rid is not None else None
         if peer is not None and peer.state is PeerState.REPLACED:
@@ -343,6 +352,14 @@ class Caller:
         peer.introduced = self.runner.time()
         if peer.state is not PeerState.REPLACED:
             peer.state = PeerState.INTRODUCED
+
+
+def _reason(answer: Answer) -> str:
+    """Return the start of an answer in plain text, without control characters; else nothing."""
+    if not answer.headers.get("content-type", "").startswith("text/plain"):
+        return ""
+    line = answer.body[:200].decode("utf-8", "replace").partition("\n")[0]
+    return "".join(filter(str.isprintable, line))
 
 
 def _error_code(body: bytes) -> str:

@@ -16,7 +16,7 @@ from dpip.cli.output import Table, print_result
 from dpip.client import control
 from dpip.client.problems import known_problems
 from dpip.home import Home
-from dpip.ipc.admin import LAST_WITHHELD, REFUSED_HOSTS, STORE_USE
+from dpip.ipc.admin import LAST_WITHHELD, REFUSED_HOSTS, STORE_USE, STRANGER_ACCESS
 from dpip.ipc.process import read_record
 from dpip.store.checks.problems import DAMAGE, ProblemJson
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     import argparse
 
     from dpip.cli.additions import CommandTable, StatusReport
-    from dpip.ipc.answers import Health, LastWithheld, RefusedHost, StoreUse
+    from dpip.ipc.answers import Health, LastWithheld, RefusedHost, StoreUse, StrangerAccess
     from dpip.store.state.state import LostUploadJson
 
     class _Secondary(TypedDict, total=False):
@@ -45,6 +45,7 @@ if TYPE_CHECKING:
         store: StoreUse
         withheld: LastWithheld | None
         refused_hosts: list[RefusedHost]
+        strangers: StrangerAccess | None
 
 
 _STYLES = {"ok": "green"}
@@ -93,6 +94,7 @@ def run(args: argparse.Namespace) -> int:
         activity["store"] = control.admin(home).get(STORE_USE)
         activity["withheld"] = control.admin(home).get(LAST_WITHHELD)
         activity["refused_hosts"] = control.admin(home).get(REFUSED_HOSTS)
+        activity["strangers"] = control.admin(home).get(STRANGER_ACCESS)
     answer = dict(facts)
     for report in reports:
         answer.update(report.facts)
@@ -133,6 +135,8 @@ def _described(
     is_for_readers: bool = facts.get("readers_only", False)
     if is_for_readers:
         lines.append("sharing: only with readers; `dpip config set share_upstream on` lifts that")
+    if strangers := activity.get("strangers"):
+        lines.append(_strangers_line(strangers))
     savings = facts.get("savings")
     has_team = any(report.has_team for report in reports)
     has_used_peers = facts.get("files_from_peers", 0) > 0
@@ -173,6 +177,17 @@ def is_alone(facts: Health, loaded: settings.Settings) -> bool:
     """Return whether a node has no peers, and looks for none."""
     seeks_peers = loaded.lan or loaded.cluster or loaded.first_contact
     return not (seeks_peers or facts.get("peers", 0) > 0)
+
+
+def _strangers_line(access: StrangerAccess) -> str:
+    names = [
+        f"{name} (opened by {opened_by})" if opened_by else name
+        for name, opened_by in access["may_use"].items()
+    ]
+    line = f"strangers: may use {', '.join(names) or 'nothing'}"
+    if networks := access["reader_networks"]:
+        line += f"; clients in {', '.join(networks)} may also read private packages"
+    return line
 
 
 def _store_lines(store: StoreUse) -> list[str]:

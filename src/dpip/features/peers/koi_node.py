@@ -27,6 +27,7 @@ from starlette.responses import Response
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
 from dpip.base.system.files import make_private
+from dpip.features.peers.added_peers import AddedPeers
 from dpip.features.peers.blocked_nodes import BlockedNodes
 from dpip.features.peers.configuration import is_secret_url, withheld_routes
 from dpip.features.peers.events.database import PeerDatabase
@@ -150,6 +151,7 @@ class KoiNode:
         """Set by a request of another node. It wakes the publisher, which idles without peers."""
         self._joined = asyncio.Event()
         self._database = PeerDatabase(home.peer_database)
+        self.added = AddedPeers(self._database)
         self._catalog = core.stored.catalog
         self._app: App | None = None
         """Answers other nodes, and hides private events."""

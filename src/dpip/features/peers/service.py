@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from prometheus_client.core import GaugeMetricFamily
 
+from dpip.base.handlers.requests import header
 from dpip.cache.files.restricted_files import PublicBlocks
 from dpip.features.peers.access import PeerAccess
 from dpip.features.peers.answers import ADD_PEER, REMOVE_PEER, PeerHealth, peer_json
@@ -20,6 +21,7 @@ from dpip.features.peers.transfer.exchange import PeerExchange
 from dpip.features.peers.transfer.names import PeerFileNames
 from dpip.features.peers.transfer.server import PeerServer
 from dpip.node.access.policy import Access, Route
+from dpip.node.access.public_services import PublicService
 from dpip.node.interfaces.explainer import Explainer, Refusal
 from dpip.node.interfaces.service import Service
 from dpip.node.routing import AND_BELOW
@@ -30,6 +32,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
     from prometheus_client import Metric
+    from starlette.requests import Request
 
     from dpip.features.peers.discovery.koi import PeerGraph
     from dpip.features.peers.events.index_heads import IndexHeads
@@ -96,9 +99,19 @@ class PeersService(Service, Explainer):
 
         self.routes = [
             Route(
-                f"/koi-net{AND_BELOW}", None, Access.OWN_CREDENTIALS, lambda _: self.koi_node.answer
+                f"/koi-net{AND_BELOW}",
+                None,
+                Access.OWN_CREDENTIALS,
+                lambda _: self.koi_node.answer,
+                service=lambda _: PublicService.KOI_NET,
             ),
-            Route(f"/peer{AND_BELOW}", None, Access.OWN_CREDENTIALS, lambda _: server.answer),
+            Route(
+                f"/peer{AND_BELOW}",
+                None,
+                Access.OWN_CREDENTIALS,
+                lambda _: server.answer,
+                service=_service_of_peer,
+            ),
         ]
         self.live_settings: LiveSettings = {LIVE_SETTINGS: self.port.apply}
         self.admin_handlers = [
@@ -145,12 +158,17 @@ class PeersService(Service, Explainer):
     async def add_peer(self, argument: str) -> str:
         """Connect to a peer."""
         koi, seconds = self.koi_node, self._core.settings.timeouts.peer_introduction
-        return await asyncio.to_thread(connect, await koi.started(), koi.blocked, argument, seconds)
+        node = await koi.started()
+        with koi.added.adding():
+            rid = await asyncio.to_thread(connect, node, koi.blocked, argument, seconds)
+            await asyncio.to_thread(koi.added.add, rid)
+        return rid
 
     async def remove_peer(self, argument: str) -> str:
         """Disconnect from a peer, and forget the pages that it has sent."""
         koi = self.koi_node
         rid = await asyncio.to_thread(disconnect, await koi.started(), koi.blocked, argument)
+        await asyncio.to_thread(koi.added.remove, rid)
         await asyncio.wrap_future(self._forget_untrusted())
         return rid
 
@@ -208,3 +226,11 @@ class PeersService(Service, Explainer):
         message = f"{refusal.message}; {peer} has {name}, but is not trusted"
         hint = "if you trust this peer, add it to the setting trusted_nodes"
         return Refusal(name, "peer-not-trusted", message, hint)
+
+
+def _service_of_peer(request: Request) -> PublicService | None:
+    """Return KOI-net for a request of one of its nodes, which name their own URL.
+
+    The others call by address, and `PeerServer` admits them only with `lan` or `cluster`.
+    """
+    return None if header(request, b"dpip-url") is None else PublicService.KOI_NET

@@ -26,6 +26,7 @@ from dpip.ipfs.ipns import DnsLinks, parse_name
 from dpip.ipfs.kubo import POLL_INTERVAL
 from dpip.ipfs.remote import in_thread
 from dpip.node.access.policy import Access, Route
+from dpip.node.access.public_services import PublicService
 from dpip.node.interfaces.service import Service
 from dpip.node.lifecycle import RELOAD_INTERVAL
 from dpip.node.routing import AND_BELOW
@@ -33,6 +34,8 @@ from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
+
+    from starlette.requests import Request
 
     from dpip.base.handlers.responses import Handler
     from dpip.features.published.following.layer import FollowedLayer
@@ -76,9 +79,9 @@ class PublishedService(Service):
         self._renewed_at = 0.0
         self._provider: RoutingPeer | None = None
         self.routes = [
-            Route(f"/ipfs{AND_BELOW}", None, Access.BLOCKS, self._gateway),
-            Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, self._gateway),
-            Route(f"/routing{AND_BELOW}", None, Access.BLOCKS, self._router),
+            Route(f"/ipfs{AND_BELOW}", None, Access.BLOCKS, self._gateway, service=_service_of),
+            Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, self._gateway, service=_service_of),
+            Route(f"/routing{AND_BELOW}", None, Access.BLOCKS, self._router, service=_service_of),
         ]
 
     def follow(self, settings: Settings) -> None:
@@ -216,6 +219,13 @@ class PublishedService(Service):
             other_url=file_url,
         )
         return partial(serve, source)
+
+
+def _service_of(request: Request) -> PublicService:
+    """Return the service that a request to the gateway or its router needs."""
+    if request.method == "PUT" and request["path"].startswith("/routing/"):
+        return PublicService.IPNS_PUBLISHING
+    return PublicService.IPFS_GATEWAY
 
 
 def head_names(settings: Settings) -> Iterator[CID]:

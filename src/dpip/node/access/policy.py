@@ -4,6 +4,7 @@ No handler decides this by itself. Each route names an `Access` rule, and its ha
 over a `View`: the pages and blocks that one kind of caller may have. There are two, for
 readers of private packages and for everybody else. Neither has what the guard withholds.
 If upstream needs credentials, everybody else gets no package at all (`cache/sharing.py`).
+Routes of KOI-net and IPFS are only for readers until the owner opens them (`public_services.py`).
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from dpip.ipc.owner import Owner
     from dpip.ipfs import Blockstore
     from dpip.node.access.private_packages import PackageAccess
+    from dpip.node.access.public_services import PublicService
     from dpip.node.index.pages import Pages
     from dpip.node.interfaces.rules import ReleaseRules
     from dpip.simple.page import PageSource
@@ -87,6 +89,8 @@ class Route:
     build: Callable[[View], Endpoint]
     refuses_credentials: bool = False
     """The handler itself answers invalid credentials. The path must have no parameters."""
+    service: Callable[[Request], PublicService | None] = lambda _: None
+    """Returns the service that must be open for a stranger to make a request, if there is one."""
 
     @property
     def first_segment(self) -> str:
@@ -95,7 +99,11 @@ class Route:
 
 
 class Policy:
-    """Applies access rules. The keyword arguments are explained in `node/extensions.py`."""
+    """Applies access rules.
+
+    `require_open` raises ServiceClosed unless strangers may use a service. The other keyword
+    arguments are explained in `node/extensions.py`.
+    """
 
     def __init__(
         self,
@@ -104,10 +112,12 @@ class Policy:
         pages: Pages,
         *,
         rules: ReleaseRules,
+        require_open: Callable[[PublicService], None],
         remote_blocks: Sequence[Callable[[Blockstore], Blockstore]] = (),
         before_packages: Sequence[Callable[[], Awaitable[None]]] = (),
     ) -> None:
         self._before_packages = before_packages
+        self._require_open = require_open
         self._access = access
         self._pages = pages
         self._rules = rules
@@ -148,6 +158,20 @@ class Policy:
             return await handler(request)
 
         return checked
+
+    def protect_route(self, route: Route, build: Callable[[View], Endpoint]) -> Endpoint:
+        """Return the handler of a route under its access rule, and closed unless it was opened."""
+        endpoint = self.protect(route.access, build)
+
+        async def if_open(request: Request, **parameters: str) -> Response:
+            service = route.service(request)
+            # The request decides, and not the view: a node without private files gives everybody
+            # the blocks of the readers' view.
+            if service is not None and not self._access.readers.is_allowed(request):
+                self._require_open(service)
+            return await endpoint(request, **parameters)
+
+        return if_open
 
     def protect(self, access: Access, build: Callable[[View], Endpoint]) -> Endpoint:
         """Return a handler under an access rule. `build` is called for each view."""

@@ -40,6 +40,11 @@ class LiveSettings:
         self._launch = launch
         self._appliers = appliers
 
+    @property
+    def current(self) -> Settings:
+        """The settings in force."""
+        return self._current
+
     async def reload_settings(self, name: str) -> ReloadedSettings:
         """Read `config.toml` again after the setting `name` was changed. Raises UsageError."""
         wanted = self._load()

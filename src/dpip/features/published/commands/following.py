@@ -29,6 +29,7 @@ from dpip.home import Home, prepare
 from dpip.ipc.starting import started_node
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ContentPin
+from dpip.node.access.public_services import PublicService
 from dpip.store.archives.content_store import opened
 from dpip.store.archives.pin_names import IMPORTED
 from dpip.store.databases import Databases
@@ -140,6 +141,8 @@ def serve(config: settings.Settings, address: str | None, command: str) -> None:
     url = f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
     before = change(config.home, "public_url", url, [check_settings])
     change(config.home, "port", str(port))
+    services = dict.fromkeys([*config.public_services, PublicService.IPFS_GATEWAY])
+    change(config.home, "public_services", ",".join(services))
     if not is_loopback(host) and is_loopback(config.host):
         change(config.home, "host", "::" if ":" in host else "0.0.0.0")
     apply(config.home, "port", before)

@@ -1,0 +1,118 @@
+"""Decides what a node offers to strangers, who are all clients except readers. Pure.
+
+KOI-net and the IPFS gateway let a client store data on the node, or make it work hard. So they
+answer only readers, until the owner does something that needs more. `open_services` is the one
+place that says what that is. `Policy` enforces its result, and `dpip status` shows it.
+"""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from dpip.base.errors import DpipError
+from dpip.base.http.addresses import is_loopback, parse_networks
+from dpip.settings import cluster_address
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from dpip.ipc.answers import StrangerAccess
+    from dpip.settings import Settings
+
+
+class PublicService(enum.StrEnum):
+    """A part of a node that is closed by default, by its name in the setting `public_services`."""
+
+    KOI_NET = "koi-net"
+    """`/koi-net`, and the files that its nodes request from `/peer`."""
+    IPFS_GATEWAY = "ipfs-gateway"
+    """`/ipfs`, `/ipns`, and reading `/routing`, by which IPFS clients find the gateway."""
+    IPNS_PUBLISHING = "ipns-publishing"
+    """`PUT /routing/v1/ipns/NAME`, which stores a record on the node."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OwnerChoices:
+    """What the owner has done with features, as far as the node's own settings do not show it."""
+
+    has_added_peers: bool = False
+    has_trusted_nodes: bool = False
+    """The setting `trusted_nodes` may be in the database of a team."""
+    publishes_index: bool = False
+
+
+class ServiceClosed(DpipError):
+    """A client without a token has asked for a service that the owner has not opened (HTTP 403)."""
+
+    slug = "service-closed"
+    http_status = 403
+    default_hint = "send a token, or ask the node's owner to add it to the setting public_services"
+
+
+def open_services(settings: Settings, choices: OwnerChoices) -> dict[PublicService, str]:
+    """Return the services that strangers may use, each with what has opened it."""
+    opened = {}
+    # Nodes of KOI-net call each other back, so having a peer means answering it. `peer_networks`
+    # does not count, because `lan` and `cluster` use that setting too.
+    if settings.first_contact:
+        opened[PublicService.KOI_NET] = "first_contact"
+    elif choices.has_trusted_nodes:
+        opened[PublicService.KOI_NET] = "trusted_nodes"
+    elif choices.has_added_peers:
+        opened[PublicService.KOI_NET] = "dpip peers add"
+    # Following an index does not count: a distribution of dpip may follow one by default. A
+    # follower who wants to serve it says `--serve`, which changes `public_services`.
+    if choices.publishes_index:
+        opened[PublicService.IPFS_GATEWAY] = "dpip index publish"
+    for name in settings.public_services:
+        opened[PublicService(name)] = "public_services"
+    return opened
+
+
+def refusal(service: PublicService, listed: Sequence[str]) -> ServiceClosed:
+    """Return the error for a closed service. `listed` is the present `public_services`."""
+    # `dpip config set` replaces the list, so the command must repeat what it has now.
+    command = f"dpip config set public_services {','.join([*listed, service])}"
+    error = ServiceClosed(f"{service} needs a token here; the owner can open it with `{command}`")
+    # Clients of IPFS and KOI-net show the first line of a text, but do not know dpip's JSON.
+    error.headers = {"content-type": "text/plain; charset=utf-8"}
+    return error
+
+
+def is_reachable(settings: Settings) -> bool:
+    """Return whether other machines can reach the node's main port, directly or through a proxy."""
+    public_host = urlsplit(settings.public_url).hostname or settings.host
+    hosts = [settings.host, public_host, *settings.allowed_hosts]
+    return bool(settings.trusted_proxies) or not all(map(is_loopback, hosts))
+
+
+def stranger_access(
+    settings: Settings, choices: OwnerChoices, *, shares_packages: bool
+) -> StrangerAccess | None:
+    """Return all that strangers may use; None if no other machine can reach the node.
+
+    `shares_packages` is False if even public packages need a token; see `cache/sharing.py`.
+    """
+    has_peer_port = settings.lan or (
+        bool(settings.cluster) and cluster_address(settings.cluster)[0] != "127.0.0.1"
+    )
+    if not (is_reachable(settings) or has_peer_port):
+        return None
+    may_use: dict[str, str] = {}
+    reader_networks = []
+    if is_reachable(settings):
+        if shares_packages:
+            may_use["public-packages"] = ""
+        may_use |= {"web-page": "", "metrics": ""}
+        for service, opened_by in open_services(settings, choices).items():
+            # Without packages, `Policy` gives strangers nothing of IPFS either.
+            if shares_packages or service is PublicService.KOI_NET:
+                may_use[service.value] = opened_by
+        networks = parse_networks(settings.private_readers)
+        reader_networks = [str(network) for network in networks if not network.is_loopback]
+    if has_peer_port and not settings.cluster_secret:
+        may_use["peer-port"] = "lan" if settings.lan else "cluster"
+    return {"may_use": may_use, "reader_networks": reader_networks}
