@@ -70,6 +70,9 @@ class NodeInterface:
         allow_unsigned: Whether messages without a signature are accepted.
         rid_types_of_interest: The RID classes to which it subscribes at other nodes.
         policy: Decides which objects of other nodes are accepted.
+        is_stranger: Returns whether a node is a stranger; it gets None for one that does not sign.
+            As anybody can create keys, all strangers together get small quotas for their queued
+            events and for their responses. Default: no node is one.
         successors: The new RIDs of rebuilt nodes, by their old RID.
         allowed_networks: Additional networks in which it may contact other nodes, such as
             "10.0.0.0/8".
@@ -115,6 +118,7 @@ class NodeInterface:
         allow_unsigned: bool = True,
         rid_types_of_interest: Sequence[RIDType] | None = (KoiNetNode,),
         policy: Policy | None = None,
+        is_stranger: Callable[[KoiNetNode | None], bool] | None = None,
         successors: Mapping[KoiNetNode, Sequence[KoiNetNode]] | None = None,
         allowed_networks: Sequence[str] = (),
         key_path: str | Path | None = None,
@@ -176,6 +180,10 @@ class NodeInterface:
             max_bytes=max_bytes,
         )
         self.inbox = self.processor.inbox
+        if is_stranger is not None:
+            self.inbox.is_stranger = is_stranger
+            self.network.outbox.is_stranger = is_stranger
+            self.network.caller.is_stranger = is_stranger
         interest = rid_types_of_interest
         self.processor.rid_types_of_interest = None if interest is None else list(interest)
         self.network.on_found = self.processor.accept

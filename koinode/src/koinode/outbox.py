@@ -3,21 +3,28 @@
 Events are delivered at least once, in order. While a batch is being sent, its range and its
 signature are in the database. After a crash, the same bytes are sent again, so that the receiver
 recognises the copy. Events returned to a poll stay queued until the next poll confirms them.
+
+Each lane has its own copy of an event, so a few messages and many subscribers could fill the disk.
+The lanes therefore share a quota. When it is full, the longest lanes are emptied, and the others
+lose nothing.
 """
 
 from __future__ import annotations
 
 import logging
-from dataclasses import dataclass
+import time
+from collections import Counter
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING
 from uuid import uuid4
 
+from .rid import RID, KoiNetNode
+
 if TYPE_CHECKING:
     import sqlite3
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
-    from .rid import RID
     from .store import Store
 
 logger = logging.getLogger(__name__)
@@ -25,6 +32,13 @@ logger = logging.getLogger(__name__)
 MAX_PER_LANE = 100_000
 BATCH_EVENTS = 200
 BATCH_BYTES = 1 << 20
+POLL_BYTES = 4 << 20
+MAX_QUEUED_BYTES = 256 << 20
+"""The disk space for all lanes together, except those of strangers."""
+MAX_QUEUED_FOR_STRANGERS = 16 << 20
+PAUSE_SECONDS = 60.0
+"""How long an emptied lane gets no events, unless its target polls. Otherwise a node under attack
+would do nothing but write and delete them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,12 +51,32 @@ class Batch:
     token: str = ""
 
 
+@dataclass(slots=True)
+class _Quota:
+    """The disk space that a group of lanes may take and does take, in bytes."""
+
+    limit: int
+    used: int = 0
+    by_target: Counter[str] = field(default_factory=Counter)
+
+    def add(self, target: str, size: int) -> None:
+        self.used += size
+        self.by_target[target] += size
+        if self.by_target[target] <= 0:
+            del self.by_target[target]
+
+
 class Outbox:
     """The queues. Sequence numbers in each lane increase by one and are never reused."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
+        self.is_stranger: Callable[[KoiNetNode | None], bool] = lambda _: False
+        """Returns True for the targets that share the smaller quota. Set it before the start."""
         self._overflowed: set[str] = set()
+        self._paused_until: dict[str, float] = {}
+        self._quotas: dict[bool, _Quota] = {}
+        self._counted_at_rollback: int | None = None
         with store.change() as connection:
             # Polls of an earlier run may not have arrived, so their events are returned again.
             connection.execute("UPDATE lane SET handed=0 WHERE token=''")
@@ -52,19 +86,68 @@ class Outbox:
     def push(self, event: bytes, targets: Iterable[RID], *, later: bool = False) -> None:
         """Queue an event (as signed JSON) for each target."""
         with self._store.change(later=later) as connection:
+            now = time.monotonic()
             for target in targets:
-                self._append(connection, str(target), event)
+                if self._paused_until.get(str(target), now) <= now:
+                    self._append(connection, str(target), event)
 
     def _append(self, connection: sqlite3.Connection, target: str, event: bytes) -> None:
+        quota = self._quota_of(target)
         connection.execute(_NEXT, (target,))
         (seq,) = connection.execute("SELECT last FROM lane WHERE target=?", (target,)).fetchone()
         connection.execute("INSERT INTO outbox VALUES (?, ?, ?)", (target, seq, event))
+        quota.add(target, _space(target, len(event)))
         if seq % 1000 == 0:
-            oldest = (target, seq - MAX_PER_LANE)
-            dropped = connection.execute("DELETE FROM outbox WHERE target=? AND seq<=?", oldest)
-            if dropped.rowcount and target not in self._overflowed:
+            dropped = self._delete(connection, target, seq - MAX_PER_LANE)
+            if dropped and target not in self._overflowed:
                 self._overflowed.add(target)
                 logger.warning("the queue for %s is full, dropping its oldest events", target)
+        if quota.used > quota.limit:
+            self._make_room(connection, quota)
+
+    def _make_room(self, connection: sqlite3.Connection, quota: _Quota) -> None:
+        """Empty the longest lanes, until a quarter of the quota is free."""
+        now = time.monotonic()
+        self._paused_until = {lane: end for lane, end in self._paused_until.items() if end > now}
+        emptied = []
+        for target, _ in quota.by_target.most_common():
+            if quota.used <= quota.limit * 3 // 4:
+                break
+            self._empty(connection, target)
+            self._paused_until[target] = now + PAUSE_SECONDS
+            emptied.append(target)
+        logger.warning(
+            "the queues are full; dropped the events of %d, the longest of them for %.200s",
+            len(emptied),
+            emptied[0],
+        )
+
+    def _quota_of(self, target: str) -> _Quota:
+        """Return the quota of a lane. Call it before changing the lane, inside the transaction."""
+        if self._counted_at_rollback != self._store.rollbacks:
+            # At the first use, and whenever a transaction has failed.
+            self._counted_at_rollback = self._store.rollbacks
+            self._quotas = {False: _Quota(MAX_QUEUED_BYTES), True: _Quota(MAX_QUEUED_FOR_STRANGERS)}
+            for lane, length, count in self._store.rows(_LENGTHS):
+                self._quota_of(lane).add(lane, count * _space(lane, length))
+        for quota in self._quotas.values():
+            if target in quota.by_target:
+                return quota
+        node = RID.from_string(target)
+        return self._quotas[self.is_stranger(node if isinstance(node, KoiNetNode) else None)]
+
+    def _delete(self, connection: sqlite3.Connection, target: str, last: int) -> int:
+        """Delete the events of a lane up to `last`, and return their number."""
+        quota, values = self._quota_of(target), (target, last)
+        query = "SELECT length(event) FROM outbox WHERE target=? AND seq<=?"
+        sizes = [_space(target, length) for (length,) in connection.execute(query, values)]
+        connection.execute("DELETE FROM outbox WHERE target=? AND seq<=?", values)
+        quota.add(target, -sum(sizes))
+        return len(sizes)
+
+    def _empty(self, connection: sqlite3.Connection, target: str) -> None:
+        self._delete(connection, target, _ALL)
+        connection.execute("UPDATE lane SET handed=0, token='' WHERE target=?", (target,))
 
     def targets(self) -> list[str]:
         """Return all targets with queued events."""
@@ -73,15 +156,15 @@ class Outbox:
     def batch(self, target: RID, *, limit: int = BATCH_EVENTS) -> Batch | None:
         """Return the next batch: the one already being sent, or else the oldest events."""
         sent_up_to, token = self._lane(target)
-        last = sent_up_to or 1 << 62
-        rows = self._store.rows(
-            "SELECT seq, event FROM outbox WHERE target=? AND seq<=? ORDER BY seq LIMIT ?",
-            (str(target), last, 1 << 30 if sent_up_to else limit),
-        )
+        rows = []
+        if sent_up_to:
+            query = "SELECT seq, event FROM outbox WHERE target=? AND seq<=? ORDER BY seq"
+            rows = self._store.rows(query, (str(target), sent_up_to))
+        if not rows:
+            # If a batch was being sent, it has been dropped, and its signature is of no use.
+            rows, token = self._store.rows_up_to(BATCH_BYTES, _AFTER, (str(target), 0, limit)), ""
         if not rows:
             return None
-        if not sent_up_to:
-            rows = rows[: _count_that_fit(rows)]
         return Batch(rows[0][0], rows[-1][0], [event for _, event in rows], token)
 
     def _lane(self, target: RID) -> tuple[int, str]:
@@ -103,7 +186,7 @@ class Outbox:
     def _confirm(
         self, connection: sqlite3.Connection, target: str, last: int, sent_up_to: int = 0
     ) -> None:
-        connection.execute("DELETE FROM outbox WHERE target=? AND seq<=?", (target, last))
+        self._delete(connection, target, last)
         values = (sent_up_to, target)
         connection.execute("UPDATE lane SET handed=?, token='', failing=0 WHERE target=?", values)
 
@@ -117,18 +200,12 @@ class Outbox:
         with self._store.lock:
             sent_up_to, _ = self._lane(target)
             confirmed = sent_up_to if received is None else received
-            rows = self._waiting(target, confirmed, max_events)
+            self._paused_until.pop(str(target), None)
+            rows = self._store.rows_up_to(POLL_BYTES, _AFTER, (str(target), confirmed, max_events))
             if confirmed or rows:  # most polls find no events, and should not write
                 with self._store.change() as connection:
                     self._confirm(connection, str(target), confirmed, rows[-1][0] if rows else 0)
         return Batch(rows[0][0], rows[-1][0], [event for _, event in rows]) if rows else None
-
-    def _waiting(self, target: RID, after: int, limit: int) -> list[tuple[int, bytes]]:
-        rows: list[tuple[int, bytes]] = self._store.rows(
-            "SELECT seq, event FROM outbox WHERE target=? AND seq>? ORDER BY seq LIMIT ?",
-            (str(target), after, limit),
-        )
-        return rows
 
     def failed(self, target: RID, now: datetime) -> timedelta:
         """Record that a target is unreachable; return for how long it has been."""
@@ -151,7 +228,7 @@ class Outbox:
     def drop(self, target: RID) -> None:
         """Delete all events for a target that no longer exists."""
         with self._store.change() as connection:
-            connection.execute("DELETE FROM outbox WHERE target=?", (str(target),))
+            self._empty(connection, str(target))
             connection.execute("UPDATE lane SET failing=0 WHERE target=?", (str(target),))
 
     def size(self, target: RID) -> int:
@@ -162,15 +239,16 @@ class Outbox:
         return count
 
 
-def _count_that_fit(rows: list[tuple[int, bytes]]) -> int:
-    room = BATCH_BYTES
-    for count, (_, event) in enumerate(rows):
-        room -= len(event)
-        if room < 0:
-            return max(count, 1)
-    return len(rows)
+def _space(target: str, length: int) -> int:
+    """Return the disk space of a queued event with `length` bytes."""
+    size = len(target.encode()) + length + 50
+    # SQLite gives a row of this table whole pages of its own if it exceeds a quarter of one.
+    return size + 4096 if size > 1000 else size
 
 
+_ALL = 1 << 62
+_AFTER = "SELECT seq, event FROM outbox WHERE target=? AND seq>? ORDER BY seq LIMIT ?"
+_LENGTHS = "SELECT target, length(event), count(*) FROM outbox GROUP BY 1, 2"
 _WAITING = """
 SELECT target FROM lane WHERE EXISTS (SELECT 1 FROM outbox WHERE outbox.target=lane.target)
 """

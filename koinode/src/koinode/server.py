@@ -10,9 +10,11 @@ from __future__ import annotations
 import asyncio
 import logging
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from .memory import MAX_DECODED, BodyBudget, DecodedSize, OverBudget
+from .network.address import is_loopback
 from .network.caller import NODE_PATH, RECEIVED_HEADER, SEQUENCE_HEADER
 from .pages import page
 from .protocol.consts import BROADCAST_EVENTS_PATH, PREFIX
@@ -36,10 +38,13 @@ T = TypeVar("T")
 logger = logging.getLogger(__name__)
 
 MAX_BODY_BYTES = 16 << 20
+MAX_BODIES_BYTES = 2 * MAX_DECODED
+"""The memory for all bodies that are arriving, being decoded or being sent; see `memory.py`."""
 MAX_CONCURRENT = 256
 BODY_SECONDS = 30.0
 STOP_SECONDS = 3  # for requests in progress, so that no client can keep a node from stopping
 SMALL_BODY = 64 << 10
+_PROXY_HEADERS = (b"forwarded", b"x-forwarded-", b"x-real-ip", b"via")
 
 NOT_FOUND = Reply(404, b'{"detail":"Not Found"}')
 WRONG_METHOD = Reply(405, b'{"detail":"Method Not Allowed"}', {"allow": "POST"})
@@ -69,7 +74,9 @@ class App:
         self._lifespan = lifespan
         self._responder = Responder(node, responses)
         self._readers: ThreadPoolExecutor | None = None
+        self._large_reader: ThreadPoolExecutor | None = None
         self._running = 0
+        self._budget = BodyBudget(MAX_BODIES_BYTES)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one connection (ASGI 3)."""
@@ -100,9 +107,10 @@ class App:
 
     def close(self) -> None:
         """Finish the requests in progress, and stop the app's threads."""
-        if self._readers is not None:
-            self._readers.shutdown()
-            self._readers = None
+        for pool in (self._readers, self._large_reader):
+            if pool is not None:
+                pool.shutdown()
+        self._readers = self._large_reader = None
 
     async def _respond(self, scope: Scope, receive: Receive, send: Send) -> None:
         reply = await self._route(scope, receive)
@@ -126,20 +134,29 @@ class App:
         declared = _header(scope, "content-length")
         if declared.isdecimal() and int(declared) > MAX_BODY_BYTES:
             return TOO_LARGE
+        size = DecodedSize()
         try:
-            async with asyncio.timeout(BODY_SECONDS):
-                body = await _read(receive)
+            async with self._budget.transfer(BODY_SECONDS) as resize:
+                body = await _read(receive, size, resize)
         except TimeoutError:
             return TOO_SLOW
+        except OverBudget:
+            return BUSY
         if body is None:
             return None
-        if len(body) > MAX_BODY_BYTES:
+        if _is_too_large(size):
             return TOO_LARGE
-        return await self._answer(path, body, scope)
+        with self._budget.working_on(size.total):
+            network = self.node.network
+            # A broadcast can bring the URL of a peer, which the node would then call.
+            if path == BROADCAST_EVENTS_PATH and network.is_local and _is_from_outside(scope):
+                await self._off_loop(network.note_message_from_outside)
+            return await self._answer(path, body, scope)
 
     async def _answer(self, path: str, body: bytes, scope: Scope) -> Reply:
         if self._running >= MAX_CONCURRENT:
             return BUSY
+        off_loop = self._off_loop if len(body) < SMALL_BODY else self._one_at_a_time
         self._running += 1
         try:
             if path == BROADCAST_EVENTS_PATH:
@@ -151,10 +168,10 @@ class App:
                         return self._responder.broadcast(body, numbers)
                     finally:
                         store.lock.release()
-                return await self._off_loop(self._responder.broadcast, body, numbers)
+                return await off_loop(self._responder.broadcast, body, numbers)
             received = _header(scope, RECEIVED_HEADER)
             headers = {RECEIVED_HEADER: received} if received else {}
-            return await self._off_loop(self._responder.answer, path, body, headers)
+            return await off_loop(self._responder.answer, path, body, headers)
         finally:
             self._running -= 1
 
@@ -162,6 +179,12 @@ class App:
         if self._readers is None:
             self._readers = ThreadPoolExecutor(4, thread_name_prefix="koi-reader")
         return await asyncio.get_running_loop().run_in_executor(self._readers, function, *args)
+
+    async def _one_at_a_time(self, function: Callable[..., T], *args: Any) -> T:
+        """Work on a large body. Checking its signature can take several decoded copies of it."""
+        if self._large_reader is None:
+            self._large_reader = ThreadPoolExecutor(1, thread_name_prefix="koi-large-reader")
+        return await asyncio.get_running_loop().run_in_executor(self._large_reader, function, *args)
 
     async def _send(self, send: Send, reply: Reply) -> None:
         headers = [(b"content-type", reply.headers.get("content-type", JSON).encode())]
@@ -173,12 +196,26 @@ class App:
         if isinstance(reply.body, bytes):
             headers.append((b"content-length", str(len(reply.body)).encode()))
             await send({"type": "http.response.start", "status": reply.status, "headers": headers})
-            await send({"type": "http.response.body", "body": reply.body})
+            await self._send_body(send, reply.body)
             return
         await send({"type": "http.response.start", "status": reply.status, "headers": headers})
         while piece := await self._off_loop(_next, reply.body):
             await send({"type": "http.response.body", "body": piece, "more_body": True})
         await send({"type": "http.response.body", "body": b""})
+
+    async def _send_body(self, send: Send, body: bytes) -> None:
+        if len(body) <= SMALL_BODY:
+            await send({"type": "http.response.body", "body": body})
+            return
+        # A large answer to a poll stays in memory for as long as its client does not read it.
+        # If it is left incomplete, the HTTP server closes the connection.
+        with suppress(TimeoutError, OverBudget):
+            async with self._budget.transfer(BODY_SECONDS) as resize:
+                resize(len(body))
+                for start in range(0, len(body), SMALL_BODY):
+                    end = start + SMALL_BODY
+                    part = {"body": body[start:end], "more_body": end < len(body)}
+                    await send({"type": "http.response.body", **part})
 
 
 JSON = "application/json"
@@ -213,7 +250,7 @@ def server(
 
     given: dict[str, Any] = {"log_level": "warning", "access_log": False, "lifespan": "on"}
     given["timeout_graceful_shutdown"] = STOP_SECONDS
-    given["proxy_headers"] = False  # the app never reads the address of a client
+    given["proxy_headers"] = False  # the app must see that there is a proxy
     config = uvicorn.Config(App(node), host=host, port=port, **{**given, **options})
 
     class Server(uvicorn.Server):
@@ -237,20 +274,41 @@ def serve(node: NodeInterface, *, host: str = "127.0.0.1", port: int = 8000) -> 
     server(node, host=host, port=port).run()
 
 
-async def _read(receive: Receive) -> bytes | None:
-    """Return the body, truncated above the size limit; None if the client disconnected."""
+async def _read(receive: Receive, size: DecodedSize, resize: Callable[[int], None]) -> bytes | None:
+    """Return the body, or b"" once `size` is too large; None if the client disconnected."""
     parts: list[bytes] = []
-    size = 0
-    while size <= MAX_BODY_BYTES:
+    while True:
         message = await receive()
         if message["type"] == "http.disconnect":
             return None
-        part = message.get("body", b"")
-        size += len(part)
-        parts.append(part)
-        if not message.get("more_body"):
-            break
-    return b"".join(parts)
+        parts.append(message.get("body", b""))
+        size.add(parts[-1])
+        if _is_too_large(size):
+            return b""
+        is_complete = not message.get("more_body")
+        # MAX_CONCURRENT limits these, so that large bodies never keep ordinary requests out.
+        if not (is_complete and size.length < SMALL_BODY):
+            resize(size.total)
+        if is_complete:
+            return b"".join(parts)
+
+
+def _is_too_large(size: DecodedSize) -> bool:
+    return size.length > MAX_BODY_BYTES or size.total > MAX_DECODED
+
+
+def _is_from_outside(scope: Scope) -> bool:
+    """Return whether a request shows that it comes from another machine, or through a proxy."""
+    client, host = scope.get("client"), _header(scope, "host")
+    if client and not is_loopback(client[0]):
+        return True
+    name = host[1:].partition("]")[0] if host.startswith("[") else host.partition(":")[0]
+    if name and not is_loopback(name.lower()):
+        return True
+    # Unless it is configured otherwise, nginx adds no header, but it asks in HTTP/1.0.
+    if scope.get("http_version") == "1.0":
+        return True
+    return any(key.startswith(_PROXY_HEADERS) for key, _ in scope["headers"])
 
 
 def _header(scope: Scope, name: str) -> str:

@@ -16,6 +16,7 @@ from __future__ import annotations
 import sqlite3
 import threading
 import weakref
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -185,6 +186,21 @@ class Store:
                 return self._connection.execute(statement, values).fetchall()
             except sqlite3.Error as error:
                 raise UnreadableState(f"{self.path}: {error}") from None
+
+    def rows_up_to(self, size: int, statement: str, values: Sequence[Any] = ()) -> list[Any]:
+        """Return the first rows whose last columns have `size` bytes together, but at least one."""
+        rows: list[Any] = []
+        with self.lock:
+            try:
+                with closing(self._connection.execute(statement, values)) as cursor:
+                    for row in cursor:
+                        size -= len(row[-1])
+                        if rows and size < 0:
+                            break
+                        rows.append(row)
+            except sqlite3.Error as error:
+                raise UnreadableState(f"{self.path}: {error}") from None
+        return rows
 
     def row(self, statement: str, values: Sequence[Any] = ()) -> Any:
         """Return the first row of a query, or None."""

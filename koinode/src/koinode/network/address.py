@@ -5,6 +5,9 @@ to this node's internal network (SSRF). A node that listens on loopback only may
 private addresses; a node that is reachable from outside may not, unless its operator lists them.
 Link-local addresses, which include cloud metadata services, have to be listed in every case. The
 first contact is always allowed.
+
+A base URL has only a plain path, to which the node appends that of an endpoint. So a peer cannot
+make it request anything but an endpoint of KOI-net.
 """
 
 from __future__ import annotations
@@ -20,6 +23,8 @@ Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 MAX_URL_LENGTH = 2000
 _NAME = re.compile(r"[a-z0-9._-]+")
+_PATH = re.compile(r"[A-Za-z0-9/._~:@+=,-]*")
+"""Without `;`, `%` and `\\`, after which some servers would ignore the path of the endpoint."""
 _EMBEDDING = (ipaddress.IPv6Network("64:ff9b::/96"), ipaddress.IPv6Network("::/96"))
 """NAT64 (RFC 6052) and IPv4-compatible addresses: the last 32 bits are an IPv4 address."""
 
@@ -39,7 +44,7 @@ class AddressPolicy:
         """Return the rules for a node with this base URL (None: it has no server)."""
         networks = tuple(ipaddress.ip_network(text, strict=False) for text in allowed)
         endpoints = frozenset(endpoint(url) for url in named)
-        return cls(base_url is None or _is_loopback(base_url), networks, endpoints)
+        return cls(base_url is None or _is_loopback_url(base_url), networks, endpoints)
 
     def naming(self, url: str) -> AddressPolicy:
         """Return these rules with one more allowed endpoint."""
@@ -72,7 +77,9 @@ def endpoint(url: str) -> tuple[str, int]:
         port = parts.port or (443 if parts.scheme == "https" else 80)
     except ValueError:
         raise ForbiddenAddress(f"not a URL: {url[:100]!r}") from None
-    odd = parts.username or parts.password or parts.query or parts.fragment
+    # Even an empty query or fragment would swallow the path that is appended to the URL.
+    odd = parts.username or parts.password or "?" in url or "#" in url
+    odd = odd or not _PATH.fullmatch(parts.path)
     if parts.scheme not in {"http", "https"} or not parts.hostname or odd:
         raise ForbiddenAddress(f"not the base URL of a node: {url[:100]!r}")
     if len(url) > MAX_URL_LENGTH or any(character.isspace() for character in url):
@@ -113,10 +120,17 @@ def _is_inside(address: Address) -> bool:
     return address.is_loopback or address.is_private or site or not address.is_global
 
 
-def _is_loopback(url: str) -> bool:
+def _is_loopback_url(url: str) -> bool:
     try:
         host, _ = endpoint(url)
     except ForbiddenAddress:
         return False
+    return is_loopback(host)
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether a host name or an IP address can only mean this machine."""
     address = literal(host)
+    if isinstance(address, ipaddress.IPv6Address):
+        address = address.ipv4_mapped or address
     return host == "localhost" or (address is not None and address.is_loopback)

@@ -20,7 +20,7 @@ from ..protocol.event import Event, EventType
 from ..protocol.node import NodeProfile, NodeType
 from ..rid import RID, KoiNetNode
 from ..signing import key_id
-from .transport import DEFAULT_TIMEOUT, Answer
+from .transport import DEFAULT_TIMEOUT, Answer, HttpTransport
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -88,6 +88,8 @@ class Caller:
         self.timeout = timeout
         self.on_replaced: Callable[[str], None] = lambda _: None
         """Called with the URL when a different node responds there."""
+        self.is_stranger: Callable[[KoiNetNode | None], bool] = lambda _: False
+        """Returns True for the nodes whose responses share a lower limit."""
         self._contact: _FirstContact | None = None
 
     def name_first_contact(self, url: str, node: KoiNetNode | None, token: str) -> None:
@@ -153,7 +155,7 @@ class Caller:
             return Endpoint(url)
         if known is not None and known.rid is not None and self.envelopes.key_of(known.rid):
             return await self._reintroduce(Endpoint(url, known.rid, self.identity.signs))
-        answer = await self.transport.send(url + NODE_PATH, None, self._credentials(url), self.timeout)
+        answer = await self._send(Endpoint(url), NODE_PATH, None, self._credentials(url))
         if answer.status == 403 and (reason := _reason(answer)):
             raise UnreachablePeer(f"{url} answered 403: {reason}")
         endpoint = Endpoint(url)
@@ -259,7 +261,7 @@ class Caller:
         """Send an encoded body; raise UnusableAnswer unless the status is 200."""
         sent = {"Content-Type": "application/json", **(headers or {})}
         sent |= self._credentials(endpoint.url)
-        answer = await self.transport.send(endpoint.url + path, body, sent, self.timeout)
+        answer = await self._send(endpoint, path, body, sent)
         if answer.status != 200:
             self.peers.remove(endpoint.url)
             code = _error_code(answer.body)
@@ -277,6 +279,14 @@ class Caller:
         if peer is not None and peer.state is PeerState.REPLACED:
             peer.state = PeerState.UNKNOWN
         return answer
+
+    async def _send(
+        self, endpoint: Endpoint, path: str, body: bytes | None, headers: dict[str, str]
+    ) -> Answer:
+        url, transport = endpoint.url + path, self.transport
+        if isinstance(transport, HttpTransport) and self.is_stranger(endpoint.rid):
+            return await transport.send(url, body, headers, self.timeout, to_stranger=True)
+        return await transport.send(url, body, headers, self.timeout)
 
     async def broadcast(self, endpoint: Endpoint, events: list[Event]) -> None:
         """Deliver events immediately, without the queue."""

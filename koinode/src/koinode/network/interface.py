@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ..bundle import utc_now
@@ -54,6 +55,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 MAX_SEQUENCE_LENGTH = 200
+_REACHED_FROM_OUTSIDE = "reached from outside"
 START_DELAY = 0.3
 
 logger = logging.getLogger(__name__)
@@ -100,9 +102,12 @@ class NetworkInterface:
         claim(self.store, identity.profile)
         import_queues(file_path, self.store, self.outbox)
         self.runner = runner or Background()
-        self.transport = transport or HttpTransport(
-            AddressPolicy.for_node(identity.profile.base_url, allowed=tuple(allowed_networks))
-        )
+        policy = AddressPolicy.for_node(identity.profile.base_url, allowed=tuple(allowed_networks))
+        self.transport = transport or HttpTransport(policy)
+        self.is_local = policy.local
+        """Whether no other machine can reach the node, so that it may call private addresses."""
+        if self.store.row("SELECT 1 FROM meta WHERE key=?", (_REACHED_FROM_OUTSIDE,)):
+            self.assume_reachable()
         self.caller = Caller(identity, self.graph, self.envelopes, self.transport, self.runner)
         self.peers = self.caller.peers
         self.caller.on_replaced = self._rediscover
@@ -134,6 +139,25 @@ class NetworkInterface:
             self.peers.record(self.contact.rid).url = self.contact.url
         if isinstance(self.transport, HttpTransport):
             self.transport.policy = self.transport.policy.naming(self.contact.url)
+
+    def assume_reachable(self) -> None:
+        """Treat the node as one that other machines can reach, although its base URL is loopback.
+
+        It then calls loopback and private addresses only if they are in `allowed_networks`.
+        """
+        self.is_local = False
+        if isinstance(self.transport, HttpTransport):
+            self.transport.policy = replace(self.transport.policy, local=False)
+
+    def note_message_from_outside(self) -> None:
+        """Like `assume_reachable`, but also after a restart, which the sender's URL outlasts."""
+        with self.store.change() as connection:
+            connection.execute("REPLACE INTO meta VALUES (?, '')", (_REACHED_FROM_OUTSIDE,))
+        self.assume_reachable()
+        logger.warning(
+            "a message came from another machine or through a proxy, so this node no longer calls"
+            " loopback or private addresses, except in the networks that it is told to allow"
+        )
 
     def start(self) -> None:
         """Deliver events of an earlier run, and call the first contact unless it is a neighbour."""

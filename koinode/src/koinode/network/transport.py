@@ -14,12 +14,15 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from ..errors import ForbiddenAddress, UnreachablePeer, UnusableAnswer
+from ..memory import MAX_DECODED, DecodedSize
 from .address import Address, AddressPolicy, literal
 
 DEFAULT_TIMEOUT = 10.0
 LookUp = Callable[[str, int], Awaitable[list[str]]]
 MAX_READ = 512 << 20
-"""The total size of the responses that are being read at the same time."""
+"""The total `DecodedSize` of the responses that are being read at the same time."""
+MAX_READ_FROM_STRANGERS = MAX_DECODED
+"""The same for the responses of strangers, which are counted apart."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,12 +67,19 @@ class HttpTransport:
         self._look_up = look_up or system_look_up
         self._session: Any = None
         self._closed_in: asyncio.AbstractEventLoop | None = None
-        self._reading = 0
+        self._reading = {False: 0, True: 0}
+        """The size of the responses that are being read, by whether strangers send them."""
 
     async def send(
-        self, url: str, body: bytes | None, headers: Mapping[str, str], seconds: float
+        self,
+        url: str,
+        body: bytes | None,
+        headers: Mapping[str, str],
+        seconds: float,
+        *,
+        to_stranger: bool = False,
     ) -> Answer:
-        """POST the body, or GET if it is None."""
+        """POST the body, or GET if it is None. The response of a stranger has a lower limit."""
         import aiohttp  # noqa: PLC0415 (see the top of this module)
 
         self.policy.check_url(url)
@@ -88,7 +98,7 @@ class HttpTransport:
             ) as response:
                 return Answer(
                     response.status,
-                    await self._read(response),
+                    await self._read(response, from_stranger=to_stranger),
                     {name.lower(): value for name, value in response.headers.items()},
                 )
         except ForbiddenAddress:
@@ -97,17 +107,25 @@ class HttpTransport:
             cause = str(error) or type(error).__name__
             raise UnreachablePeer(f"{url}: {cause}") from None
 
-    async def _read(self, response: Any) -> bytes:
+    async def _read(self, response: Any, *, from_stranger: bool) -> bytes:
+        limit = MAX_READ_FROM_STRANGERS if from_stranger else MAX_READ
         parts: list[bytes] = []
+        size = DecodedSize()
         try:
             async for part in response.content.iter_any():
                 parts.append(part)
-                self._reading += len(part)
-                if self._reading > MAX_READ:
+                before = size.total
+                size.add(part)
+                self._reading[from_stranger] += size.total - before
+                if self._reading[from_stranger] > limit:
                     raise UnusableAnswer(f"{response.url}: the response is too large")
             return b"".join(parts)
         finally:
-            self._reading -= sum(map(len, parts))
+            self._reading[from_stranger] -= size.total
+
+    def check_address(self, address: Address, host: str, port: int) -> None:
+        """Raise ForbiddenAddress by the present `policy`, which may change after the first call."""
+        self.policy.check_address(address, host, port)
 
     async def prepare(self) -> None:
         """Import the HTTP client."""
@@ -117,7 +135,7 @@ class HttpTransport:
         if self._session is None:
             import aiohttp  # noqa: PLC0415 (see the top of this module)
 
-            resolver: Any = CheckedResolver(self.policy, self._look_up)
+            resolver: Any = CheckedResolver(self, self._look_up)
             connector = aiohttp.TCPConnector(
                 limit=0, limit_per_host=16, keepalive_timeout=60, resolver=resolver
             )

@@ -30,9 +30,13 @@ if TYPE_CHECKING:
 
 MAX_QUEUED = 200_000
 MAX_PER_SENDER = 50_000
+MAX_QUEUED_BYTES = 256 << 20
+"""The size of the queue, in bytes, from which on messages of all other nodes are refused."""
 MAX_UNTRUSTED_BYTES = 16 << 20
 """The size of the queue, in bytes, from which on messages of unknown senders are refused."""
 LOAD_BATCH_SIZE = 100
+LOAD_BATCH_BYTES = 256 << 10
+"""Decoded objects can take thirty times the size of their rows."""
 MAX_SEQUENCE_LENGTH = 200
 MAX_SEEN = 500_000
 """The number of stored signatures, which serve to recognise copies of messages."""
@@ -135,7 +139,9 @@ class Inbox:
         is_own = sender is None and first.source is KnowledgeSource.Internal
         mine = self._of_sender[sender] + more if sender else 0
         full = self.size + more > MAX_QUEUED or mine > MAX_PER_SENDER
-        if full or (self._bytes > MAX_UNTRUSTED_BYTES and not is_own and self.is_stranger(sender)):
+        if not is_own and self._bytes > MAX_UNTRUSTED_BYTES:
+            full = full or self._bytes > MAX_QUEUED_BYTES or self.is_stranger(sender)
+        if full:
             raise QueueFull(f"{self.size} objects are queued; retry later")
 
     def accept_token(self, token: bytes) -> bool:
@@ -186,7 +192,7 @@ class Inbox:
             self._count()
         while not self._loaded and self.waiting:
             query = "SELECT id, knowledge FROM inbox WHERE id>? ORDER BY id LIMIT ?"
-            rows = self._store.rows(query, (self._after, LOAD_BATCH_SIZE))
+            rows = self._store.rows_up_to(LOAD_BATCH_BYTES, query, (self._after, LOAD_BATCH_SIZE))
             if not rows:
                 return None
             self._after = rows[-1][0]

@@ -46,6 +46,7 @@ from dpip.features.peers.events.trust import (
 )
 from dpip.features.peers.operations import contact_url
 from dpip.features.peers.recovery import recover_events, recover_identity, recover_state
+from dpip.node.access.public_services import is_reachable
 from dpip.store.checks.damage import REPLACED_KEY
 from dpip.store.state import findings
 from dpip.store.state.findings import Finding
@@ -342,10 +343,13 @@ class KoiNode:
             handlers=[*coordinator_handlers, *handlers.handlers, self._signed_rules],
             rid_types_of_interest=(KoiNetNode, KoiNetEdge, *KINDS),
             policy=TrustPolicy(trust, UnlistedNodeQuota(cache.store)),
+            is_stranger=lambda sender: not trust.trusts(sender),
             allowed_networks=tuple(settings.peer_networks),
             allow_unsigned=settings.allow_unsigned,
         )
-        node.inbox.is_stranger = lambda sender: not trust.trusts(sender)
+        if is_reachable(settings):
+            # With `https_only`, or behind a proxy, `url` is loopback even on a server.
+            node.network.assume_reachable()
         node.network.undated = frozenset({IpnsName, PypiSignedRule})
         node.network.response_handler.audience = trust
         return node

@@ -78,8 +78,7 @@ def refusal(service: PublicService, listed: Sequence[str]) -> ServiceClosed:
     command = f"dpip config set public_services {','.join([*listed, service])}"
     error = ServiceClosed(f"{service} needs a token here; the owner can open it with `{command}`")
     # Clients of IPFS and KOI-net show the first line of a text, but do not know dpip's JSON.
-    error.headers = {"content-type": "text/plain; charset=utf-8"}
-    return error
+    return error.with_headers({"content-type": "text/plain; charset=utf-8"})
 
 
 def is_reachable(settings: Settings) -> bool:

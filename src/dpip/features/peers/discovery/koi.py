@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.features.peers.events.rids import IpnsName
@@ -91,11 +92,12 @@ class PeerGraph:
         self._addresses(node).check_address(address, host, port)
 
     def _addresses(self, node: NodeInterface) -> AddressPolicy:
-        return AddressPolicy.for_node(
+        policy = AddressPolicy.for_node(
             node.identity.profile.base_url,
             allowed=self._networks,
             named=() if node.network.contact is None else (node.network.contact.url,),
         )
+        return replace(policy, local=node.network.is_local)
 
 
 def _announcer(node: NodeInterface, rid: RID) -> str | None:
