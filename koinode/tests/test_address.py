@@ -133,6 +133,10 @@ def test_other_spellings_of_addresses_are_names_and_so_are_resolved(host: str) -
     [
         "ftp://node.example/",
         "http:///koi-net",
+        "http://node.example/admin/shutdown#",
+        "http://node.example/admin/shutdown?",
+        "http://node.example/admin/shutdown;",
+        "http://node.example/admin/shutdown%23",
         "http://user@node.example/",
         "http://:secret@node.example/",
         "http://node.example/admin?then=",

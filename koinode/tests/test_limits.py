@@ -76,3 +76,45 @@ def test_full_lane_drops_the_oldest_events(
     assert batch is not None
     assert batch.last == 3000
     store.close()
+
+
+@pytest.mark.parametrize("are_strangers", [False, True])
+def test_lanes_share_a_quota_and_the_longest_lose_their_events(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, are_strangers: bool
+) -> None:
+    """Subscribers that never poll cost a bounded amount together, and others lose nothing."""
+    limit = "MAX_QUEUED_FOR_STRANGERS" if are_strangers else "MAX_QUEUED_BYTES"
+    monkeypatch.setattr(outboxes, limit, 1 << 20)
+    idle = [KoiNetNode("idle", str(number)) for number in range(20)]
+    received = 0
+    for _ in range(3):  # What is queued still counts after a restart.
+        store = Store(tmp_path / "x.sqlite3")
+        outbox = outboxes.Outbox(store)
+        outbox.is_stranger = lambda _: are_strangers
+        for number in range(30):
+            event = Event.from_bundle(EventType.NEW, note(number)).signed_form()
+            outbox.push(event, [*idle, PEER])
+            batch = outbox.poll(PEER, received=received)
+            assert batch is not None
+            assert batch.events == [event]
+            received = batch.last
+        assert store.size < 1.25 * (1 << 20)
+        store.close()
+
+
+def test_a_lane_that_was_emptied_while_sending_works_again(tmp_path: Path) -> None:
+    store = Store(tmp_path / "x.sqlite3")
+    outbox = outboxes.Outbox(store)
+    outbox.push(b"1", [PEER])
+    outbox.attempt(PEER, 1, "the signature of the first")
+    outbox.drop(PEER)
+    outbox.push(b"2", [PEER])
+    assert outbox.batch(PEER) == outboxes.Batch(2, 2, [b"2"])
+    store.close()
+
+
+def test_the_rid_of_a_sender_has_a_limit(tmp_path: Path) -> None:
+    with full_node(tmp_path / "node") as node:
+        peer = raw.Peer("x" * 1000)
+        url, rid = str(node.identity.profile.base_url), str(node.identity.rid)
+        assert peer.broadcast(url, rid, peer.introduction()).status == 422

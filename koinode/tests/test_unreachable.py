@@ -59,5 +59,5 @@ def test_node_is_forgotten_after_a_long_absence(tmp_path: Path) -> None:
         ring.step()
         assert ring[0].network.unreachable == {}
         left = ring[0].network.outbox.batch(away)
-        assert left is None or b"orn:test.note" not in b"".join(left.events)
+        assert left is None or b'"rid":"orn:test.note' not in b"".join(left.events)
         assert not ring[0].cache.exists(away)

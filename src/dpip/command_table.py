@@ -292,6 +292,10 @@ def setting_checks(name: str) -> list[Callable[[Settings], None]]:
         from dpip.features.published.indexes import check_followed_indexes
 
         return [check_followed_indexes]
+    if name == "lan":
+        from dpip.features.peers.discovery.multicast import check_zeroconf
+
+        return [check_zeroconf]
     if name in {"name", "public_url", "first_contact", "peer_networks", "trusted_nodes"}:
         from dpip.features.peers.configuration import check_settings
 

@@ -1,23 +1,36 @@
-"""No route of a node gives away a blocked file, nor a private one to somebody who is no reader."""
+"""No route of a node gives away a blocked file, nor a private one to somebody who is no reader.
+
+Each is also in the table of `docs/security.md`.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
 
+import psutil
 import pytest
 from starlette.routing import compile_path
 from tests.features.guard.records import ask, command
-from tests.node.nodes import node
+from tests.node.nodes import node, node_process
+from tests.node.test_server import self_signed
 from tests.node.uploading import token, upload
+from tests.ports import free_port
+from tests.programs import ROOT
 from tests.simple import asking
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.timeouts import patient
+from tests.waiting import until
 
 from dpip.compose import build
+from dpip.features.peers.client import HELLO
+from dpip.features.peers.protocol import ContentKind
 from dpip.ipc.owner import Owner
-from dpip.settings import Settings
+from dpip.settings import PUBLIC_SERVICES, Settings
 from dpip.store.archives.content_store import opened
 
 BLOCKED, PRIVATE = wheel("demo", "1.0"), wheel("acme", "7.7")
@@ -48,14 +61,64 @@ PATHS = [
 ]
 
 
-def test_every_route_is_visited(tmp_path: Path) -> None:
+OPENED: dict[str, Any] = {
+    "DPIP_PRIVATE_READERS": "192.0.2.0/24",
+    "DPIP_PUBLIC_SERVICES": ",".join(PUBLIC_SERVICES),
+}
+"""A node that takes the test for a stranger, and offers it all that it can."""
+
+
+def route_paths(home: Path) -> list[str]:
     async def table() -> list[str]:
         async with contextlib.aclosing(
-            build(Settings(home=tmp_path, offline=True, timeouts=patient()))
+            build(Settings(home=home, offline=True, timeouts=patient()))
         ) as built:
             return [route.path for route in built.routes]
 
-    routes = asyncio.run(table())
+    return asyncio.run(table())
+
+
+def documented_paths() -> dict[str, set[str]]:
+    """Return the paths in the table of `security.md`, by the setting of their port."""
+    section = (ROOT / "docs/security.md").read_text("utf-8").split("## Who may use which path")[1]
+    paths: dict[str, set[str]] = {}
+    for row in re.findall(r"^\| `.*", section.partition("\n## ")[0], re.MULTILINE):
+        _, path_cell, port_cell, *_ = row.split("|")
+        for port in re.findall("`(.*?)`", port_cell):
+            paths.setdefault(port, set()).update(re.findall("`(/.*?)`", path_cell))
+    return paths
+
+
+def test_every_route_is_in_the_table_of_the_security_page(tmp_path: Path) -> None:
+    # The table has each path up to its first parameter. `PeerServer` tells its own paths apart.
+    served = {path.partition("{")[0].rstrip("/") or "/" for path in route_paths(tmp_path)}
+    for_peers = {HELLO, *(f"/peer/v1/{kind}" for kind in ContentKind)}
+    main = served - {"/peer"} | for_peers
+    assert documented_paths() == {"port": main, "tls_port": main, "peer_port": for_peers}
+
+
+@pytest.mark.process
+def test_a_node_has_no_other_port_and_its_peer_port_no_other_route(tmp_path: Path) -> None:
+    ports = {"tls_port": free_port(), "peer_port": free_port()}
+    environ = {f"DPIP_{name.upper()}": str(port) for name, port in ports.items()}
+    environ |= {"DPIP_TLS_FILES": ",".join(self_signed(tmp_path)), "DPIP_CLUSTER": "127.0.0.1"}
+    with node_process(tmp_path / "home", "--offline", **environ, **OPENED) as running:
+        ports["port"] = urlsplit(running.url).port or 0
+
+        def listening() -> set[int]:
+            sockets = psutil.Process(running.process.pid).net_connections()
+            return {one.laddr.port for one in sockets if one.status == psutil.CONN_LISTEN}
+
+        peer_url = f"http://127.0.0.1:{ports['peer_port']}"
+        until(lambda: ports["peer_port"] in listening())
+        until(lambda: ask(peer_url + HELLO, dpip_id="stranger")[0] == 200)
+        assert listening() == {ports[name] for name in documented_paths()}
+        for path in PATHS:
+            assert ask(peer_url + path, dpip_id="stranger") == (404, b""), path
+
+
+def test_every_route_is_visited(tmp_path: Path) -> None:
+    routes = route_paths(tmp_path)
 
     def route_of(path: str) -> str | None:
         matching = (each for each in routes if compile_path(each)[0].match(path.partition("?")[0]))
@@ -104,7 +167,7 @@ def test_no_route_serves_a_blocked_or_a_private_file(tmp_path: Path) -> None:
 
     with (
         FixtureIndex() as index,
-        node(tmp_path, "--index-url", index.url, DPIP_PRIVATE_READERS="192.0.2.0/24") as running,
+        node(tmp_path, "--index-url", index.url, **OPENED) as running,
     ):
         index.add("demo", BLOCKED)
         assert upload(running, token(running), PRIVATE)[0] == 200
@@ -136,11 +199,10 @@ def test_no_route_serves_what_needed_credentials(tmp_path: Path) -> None:
             if status < 300 and (b"project/acme" in body or any(s and s in body for s in secrets))
         }
 
-    far = {"DPIP_PRIVATE_READERS": "192.0.2.0/24"}
     with FixtureIndex() as index:
         index.add("acme", file)
         index.switches.credentials = "me", "secret"
-        with node(tmp_path, "--index-url", index.url, port=0, **far) as running:
+        with node(tmp_path, "--index-url", index.url, port=0, **OPENED) as running:
             reader = {"authorization": f"Bearer {token(running)}"}
             ask(f"{running.simple}acme/", **reader)
             ask(f"{running.url}/files/{file.sha256}/{file.filename}", **reader)
@@ -152,7 +214,7 @@ def test_no_route_serves_what_needed_credentials(tmp_path: Path) -> None:
             assert "only with readers" in command(tmp_path, "status")
 
         # The packages are still there when the credentials are gone.
-        with node(tmp_path, "--offline", port=0, **far) as running:
+        with node(tmp_path, "--offline", port=0, **OPENED) as running:
             assert not leaks()
-        with node(tmp_path, "--offline", DPIP_SHARE_UPSTREAM="on", port=0, **far) as running:
+        with node(tmp_path, "--offline", DPIP_SHARE_UPSTREAM="on", port=0, **OPENED) as running:
             assert {"simple", "files", "ipfs"} <= leaks()

@@ -25,7 +25,10 @@ from dpip.store.archives.content_store import maintain, opened
 
 pytestmark = pytest.mark.process
 
-NOBODY_HERE: dict[str, Any] = {"DPIP_PRIVATE_READERS": "10.9.9.0/24"}
+NOBODY_HERE: dict[str, Any] = {
+    "DPIP_PRIVATE_READERS": "10.9.9.0/24",
+    "DPIP_PUBLIC_SERVICES": "ipfs-gateway",
+}
 """With this a client on this machine is a stranger."""
 
 

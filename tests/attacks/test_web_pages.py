@@ -57,7 +57,7 @@ def node_with_private_package(
     with (
         FixtureIndex() as index,
         FixtureIndex() as company,
-        node(folder / "home", "--index-url", index.url) as found,
+        node(folder / "home", "--index-url", index.url, DPIP_PUBLIC_SERVICES=ALL_SERVICES) as found,
     ):
         index.add("demo", wheel("demo", "1.0"))
         company.add("acme-tool", PRIVATE)
@@ -88,6 +88,7 @@ def test_no_other_site_can_post_to_a_node(running: AnyNode, headers: dict[str, s
     assert (b"uploads require a token" in found.body) == (not headers), "only that one is read"
 
 
+ALL_SERVICES = "koi-net,ipfs-gateway,ipns-publishing"
 PATHS = ["/simple/acme-tool/", f"/files/{PRIVATE.sha256}/{PRIVATE.filename}"]
 
 

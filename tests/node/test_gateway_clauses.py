@@ -81,7 +81,8 @@ def add_private(running: AnyNode, readers: str | None) -> None:
 
 
 def environment(readers: str | None) -> dict[str, Any]:
-    return {} if readers is None else {"DPIP_PRIVATE_READERS": readers}
+    opened = {"DPIP_PUBLIC_SERVICES": "ipfs-gateway,ipns-publishing"}
+    return {} if readers is None else {"DPIP_PRIVATE_READERS": readers, **opened}
 
 
 @by_anybody

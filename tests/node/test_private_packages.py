@@ -31,6 +31,10 @@ from dpip.store.archives.content_store import opened
 pytestmark = pytest.mark.process
 
 SECRET = "dpip-secret"
+OPEN_TO_STRANGERS: dict[str, Any] = {
+    "DPIP_PRIVATE_READERS": "10.9.9.0/24",
+    "DPIP_PUBLIC_SERVICES": "ipfs-gateway",
+}
 
 
 def basic(user: str, secret: str) -> str:
@@ -74,7 +78,7 @@ def running(tmp_path: Path) -> Iterator[AnyNode]:
     """Run a node with a private package that loopback clients may not read."""
     with (
         FixtureIndex() as index,
-        node(tmp_path / "a", "--index-url", index.url, DPIP_PRIVATE_READERS="10.9.9.0/24") as a,
+        node(tmp_path / "a", "--index-url", index.url, **OPEN_TO_STRANGERS) as a,
     ):
         index.add("demo", wheel("demo", "1.0"))
         index.add("acme-tool", wheel("acme_tool", "99"))
@@ -191,7 +195,7 @@ def test_only_readers_learn_providers_of_private_files(running: AnyNode, tmp_pat
 
 
 def test_a_private_file_stays_private_after_restart_and_deletion(tmp_path: Path) -> None:
-    environ: dict[str, Any] = {"DPIP_PRIVATE_READERS": "10.9.9.0/24"}
+    environ = OPEN_TO_STRANGERS
     with node(tmp_path / "a", "--offline", **environ) as running:
         made, _ = upload(running, tmp_path)
     with node(tmp_path / "a", "--offline", **environ) as running:

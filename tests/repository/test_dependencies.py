@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from packaging.markers import Marker
 from packaging.requirements import Requirement
+from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 from tests.programs import ROOT
@@ -68,6 +69,42 @@ def test_the_lock_holds_what_the_project_asks_for() -> None:
 
 def test_dpip_has_the_dependencies_of_the_library_in_its_wheel() -> None:
     assert set(KOINODE["dependencies"]) <= set(dependencies())
+
+
+WITH_ADVISORIES = {
+    "aiohttp": "3.14.2",
+    "cryptography": "49.0.0",
+    "docutils": "0.23.1",
+    "h11": "0.15.0",
+    "idna": "3.14",
+    "jinja2": "3.1.5",
+    "markdown-it-py": "4.3.0",
+    "nh3": "0.3.6",
+    "pyjwt": "2.14.0",
+    "python-multipart": "0.0.30",
+    "starlette": "1.3.0",
+    "urllib3": "2.8.0",
+    "zeroconf": "0.149.15",
+}
+"""For packages that read data from the network: the last release with a known vulnerability."""
+
+
+@pytest.mark.parametrize("platform", ["linux", "darwin"])
+def test_no_release_with_a_known_advisory_is_allowed(platform: str) -> None:
+    machine = {"sys_platform": platform, "platform_machine": "x86_64"}
+    vulnerable = dict(WITH_ADVISORIES)
+    if platform == "darwin":
+        # 48.0.1 has the last wheel. Its advisories are about PKCS #7 and the verification of
+        # certificate chains, neither of which dpip uses.
+        vulnerable["cryptography"] = "48.0.0"
+    for project in (PROJECT["project"], KOINODE):
+        allowed: dict[str, SpecifierSet] = {}
+        for each in map(Requirement, project["dependencies"]):
+            if each.name in vulnerable and (each.marker is None or each.marker.evaluate(machine)):
+                allowed[each.name] = allowed.get(each.name, SpecifierSet()) & each.specifier
+        for name, specifiers in allowed.items():
+            floors = [Version(one.version) for one in specifiers if one.operator == ">="]
+            assert max(floors) > Version(vulnerable[name]), name
 
 
 def test_no_index_is_asked_for_our_own_packages() -> None:
@@ -143,6 +180,7 @@ def test_imports_and_dependencies_are_the_same(name: str) -> None:
 
     unused = required - imported.keys()
     unused -= {"httptools"}  # uvicorn parses with it where it is installed
+    unused -= {"idna"}  # yarl allows releases with advisories
     if name == "dpip":
         unused -= modules_of(KOINODE["dependencies"])
     assert not unused

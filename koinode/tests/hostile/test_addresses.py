@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import pytest
 from tests import raw
 from tests.listener import FullPeer
-from tests.nodes import make, until
+from tests.nodes import full_node, make, until
 
 from koinode import RID, Event, KnowledgeSource, KoiNetNode, NodeInterface, RIDType
 from koinode.errors import UnreachablePeer
@@ -172,3 +172,32 @@ def test_first_contact_is_exempt_from_the_address_policy(tmp_path: Path) -> None
             node.network.request_handler.fetch_rids(node=RID.from_string(beside.rid))
         assert called(beside) == set()
         node.close()
+
+
+@pytest.mark.parametrize(
+    "headers", [{"X-Forwarded-For": "203.0.113.9"}, {"Host": "node.example"}], ids=str
+)
+def test_a_node_behind_a_proxy_stops_calling_loopback(
+    tmp_path: Path, headers: dict[str, str]
+) -> None:
+    """Its base URL is loopback, like that of a node which no other machine can reach."""
+    with FullPeer(name="attacker") as attacker:
+        attacker.base_url = f"http://localhost:{attacker.listener.port}/koi-net"
+        target = RID.from_string(attacker.rid)
+        with full_node(tmp_path / "node") as node:
+            url, rid = str(node.identity.profile.base_url), str(node.identity.rid)
+            with FullPeer(name="local") as local:
+                handler = node.network.request_handler
+                handler.broadcast_events(RID.from_string(local.rid), local.base_url, events=[])
+            payload = {"type": "events_payload", "events": attacker.introduction()}
+            body = attacker.envelope(payload, rid)
+            assert raw.post(url, raw.BROADCAST, body, headers=headers).status == 200
+            until(lambda: node.cache.exists(target))
+            with pytest.raises(UnreachablePeer, match="own network"):
+                handler.fetch_rids(node=target)
+        with (
+            full_node(tmp_path / "node") as restarted,
+            pytest.raises(UnreachablePeer, match="own network"),
+        ):
+            restarted.network.request_handler.fetch_rids(node=target)
+        assert called(attacker) == set()

@@ -12,6 +12,7 @@ from dpip.features.peers.events import quota
 from dpip.features.peers.events.quota import MAX_OBJECT, ROW_OVERHEAD, UnlistedNodeQuota
 from dpip.features.peers.events.trust import Trust, TrustPolicy, key_hashes
 from koinode import RID, Bundle, Cache, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
+from koinode.cache import Tombstones
 from koinode.processor.policy import Facts
 from koinode.rid import KoiNetEdge
 from koinode.store import Store
@@ -74,6 +75,16 @@ def test_large_profile_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     home = Home(1000, monkeypatch)
     assert home.meets(1, MAX_OBJECT)
     assert not home.meets(2, MAX_OBJECT + ROW_OVERHEAD + 100)
+
+
+def test_forgetting_unknown_edges_takes_from_the_quota(monkeypatch: pytest.MonkeyPatch) -> None:
+    home = Home(10, monkeypatch)
+    assert not home.hears(KoiNetEdge("x" * 100_000), {}, STRANGER, "FORGET")
+    for edge in (KoiNetEdge(str(number)) for number in range(30)):
+        home.now += quota.RECOUNT_INTERVAL
+        if home.hears(edge, {}, STRANGER, "FORGET"):
+            Tombstones(home.cache.store).add(edge, NOW)
+    assert home.cache.store.row("SELECT count(*) FROM tombstone") == (10 * 1000 // ROW_OVERHEAD,)
 
 
 def test_subscriptions_between_other_nodes_leave_a_reserve(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -49,7 +49,12 @@ class Gate:
         )
         self.load_rules, self.pages, self.rules = AsyncMock(), AsyncMock(), ReleaseRules()
         self.policy = Policy(
-            self.access, owner, self.pages, rules=self.rules, before_packages=[self.load_rules]
+            self.access,
+            owner,
+            self.pages,
+            rules=self.rules,
+            require_open=lambda _: None,
+            before_packages=[self.load_rules],
         )
 
         def session(secret: str) -> dict[str, str]:

@@ -100,6 +100,8 @@ _typed = msgspec.json.Decoder(_Typed)
 _BEYOND_MICROSECONDS = re.compile(r"(\.\d{6})\d+")  # truncated, because our decoder would round
 
 OPENING = b'{"payload":'
+MAX_NODE_RID = 1000
+"""A node keeps the RID of a sender in memory, and stores it with each of its events."""
 
 
 @lru_cache(maxsize=1024)
@@ -130,6 +132,8 @@ def read(body: bytes, kind: type[T]) -> tuple[T, Envelope | None]:
         raise MalformedMessage(f"payload is a {given}, not a {PAYLOAD_TYPES[kind]}")
     if not isinstance(source, KoiNetNode):
         raise MalformedMessage("source_node is not a node")
+    if max(len(outer.source_node), len(outer.target_node)) > MAX_NODE_RID:
+        raise MalformedMessage("the RID of a node is too long")
     envelope = Envelope(source, outer.target_node, outer.signature, raw)
     return decode(raw, kind), envelope
 

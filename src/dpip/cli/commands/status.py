@@ -135,8 +135,7 @@ def _described(
     is_for_readers: bool = facts.get("readers_only", False)
     if is_for_readers:
         lines.append("sharing: only with readers; `dpip config set share_upstream on` lifts that")
-    if strangers := activity.get("strangers"):
-        lines.append(_strangers_line(strangers))
+    lines += _stranger_lines(activity.get("strangers"))
     savings = facts.get("savings")
     has_team = any(report.has_team for report in reports)
     has_used_peers = facts.get("files_from_peers", 0) > 0
@@ -179,7 +178,9 @@ def is_alone(facts: Health, loaded: settings.Settings) -> bool:
     return not (seeks_peers or facts.get("peers", 0) > 0)
 
 
-def _strangers_line(access: StrangerAccess) -> str:
+def _stranger_lines(access: StrangerAccess | None) -> list[str]:
+    if access is None:
+        return []
     names = [
         f"{name} (opened by {opened_by})" if opened_by else name
         for name, opened_by in access["may_use"].items()
@@ -187,7 +188,7 @@ def _strangers_line(access: StrangerAccess) -> str:
     line = f"strangers: may use {', '.join(names) or 'nothing'}"
     if networks := access["reader_networks"]:
         line += f"; clients in {', '.join(networks)} may also read private packages"
-    return line
+    return [line]
 
 
 def _store_lines(store: StoreUse) -> list[str]:

@@ -8,10 +8,11 @@ import time
 from typing import TYPE_CHECKING, NoReturn
 
 from dpip.base.backoff import backoff
+from dpip.base.errors import UsageError
 from dpip.features.peers.client import PeerClient
 from dpip.features.peers.discovery.addresses import PeerAddresses
 from dpip.features.peers.discovery.dns import DnsDiscovery
-from dpip.features.peers.discovery.multicast import MulticastDiscovery
+from dpip.features.peers.discovery.multicast import MulticastDiscovery, check_zeroconf
 from dpip.features.peers.peer import LocalNode, PeerStatus
 from dpip.features.peers.table import PeerTable
 
@@ -40,6 +41,8 @@ class PeerNetwork:
         """The time-outs for the kind of network that is searched."""
         self.client = PeerClient(self.local, koi, timeout=timeouts.peer_response)
         self.table = PeerTable(self.client, self.addresses.is_allowed)
+        self.lan_problem = ""
+        """Why the setting `lan` has no effect, and what to do about it; usually empty."""
         self._koi = koi
         self._discoveries: list[Discovery] = [koi]
         self._has_searched = asyncio.Event()
@@ -56,7 +59,13 @@ class PeerNetwork:
         timeouts = self.timeouts = _timeouts_for(settings)
         self.client.timeout = timeouts.peer_response
         self.addresses.configure(settings)
-        if settings.lan:
+        try:
+            check_zeroconf(settings)
+            self.lan_problem = ""
+        except UsageError as error:
+            # The other ways to find peers still work.
+            self.lan_problem = f"{error.message}: {error.hint}"
+        if settings.lan and not self.lan_problem:
             self._discoveries.append(MulticastDiscovery(self.local, self.addresses, self.table))
         if settings.cluster:
             cluster = DnsDiscovery(settings.cluster, settings.peer_port, self.addresses)

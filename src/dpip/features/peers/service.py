@@ -125,6 +125,7 @@ class PeersService(Service, Explainer):
         supervisor.start("peer discovery", self.port.run)
         supervisor.start("peers", lambda: self.join_network(url))
         supervisor.include(lambda: self.koi_node.problems)
+        supervisor.include(lambda: {"peers: local network": self.network.lan_problem})
 
     async def join_network(self, url: str) -> None:
         """Take part in the KOI network until cancelled; `url` is the address of this node."""

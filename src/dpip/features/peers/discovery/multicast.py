@@ -7,8 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
+import sys
 from typing import TYPE_CHECKING, Any
 
+from packaging.version import Version
+
+from dpip.base.errors import UsageError
 from dpip.features.peers.peer import PeerLocation
 from dpip.features.peers.table import MAX_PEERS
 
@@ -18,12 +22,33 @@ if TYPE_CHECKING:
     from dpip.features.peers.discovery.addresses import PeerAddresses
     from dpip.features.peers.peer import LocalNode
     from dpip.features.peers.table import PeerTable
+    from dpip.settings import Settings
 
+OLDEST_ZEROCONF = "0.150"
+"""Anybody on the network can fill the memory of an older one."""
 SERVICE = "_dpip._tcp.local."
 RESOLVE_TIMEOUT = 3.0
 MAX_ADDRESSES = 8
 ANSWER_DELAY = 1.3
 """Seconds within which nodes answer a query."""
+
+
+def check_zeroconf(settings: Settings) -> None:
+    """Raise UsageError if `lan` is on without a safe zeroconf, which Intel Macs lack by default."""
+    if not settings.lan:
+        return
+    from importlib import metadata  # noqa: PLC0415 - slow, rarely needed
+
+    try:
+        is_usable = Version(metadata.version("zeroconf")) >= Version(OLDEST_ZEROCONF)
+    except metadata.PackageNotFoundError:
+        is_usable = False
+    if not is_usable:
+        install = f'{sys.executable} -m pip install "zeroconf>={OLDEST_ZEROCONF}"'
+        raise UsageError(
+            f"the setting lan needs the package zeroconf, version {OLDEST_ZEROCONF} or later",
+            hint=f"run `{install}` and `dpip node stop`, or use the setting cluster",
+        )
 
 
 def local_interfaces() -> list[ipaddress.IPv4Interface]:

@@ -22,12 +22,18 @@ if TYPE_CHECKING:
 
 MAX_OBJECT = 16 << 10
 """Maximum size of an object in bytes."""
+MAX_RID = 256
+"""Maximum length of a RID, which the database repeats in several tables and indexes."""
 MAX_TOTAL = 32 << 20
 ROW_OVERHEAD = 500
 """Approximate size of an object without its contents, in bytes."""
 RECOUNT_INTERVAL = 5.0
 """Minimum seconds between two counts of an exhausted quota."""
-_TAKEN = "SELECT ifnull(sum(length(contents) + ?), 0) FROM bundle WHERE type IN (?, ?)"
+_TAKEN = """
+SELECT (SELECT ifnull(sum(length(contents) + ?1), 0) FROM bundle WHERE type IN (?2, ?3))
+  + (SELECT count(*) * ?1 FROM tombstone WHERE rid GLOB 'orn:koi-net.*')
+"""
+"""A forgotten node or edge leaves a tombstone, which counts like an object without contents."""
 
 
 class UnlistedNodeQuota:
@@ -43,6 +49,11 @@ class UnlistedNodeQuota:
         """Return True for nodes and edges of normal size while the quota is not exhausted."""
         if not isinstance(kobj.rid, KoiNetNode | KoiNetEdge):
             return False
+        if max(len(str(kobj.rid)), len(str(kobj.sender))) > MAX_RID:
+            return False
+        is_unknown_edge = isinstance(kobj.rid, KoiNetEdge) and facts.record is None
+        if kobj.event_type == EventType.FORGET and is_unknown_edge:
+            return self._fits(ROW_OVERHEAD, MAX_TOTAL)  # it frees nothing, but leaves a tombstone
         if kobj.event_type == EventType.FORGET or kobj.contents is None:
             return True  # its contents are requested, and checked here when they arrive
         size = len(msgspec.json.encode(kobj.contents)) + len(str(kobj.rid))
