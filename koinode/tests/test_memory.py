@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import tracemalloc
 from typing import TYPE_CHECKING, Any
 
@@ -14,8 +15,10 @@ from tests.nodes import make, partial_node
 from tests.test_server import ask
 
 from koinode import RID, Event, EventType, KoiNetNode, server
+from koinode.canonical import content_hash, wire_form
 from koinode.errors import UnusableAnswer
 from koinode.memory import DecodedSize
+from koinode.responder import Responder
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -48,6 +51,43 @@ def test_the_estimate_is_close_to_the_decoded_size_or_above(item: bytes) -> None
     finally:
         tracemalloc.stop()
     assert peak < 1.2 * size.total
+
+
+@pytest.mark.parametrize("text", ["x", "\n"])
+def test_the_canonical_forms_of_a_long_string_take_a_few_copies_of_it(text: str) -> None:
+    # The number makes both forms search the JSON for strings.
+    contents = {"text": text * 200_000, "number": 1e21}
+    tracemalloc.start()
+    try:
+        wire_form(contents)
+        content_hash(contents)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 20 * 200_000
+
+
+@pytest.mark.parametrize("part", ["rid", "type", "key", "contents"])
+def test_a_refused_message_takes_a_few_copies_and_leaves_nothing_in_caches(
+    node: NodeInterface, part: str
+) -> None:
+    peer, long = raw.Peer(), "x" * 3_000_000
+    if part == "key":
+        peer.public_key = long
+    rid = {"rid": f"orn:test.note:{long}", "type": f"orn:{long}:1"}.get(part, "orn:test.note:1")
+    contents = {"text": long if part == "contents" else ""}
+    events = [*peer.introduction(), raw.event("NEW", rid, contents)]
+    payload = {"type": "events_payload", "events": events}
+    body = raw.compact(peer.envelope(payload, str(node.identity.rid), signed={}))
+    tracemalloc.start()
+    try:
+        assert Responder(node).broadcast(body).status in {400, 422}
+        gc.collect()
+        kept, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert kept < len(long)
+    assert peak < 8 * len(body)
 
 
 def test_a_short_body_of_many_lists_is_too_large(node: NodeInterface) -> None:

@@ -14,6 +14,7 @@ MAX_DECODED = 32 << 20
 """The largest `DecodedSize` of a request."""
 _BYTES_PER_MARK = {b"{": 200, b"[": 100, b",": 50, b":": 50}
 """About what CPython needs for the dictionary, list, item or key that each mark stands for."""
+_OTHER_BYTES = bytes(set(range(256)) - set(b"".join(_BYTES_PER_MARK)))
 
 
 class DecodedSize:
@@ -32,7 +33,8 @@ class DecodedSize:
     def add(self, part: bytes) -> None:
         """Count the next part."""
         self.length += len(part)
-        self._structure += sum(part.count(mark) * size for mark, size in _BYTES_PER_MARK.items())
+        marks = part.translate(None, _OTHER_BYTES)
+        self._structure += sum(marks.count(mark) * size for mark, size in _BYTES_PER_MARK.items())
         # One emoji makes Python use four bytes for each character of its string.
         if not part.isascii() or b"\\u" in self._last_byte + part:
             self._bytes_per_character = 4

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 
 NAMESPACE_SCHEMES = frozenset({"orn", "urn"})
 MAX_DYNAMIC_TYPES = 4096
+MAX_CACHED_LENGTH = 1000
+"""The longest RID that is cached, and the longest undeclared type. Both can come from strangers."""
 _HEX = frozenset("0123456789abcdef")
 
 _declared: dict[str, RIDType] = {}
@@ -53,7 +55,7 @@ class RIDType(type):
         cls.text = text
         if text and declare:
             known = _declared.setdefault(text, cls)
-            RID.from_string.cache_clear()
+            _parse_cached.cache_clear()
             # `super()` only works in the class in which the method was defined.
             # A subclass that keeps the type of its parent is there for its own methods.
             return cls if "__classcell__" in body or issubclass(cls, known) else known
@@ -126,6 +128,8 @@ def type_string(scheme: str | None, namespace: str | None) -> str:
 
 @lru_cache(maxsize=MAX_DYNAMIC_TYPES)
 def _dynamic(text: str) -> RIDType:
+    if len(text) > MAX_CACHED_LENGTH:
+        raise InvalidRid(f"the RID type is too long: {text[:100]!r}")
     scheme, colon, namespace = text.partition(":")
     spaced = scheme in NAMESPACE_SCHEMES
     if not scheme or ":" in namespace or bool(colon) != spaced or bool(namespace) != spaced:
@@ -217,7 +221,6 @@ class RID(metaclass=RIDType):
         return RID.from_string(str(rid) if _is_rid_lib(type(type(rid))) else rid)
 
     @staticmethod
-    @lru_cache(maxsize=8192)
     def from_string(text: str) -> RID:
         """Parse a RID; raise InvalidRid. The result is an instance of its type's class.
 
@@ -226,19 +229,7 @@ class RID(metaclass=RIDType):
         """
         if not isinstance(text, str):
             raise InvalidRid(f"a RID must be a string, not {type(text).__name__}")
-        scheme, colon, rest = text.partition(":")
-        kind = scheme
-        if scheme in NAMESPACE_SCHEMES:
-            namespace, colon, rest = rest.partition(":")
-            kind = f"{scheme}:{namespace}"
-        if not scheme or not colon or not rest:
-            raise InvalidRid(f"not a RID: {text[:100]!r}")
-        cls: Any = RIDType.from_string(kind)
-        try:
-            rid: RID = cls.from_reference(rest)
-        except (TypeError, LookupError, ValueError, AttributeError) as error:
-            raise InvalidRid(f"not a RID of type {kind}: {error}") from None
-        return rid
+        return _parse_cached(text) if len(text) <= MAX_CACHED_LENGTH else _parse(text)
 
     @property
     def context(self) -> str:
@@ -290,6 +281,25 @@ class RID(metaclass=RIDType):
     def __get_pydantic_json_schema__(cls, schema: Any, handler: Any) -> Any:
         """Return the JSON schema of a RID to pydantic."""
         return {"type": "string", "description": "resource identifier"}
+
+
+def _parse(text: str) -> RID:
+    scheme, colon, rest = text.partition(":")
+    kind = scheme
+    if scheme in NAMESPACE_SCHEMES:
+        namespace, colon, rest = rest.partition(":")
+        kind = f"{scheme}:{namespace}"
+    if not scheme or not colon or not rest:
+        raise InvalidRid(f"not a RID: {text[:100]!r}")
+    cls: Any = RIDType.from_string(kind)
+    try:
+        rid: RID = cls.from_reference(rest)
+    except (TypeError, LookupError, ValueError, AttributeError) as error:
+        raise InvalidRid(f"not a RID of type {kind}: {error}") from None
+    return rid
+
+
+_parse_cached = lru_cache(maxsize=8192)(_parse)
 
 
 class ORN(RID):

@@ -99,7 +99,6 @@ class PrivateKey:
         return KoiNetNode(name, key_id(self.public_text))
 
 
-@lru_cache(maxsize=4096)
 def key_id(public_text: str) -> str:
     """Return the node id for a public key."""
     return sha256(public_text.encode()).hexdigest()

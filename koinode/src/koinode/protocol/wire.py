@@ -18,6 +18,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from functools import lru_cache
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 import msgspec
@@ -100,6 +101,11 @@ _typed = msgspec.json.Decoder(_Typed)
 _BEYOND_MICROSECONDS = re.compile(r"(\.\d{6})\d+")  # truncated, because our decoder would round
 
 OPENING = b'{"payload":'
+MAX_KEY_LENGTH = 1000
+"""Keys are cached by their text. That of a real one has less than 200 characters."""
+MAX_REWRITTEN = 2 << 20
+"""The largest request whose signature may cover another form of it than the one that was sent.
+Writing the other forms takes a dozen copies of the request."""
 MAX_NODE_RID = 1000
 """A node keeps the RID of a sender in memory, and stores it with each of its events."""
 
@@ -256,9 +262,12 @@ class Envelopes:
                 )
             return Opened(payload)
         key, introduced = self._key_of(envelope.source, payload)
-        if key_id(key) != envelope.source.id:
+        if len(key) > MAX_KEY_LENGTH or key_id(key) != envelope.source.id:
             raise Refused(ErrorType.InvalidKey)
-        token = _token(envelope, kind, key)
+        forms = envelope.signed_forms(kind)
+        if expected is None and len(body) > MAX_REWRITTEN:
+            forms = islice(forms, 1)
+        token = _token(forms, key, envelope.signature)
         if not token:
             raise Refused(ErrorType.InvalidSignature)
         if envelope.target != str(self._identity.rid):
@@ -318,9 +327,9 @@ def _introduces_again(payload: Any, source: RID) -> bool:
     return introduction(payload.events, source) is not None
 
 
-def _token(envelope: Envelope, kind: type[Any], key: str) -> bytes:
+def _token(forms: Iterator[bytes], key: str, signature: str) -> bytes:
     """Return the replay token if the signature is valid, else b""."""
     try:
-        return verified(key, envelope.signed_forms(kind), envelope.signature)
+        return verified(key, forms, signature)
     except (msgspec.MsgspecError, KoiError, ValueError, RecursionError):
         return b""
