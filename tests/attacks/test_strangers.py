@@ -21,6 +21,7 @@ from tests.node.uploading import token
 from tests.ports import free_port
 from tests.waiting import until
 
+from dpip.features.peers.discovery.koi import PeerGraph
 from koinode import RID, NodeInterface
 from koinode.errors import ForbiddenAddress
 
@@ -211,7 +212,7 @@ def test_a_strangers_url_does_not_lead_to_the_servers_loopback(tmp_path: Path, s
         koi, rid = koi_node(server), RID.from_string(stranger.rid)
         until(lambda: koi.cache.exists(rid))
 
-        assert not [peer.url for peer in server.node.features.peers.report() if peer.url]
+        assert PeerGraph(lambda: koi, server.node.settings).locations() == []
         with pytest.raises(ForbiddenAddress, match="own network"):
             koi.network.request_handler.fetch_rids(node=rid)
         admin.setblocking(False)
