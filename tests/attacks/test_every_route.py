@@ -100,7 +100,7 @@ def test_every_route_is_in_the_table_of_the_security_page(tmp_path: Path) -> Non
 @pytest.mark.process
 def test_a_node_has_no_other_port_and_its_peer_port_no_other_route(tmp_path: Path) -> None:
     ports = {"tls_port": free_port(), "peer_port": free_port()}
-    environ = {f"DPIP_{name.upper()}": str(port) for name, port in ports.items()}
+    environ: dict[str, Any] = {f"DPIP_{name.upper()}": str(port) for name, port in ports.items()}
     environ |= {"DPIP_TLS_FILES": ",".join(self_signed(tmp_path)), "DPIP_CLUSTER": "127.0.0.1"}
     with node_process(tmp_path / "home", "--offline", **environ, **OPENED) as running:
         ports["port"] = urlsplit(running.url).port or 0

@@ -24,7 +24,8 @@ from .rid import RID, RIDType
 _SAFE_INTEGER = 2**53
 _MAYBE_EXPONENT = re.compile(rb"e\d")  # starting with a letter makes the scan several times faster
 # Possessive (`*+`), or the engine would keep a hundred bytes per repetition to backtrack to.
-_STRING = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"')
+# Python 3.11.2 misreads such a group unless it ends with `|(?!)`.
+_STRING = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+|(?!))*+"')
 _STRING_OR_EXPONENT = re.compile(_STRING.pattern + rb"|(?<=\d)e(?=\d)")
 # Matches numbers that JCS may write differently, and characters outside the basic plane. Folding
 # characters into classes and searching with `in` takes a tenth of a regex's time.
