@@ -106,12 +106,12 @@ def test_unfinished_bodies_give_way_to_other_requests(node: NodeInterface) -> No
                 asyncio.create_task(ask(application, raw.RIDS, [*[MEGABYTE] * 15, None]))
                 for _ in range(10)
             ]
-            for body in (b"{}", b"{}" + MEGABYTE * 5):
+            for body in (b"{}", b"{}" + MEGABYTE * 12):
                 honest = asyncio.create_task(ask(application, raw.RIDS, [body[:1], body[1:]]))
                 assert (await honest)[0] == 200
             statuses = [task.result()[0] for task in unfinished if task.done()]
-            # Four of them fit into 64 MiB, and three beside the second honest body.
-            assert statuses == [503] * 7
+            # Two of them fit into 40 MiB, and one beside the second honest body.
+            assert statuses == [503] * 9
             for task in unfinished:
                 task.cancel()
 

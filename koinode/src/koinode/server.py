@@ -38,7 +38,7 @@ T = TypeVar("T")
 logger = logging.getLogger(__name__)
 
 MAX_BODY_BYTES = 16 << 20
-MAX_BODIES_BYTES = 2 * MAX_DECODED
+MAX_BODIES_BYTES = MAX_DECODED + (8 << 20)
 """The memory for all bodies that are arriving, being decoded or being sent; see `memory.py`."""
 MAX_CONCURRENT = 256
 BODY_SECONDS = 30.0
