@@ -20,7 +20,7 @@ from ..protocol.event import Event, EventType
 from ..protocol.node import NodeProfile, NodeType
 from ..rid import RID, KoiNetNode
 from ..signing import key_id
-from .transport import DEFAULT_TIMEOUT, Answer
+from .transport import DEFAULT_TIMEOUT, Answer, HttpTransport
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -88,11 +88,19 @@ class Caller:
         self.timeout = timeout
         self.on_replaced: Callable[[str], None] = lambda _: None
         """Called with the URL when a different node responds there."""
+        self.is_stranger: Callable[[KoiNetNode | None], bool] = lambda _: False
+        """Returns True for the nodes whose responses share a lower limit."""
         self._contact: _FirstContact | None = None
 
     def name_first_contact(self, url: str, node: KoiNetNode | None, token: str) -> None:
         """Call a node at this URL only, and send the bearer token there and nowhere else."""
         self._contact = _FirstContact(url, node, token)
+
+    def _credentials(self, url: str) -> dict[str, str]:
+        """Return the header with the first contact's token for its URL, and none for any other."""
+        if self._contact is not None and self._contact.token and url == self._contact.url:
+            return {"Authorization": f"Bearer {self._contact.token}"}
+        return {}
 
     def _peer(self, endpoint: Endpoint) -> Peer:
         return self.peers.record(endpoint.rid or endpoint.url)
@@ -147,7 +155,9 @@ class Caller:
             return Endpoint(url)
         if known is not None and known.rid is not None and self.envelopes.key_of(known.rid):
             return await self._reintroduce(Endpoint(url, known.rid, self.identity.signs))
-        answer = await self.transport.send(url + NODE_PATH, None, {}, self.timeout)
+        answer = await self._send(Endpoint(url), NODE_PATH, None, self._credentials(url))
+        if answer.status == 403 and (reason := _reason(answer)):
+            raise UnreachablePeer(f"{url} answered 403: {reason}")
         endpoint = Endpoint(url)
         if answer.status == 200:
             endpoint = self._identified(url, answer.body)
@@ -250,9 +260,8 @@ class Caller:
     async def post(self, endpoint: Endpoint, path: str, body: bytes, headers: Any = None) -> Answer:
         """Send an encoded body; raise UnusableAnswer unless the status is 200."""
         sent = {"Content-Type": "application/json", **(headers or {})}
-        if self._contact is not None and self._contact.token and endpoint.url == self._contact.url:
-            sent["Authorization"] = f"Bearer {self._contact.token}"
-        answer = await self.transport.send(endpoint.url + path, body, sent, self.timeout)
+        sent |= self._credentials(endpoint.url)
+        answer = await self._send(endpoint, path, body, sent)
         if answer.status != 200:
             self.peers.remove(endpoint.url)
             code = _error_code(answer.body)
@@ -263,11 +272,21 @@ class Caller:
                 text += f": the node there is not {endpoint.rid}"
             if answer.status == 401 and "Authorization" in sent:
                 text += ": the token was refused; check FIRST_CONTACT_TOKEN"
+            if answer.status == 403 and (reason := _reason(answer)):
+                text += f": {reason}"
             raise UnusableAnswer(text, status=answer.status, code=code)
         peer = self.peers.get(endpoint.rid) if endpoint.rid is not None else None
         if peer is not None and peer.state is PeerState.REPLACED:
             peer.state = PeerState.UNKNOWN
         return answer
+
+    async def _send(
+        self, endpoint: Endpoint, path: str, body: bytes | None, headers: dict[str, str]
+    ) -> Answer:
+        url, transport = endpoint.url + path, self.transport
+        if isinstance(transport, HttpTransport) and self.is_stranger(endpoint.rid):
+            return await transport.send(url, body, headers, self.timeout, to_stranger=True)
+        return await transport.send(url, body, headers, self.timeout)
 
     async def broadcast(self, endpoint: Endpoint, events: list[Event]) -> None:
         """Deliver events immediately, without the queue."""
@@ -343,6 +362,14 @@ class Caller:
         peer.introduced = self.runner.time()
         if peer.state is not PeerState.REPLACED:
             peer.state = PeerState.INTRODUCED
+
+
+def _reason(answer: Answer) -> str:
+    """Return the start of an answer in plain text, without control characters; else nothing."""
+    if not answer.headers.get("content-type", "").startswith("text/plain"):
+        return ""
+    line = answer.body[:200].decode("utf-8", "replace").partition("\n")[0]
+    return "".join(filter(str.isprintable, line))
 
 
 def _error_code(body: bytes) -> str:

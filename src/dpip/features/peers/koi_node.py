@@ -27,6 +27,7 @@ from starlette.responses import Response
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
 from dpip.base.system.files import make_private
+from dpip.features.peers.added_peers import AddedPeers
 from dpip.features.peers.blocked_nodes import BlockedNodes
 from dpip.features.peers.configuration import is_secret_url, withheld_routes
 from dpip.features.peers.events.database import PeerDatabase
@@ -45,6 +46,7 @@ from dpip.features.peers.events.trust import (
 )
 from dpip.features.peers.operations import contact_url
 from dpip.features.peers.recovery import recover_events, recover_identity, recover_state
+from dpip.node.access.public_services import is_reachable
 from dpip.store.checks.damage import REPLACED_KEY
 from dpip.store.state import findings
 from dpip.store.state.findings import Finding
@@ -150,6 +152,7 @@ class KoiNode:
         """Set by a request of another node. It wakes the publisher, which idles without peers."""
         self._joined = asyncio.Event()
         self._database = PeerDatabase(home.peer_database)
+        self.added = AddedPeers(self._database)
         self._catalog = core.stored.catalog
         self._app: App | None = None
         """Answers other nodes, and hides private events."""
@@ -340,10 +343,13 @@ class KoiNode:
             handlers=[*coordinator_handlers, *handlers.handlers, self._signed_rules],
             rid_types_of_interest=(KoiNetNode, KoiNetEdge, *KINDS),
             policy=TrustPolicy(trust, UnlistedNodeQuota(cache.store)),
+            is_stranger=lambda sender: not trust.trusts(sender),
             allowed_networks=tuple(settings.peer_networks),
             allow_unsigned=settings.allow_unsigned,
         )
-        node.inbox.is_stranger = lambda sender: not trust.trusts(sender)
+        if is_reachable(settings):
+            # With `https_only`, or behind a proxy, `url` is loopback even on a server.
+            node.network.assume_reachable()
         node.network.undated = frozenset({IpnsName, PypiSignedRule})
         node.network.response_handler.audience = trust
         return node
