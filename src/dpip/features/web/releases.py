@@ -17,7 +17,6 @@ from dpip.simple.codecs import decode_json_page, file_key
 from dpip.simple.names import normalize, version_in
 from dpip.simple.provenance import Provenance
 from dpip.simple.routing import project_of
-from dpip.store.catalog.file_records import to_record
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -146,8 +145,7 @@ class ReleaseReader:
             (file, self._catalog.archive(file_key(file)) if file_key(file) in stored else None)
             for file in files
         ]
-        described = [file for file in files if file_key(file) in keys]
-        metadata_key, body = self._metadata(name, described)
+        metadata_key, body = self._metadata([file for file in files if file_key(file) in keys])
         metadata = parse_metadata(body[:MAX_METADATA].decode(errors="replace").encode())
         return ReleaseView(
             name=project_of(name),
@@ -165,16 +163,18 @@ class ReleaseReader:
         """Return the publishers that the stored provenance claims, by file name."""
         publishers = {}
         for file, archive in release.files:
-            if archive and (body := self._catalog.provenance(to_record(release.name, file))):
+            record = self._catalog.file(archive.sha256, file.filename) if archive else None
+            if record and (body := self._catalog.provenance(record)):
                 for bundle in msgspec.json.decode(body, type=Provenance).attestation_bundles[:1]:
                     claims = map(bundle.publisher.get, ("kind", "repository", "workflow", "email"))
                     publishers[file.filename] = " ".join(str(claim) for claim in claims if claim)
         return publishers
 
-    def _metadata(self, name: str, files: list[File]) -> tuple[str, bytes]:
+    def _metadata(self, files: list[File]) -> tuple[str, bytes]:
         for file in files:
-            if body := self._catalog.metadata(to_record(name, file)):
-                return file_key(file), body
+            record = self._catalog.file(file_key(file), file.filename)
+            if record and (body := self._catalog.metadata(record)):
+                return record.key, body
         for file in files[:1]:
             archive = self._stored.contents.files.find(file_key(file), file.filename)
             # An archive in an object store would have to be downloaded.

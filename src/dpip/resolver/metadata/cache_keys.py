@@ -66,14 +66,14 @@ class CacheKeys:
         """Return the key for the dependencies or the wheel of a source archive, in hexadecimal.
 
         The archive is verified. But its build runs the code of build requirements, so the result
-        depends on where those come from. Without a build, the dependencies may be incomplete.
+        depends on where those come from. Dependencies that were guessed may be incomplete.
         """
         config = self._config
         sources = [
             (without_credentials(url), self._transport.checks_certificate(url))
             for url in (*config.indexes, *map(_absolute, config.find_links))
         ]
-        return _digest(archive_sha256, filename, config.may_build, sources, config.relay_sources)
+        return _digest(archive_sha256, filename, config.may_guess, sources, config.relay_sources)
 
     def of_source_tree(self, url: str) -> str:
         """Return the key for the wheel of a folder or a repository, in hexadecimal."""
