@@ -66,14 +66,15 @@ class CacheKeys:
         """Return the key for the dependencies or the wheel of a source archive, in hexadecimal.
 
         The archive is verified. But its build runs the code of build requirements, so the result
-        depends on where those come from. Dependencies that were guessed may be incomplete.
+        depends on where those come from. A run that may not build has other results.
         """
         config = self._config
         sources = [
             (without_credentials(url), self._transport.checks_certificate(url))
             for url in (*config.indexes, *map(_absolute, config.find_links))
         ]
-        return _digest(archive_sha256, filename, config.may_guess, sources, config.relay_sources)
+        how = config.may_build, config.may_guess
+        return _digest(archive_sha256, filename, how, sources, config.relay_sources)
 
     def of_source_tree(self, url: str) -> str:
         """Return the key for the wheel of a folder or a repository, in hexadecimal."""
