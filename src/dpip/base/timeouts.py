@@ -73,6 +73,9 @@ class Timeouts(NamedTuple):
     """For a peer to respond; longer responses get a multiple. Then it is left out for a while."""
     peer_progress: float = 6.0
     """For a peer to show its rate. Then a slow one is compared with other sources."""
+    peer_rebuild: float = 10.0
+    """For rebuilding a file from a peer's recipe, besides the time for its size. Then the whole
+    file is requested."""
     peer_names: float = 12.0
     """For peers to name the locked files that a page lacks. Then the page goes without them."""
     peer_block: float = 5.0

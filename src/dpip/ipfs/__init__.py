@@ -22,8 +22,9 @@ Send it elsewhere as a CAR file. The reader checks each block against its CID:
     >>> received.has(cid)
     True
 
-This module has CIDs, blocks, and wrappers that add a feature to a block store. The rest of the
-interface is in eleven modules. All others are private, which an import contract enforces.
+This module has CIDs, blocks, wrappers that add a feature to a block store, and the budget that
+limits each walk over blocks (`budget.py`). The rest of the interface is in eleven modules. All
+others are private, which an import contract enforces.
 
     errors        the exceptions, all derived from `IpfsError`
     unixfs        files and directories: making them of blocks, and reading them
@@ -50,18 +51,23 @@ __all__ = [
     "RAW",
     "Block",
     "Blockstore",
+    "BudgetedBlockstore",
     "BufferedBlockstore",
     "CachedBlockstore",
     "FailoverBlockstore",
     "MemoryBlockstore",
     "ObservedBlockstore",
+    "WalkBudget",
     "WritableBlockstore",
     "inline",
+    "run_walk",
+    "stopping_when",
     "verify",
 ]
 
 if TYPE_CHECKING:
     from .blockstore import Block, Blockstore, MemoryBlockstore, WritableBlockstore
+    from .budget import BudgetedBlockstore, WalkBudget, run_walk, stopping_when
     from .cid import CID, DAG_PB, RAW, inline, verify
     from .wrappers import (
         BufferedBlockstore,
@@ -74,7 +80,7 @@ else:
     # runs this module too, and should not wait for them.
     def __getattr__(name: str) -> object:
         if name in __all__:
-            for module in (".cid", ".blockstore", ".wrappers"):
+            for module in (".cid", ".blockstore", ".budget", ".wrappers"):
                 names = vars(import_module(module, __name__))
                 if name in names:
                     return names[name]

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Literal, Protocol
 
 from . import varint
 from .blockstore import Block, Blockstore
+from .budget import BudgetedBlockstore, check_pending
 from .cid import CID, DAG_PB, RAW, inline, verify
 from .codecs import dagcbor
 from .errors import InvalidArgument, InvalidBlock, InvalidCar, InvalidCid, LimitExceeded
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 
     MustOpen = Callable[[CID], bool]
     """Returns whether the blocks below a node are still to be sent."""
+    Parents = tuple[nodes.UnixfsEntry, ...]
+    """The nodes from the root down to the one that is being read."""
 
 
 MAX_HEADER = 1 << 20
@@ -278,7 +281,7 @@ def select(
     """Yield the blocks of a path and of the DAG at its end, depth-first, parents first.
 
     Identity CIDs are skipped, because they contain their block. Raises NotFound if a block is
-    missing.
+    missing, and LimitExceeded if the selection exceeds a `WalkBudget`.
 
     Args:
         store: Has the blocks of the path and of the selection.
@@ -288,6 +291,7 @@ def select(
         byte_range: Of a file, select only the blocks that this range needs.
         duplicates: Yield a block each time that it is linked to, instead of once.
     """
+    store = BudgetedBlockstore(store)
     sent: set[bytes] = set()
     opened: set[CID] = set()
 
@@ -310,7 +314,9 @@ def select(
             continue
         if not duplicates:
             sent.add(cid.multihash)
-        yield Block(cid, store.get(cid))
+        data = store.get(cid)
+        store.budget.earn(len(cid.raw) + len(data))
+        yield Block(cid, data)
 
 
 def _all_blocks(store: Blockstore, root: CID, must_open: MustOpen) -> Iterator[CID]:
@@ -323,22 +329,30 @@ def _all_blocks(store: Blockstore, root: CID, must_open: MustOpen) -> Iterator[C
                 raise LimitExceeded(f"DAG has more than {MAX_DEPTH} levels")
             below = dag.children(cid, dag.get(store, cid))
             stack += ((child, level + 1) for child in reversed(below))
+            check_pending(len(stack))
 
 
 def _entity(store: Blockstore, cid: CID, wanted: ByteRange, must_open: MustOpen) -> Iterator[CID]:
     """Yield the shards of a directory, or the blocks of a file that contain a range."""
 
-    def shards(entry: nodes.UnixfsEntry, depth: int) -> Iterator[CID]:
-        if depth > NESTED:
-            raise LimitExceeded("directory has too many levels of shards")
+    def descend(parents: Parents, entry: nodes.UnixfsEntry) -> Parents:
+        if len(parents) > NESTED:
+            raise LimitExceeded(f"file or directory has more than {NESTED} levels")
+        path = (*parents, entry)
+        check_pending(sum(len(node.links) for node in path))
+        return path
+
+    def shards(entry: nodes.UnixfsEntry, parents: Parents) -> Iterator[CID]:
+        path = descend(parents, entry)
         for link in entry.links:
             if len(link.name) == 2 and must_open(link.cid):
                 yield link.cid
-                yield from shards(dag.load(store, link.cid), depth + 1)
+                yield from shards(dag.load(store, link.cid), path)
 
-    def in_range(entry: nodes.UnixfsEntry, start: int, stop: int, depth: int) -> Iterator[CID]:
-        if depth > NESTED:
-            raise LimitExceeded("file has too many levels")
+    def in_range(
+        entry: nodes.UnixfsEntry, start: int, stop: int, parents: Parents
+    ) -> Iterator[CID]:
+        path = descend(parents, entry)
         at = len(entry.data.data or b"")
         for link, size in zip(entry.links, entry.data.blocksizes, strict=True):
             if at < stop and at + size > start:
@@ -346,7 +360,7 @@ def _entity(store: Blockstore, cid: CID, wanted: ByteRange, must_open: MustOpen)
                 # Of a node at an edge of the range, only a part is sent.
                 is_at_edge = at < start or at + size > stop
                 if link.cid.codec != RAW and (is_at_edge or must_open(link.cid)):
-                    yield from in_range(dag.load(store, link.cid), start - at, stop - at, depth + 1)
+                    yield from in_range(dag.load(store, link.cid), start - at, stop - at, path)
             at += size
 
     yield cid
@@ -354,6 +368,6 @@ def _entity(store: Blockstore, cid: CID, wanted: ByteRange, must_open: MustOpen)
         return
     root = dag.load(store, cid)
     if root.kind is Kind.HAMT:
-        yield from shards(root, 0)
+        yield from shards(root, ())
     elif root.kind is Kind.FILE:
-        yield from in_range(root, *wanted.within(root.size), 0)
+        yield from in_range(root, *wanted.within(root.size), ())

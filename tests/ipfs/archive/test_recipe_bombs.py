@@ -15,7 +15,6 @@ from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.codecs import dagpb
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.recipes import content, plan, recipe
-from dpip.ipfs.recipes import exporter as rebuilding
 from dpip.ipfs.recipes.exporter import rebuild
 from dpip.ipfs.unixfs import nodes
 
@@ -124,10 +123,7 @@ def long_names(bomb: Bomb) -> CID:
 
 
 @pytest.mark.parametrize("make", [shared_folders, empty_leaves])
-def test_endless_recipe_is_aborted(
-    make: Callable[[Bomb], CID], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(rebuilding, "COST_OF_BLOCK", 2**15)  # the same, but sooner
+def test_endless_recipe_is_aborted(make: Callable[[Bomb], CID]) -> None:
     bomb = Bomb()
     with pytest.raises(IpfsError, match="far more"):
         rebuild(bomb.store.get, make(bomb), lambda _: None)

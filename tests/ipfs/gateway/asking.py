@@ -88,10 +88,9 @@ class World:
             "headers": [(k.replace("_", "-").encode(), v.encode()) for k, v in headers.items()],
         }  # fmt: skip
         reply = Reply()
-
-        async def receive() -> dict[str, Any]:
-            return {"type": "http.request", "body": body, "more_body": False}
-
+        messages: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
+        messages.put_nowait({"type": "http.request", "body": body, "more_body": False})
+        receive = messages.get  # The client stays, so there is no second message.
         response = await self.app(Request(scope, receive))
         await response(scope, receive, reply.take)
         return reply

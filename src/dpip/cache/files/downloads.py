@@ -24,6 +24,7 @@ import enum
 import logging
 import shutil
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
@@ -186,7 +187,6 @@ class Downloader:
             max_size=self._max_size,
             origin=origin,
             shareable=shareable,
-            origin_error=self._backoff.refusal(record),
             may_hash_later=waiter is not Waiter.NOBODY,
             reason=reason,
         )
@@ -231,8 +231,6 @@ class Downloader:
         self._running[download_id(record)] = download
         if waiter is Waiter.COMMAND:
             self._for_commands.add(download)
-        if request.origin_error is None:
-            self._backoff.note_start(record)
         self._traffic.start_download(record.key)
         task = asyncio.create_task(self._run(request, download), name=f"fetch {record.filename}")
         self._run_in_background(task)
@@ -247,7 +245,8 @@ class Downloader:
         record = request.record
         try:
             with self._until_none_runs.busy(), self._until_quiet.busy():
-                stored = await self._download(request, download)
+                async with self._backoff.turn(record) as refusal:
+                    stored = await self._download(replace(request, origin_error=refusal), download)
                 self.catalog.failures.note("file", None)
                 download.finish(stored)
             if self._follow_ups and record.index_url == OWN_INDEX:
@@ -263,8 +262,6 @@ class Downloader:
         finally:
             del self._running[download_id(record)]
             self._for_commands.discard(download)
-            if request.origin_error is None:
-                self._backoff.note_end(record)
 
     def _report_failure(
         self, record: FileRecord, download: PartialDownload, error: DpipError

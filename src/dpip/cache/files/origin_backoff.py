@@ -1,4 +1,4 @@
-"""When the origin of a file is not asked: after wrong hashes, and during another download of it.
+"""When the origin of a file is asked: by one download at a time, and rarely after wrong hashes.
 
 Without this, each request for a file that is wrong at its host would download all of it again.
 Other sources, such as peers, are asked all the same.
@@ -6,8 +6,11 @@ Other sources, such as peers, are asked all the same.
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
+from weakref import WeakValueDictionary
 
 from cachetools import LRUCache
 
@@ -18,7 +21,7 @@ from dpip.store.catalog.file_records import BY_URL
 from dpip.store.catalog.url_contents import url_digest
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import AsyncIterator, Callable
 
     from dpip.base.errors import DpipError
     from dpip.store.catalog.file_records import FileRecord
@@ -32,13 +35,15 @@ MAX_INVALID_FILES = 1000
 class _InvalidFile:
     """A file with a wrong hash in `times` consecutive requests, last at `failed_at` (epoch).
 
-    `sent` is the SHA-256 that it had the last time, if it was complete.
+    `sent` is the SHA-256 that it had when it was last complete, or "". `expected` is the SHA-256
+    that the last request asked for.
     """
 
     times: int
     failed_at: float
     message: str
     sent: str
+    expected: str | None
     place: str
     """Its URL without the query, whose signature may be new on each page."""
 
@@ -60,18 +65,35 @@ class OriginBackoff:
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
         self._invalid: LRUCache[str, _InvalidFile] = LRUCache(MAX_INVALID_FILES)
-        """By `_origin_id`, as is `_busy`."""
-        self._busy: set[str] = set()
+        """By `_origin_id`, as is `_turns`."""
+        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        """An entry lasts only as long as a download holds it or waits for it."""
 
-    def refusal(self, record: FileRecord) -> DpipError | None:
+    @contextlib.asynccontextmanager
+    async def turn(self, record: FileRecord) -> AsyncIterator[DpipError | None]:
+        """Wait for the downloads of the same URL with other hashes; yield a refusal, or None.
+
+        A second download is not refused, because the running one may be a stranger's with a
+        made-up hash. Its result shows which of the waiting ones have the right hash.
+        """
+        async with self._turns.setdefault(_origin_id(record), asyncio.Lock()):
+            refusal = self._refusal(record)
+            if refusal is None:
+                yield None
+                return
+        # This download asks only other sources, so the next one need not wait for it.
+        yield refusal
+
+    def _refusal(self, record: FileRecord) -> DpipError | None:
         """Return the error for a file whose origin is not asked again yet, or None."""
-        if _origin_id(record) in self._busy:
-            return UpstreamInvalid(f"{record.filename} is being downloaded with another hash")
         previous = self._invalid.get(_origin_id(record))
         if previous is None:
             return None
         if record.index_url in BY_URL and previous.sent == record.sha256:
             # The failures were those of callers with a wrong hash, and this one has the right one.
+            return None
+        if record.index_url in BY_URL and not previous.sent and previous.expected != record.sha256:
+            # Nothing shows what the URL has, so failures with another hash say nothing about this.
             return None
         if record.index_url not in BY_URL and previous.place != _place_of(record):
             # The page has been corrected, or another file has claimed this one's hash.
@@ -83,22 +105,15 @@ class OriginBackoff:
             f"{previous.message}. Repeated failures: next attempt in {seconds:.0f} s"
         )
 
-    def note_start(self, record: FileRecord) -> None:
-        """Note that a download has started which may ask the origin."""
-        self._busy.add(_origin_id(record))
-
-    def note_end(self, record: FileRecord) -> None:
-        """Note that such a download has ended, with whatever result."""
-        self._busy.discard(_origin_id(record))
-
     def note_invalid(self, record: FileRecord, error: UpstreamInvalid, sent: str) -> None:
         """Wait longer before the next attempt. `sent` is the SHA-256 of what has come, or ""."""
         times = 1
         previous = self._invalid.pop(_origin_id(record), None)
         if previous is not None:
             times += previous.times
+            sent = sent or previous.sent
         self._invalid[_origin_id(record)] = _InvalidFile(
-            times, self._now(), error.message, sent, _place_of(record)
+            times, self._now(), error.message, sent, record.sha256, _place_of(record)
         )
 
     def note_valid(self, record: FileRecord) -> None:

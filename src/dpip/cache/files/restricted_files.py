@@ -19,7 +19,8 @@ There are three audiences, and a file belongs to the first that applies:
 Hashes are no secret, because lock files are published. So neither knowing a hash nor listing it on
 a page proves anything. The same holds for blocks: the CID of a small file is its SHA-256, and
 whoever guesses a short member of an archive, such as a file with a password, knows the CID of that
-block (`HiddenParts`).
+block. So private files are never split into chunks (`is_marked`). `HiddenParts` is for those
+that were split before they became private.
 """
 
 from __future__ import annotations
@@ -39,6 +40,7 @@ from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.archives.content_store import StoreDamaged
 from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
+from dpip.store.archives.pin_names import is_of_followed_index
 from dpip.store.catalog.file_records import FOUND_ON_DISK, PUBLIC_URLS
 
 if TYPE_CHECKING:
@@ -64,15 +66,18 @@ _SHA256 = bytes.fromhex("1220")
 class HiddenParts:
     """Blocks of files that some clients must not read, unless another file has them too.
 
-    Clients that follow links from a file that they may read get such a block. Those that guess its
-    CID, to find out what a hidden file contains, do not.
+    Clients get such a block if they follow links from a recipe that this home has made, or from a
+    root that its owner has pinned. Those that guess its CID, to find out what a hidden file
+    contains, do not. Other links do not count: anybody can have a node stored that links to a guess.
     """
 
     def __init__(self) -> None:
         self._parts: set[int] = set()
         """Hashes of multihashes."""
         self._linked: set[int] = set()
-        """The subset that a served block links to."""
+        """The subset that a served node of this home links to."""
+        self._own_nodes: set[CID] = set()
+        """The nodes that such a node links to, which are therefore this home's too."""
 
     def __len__(self) -> int:
         return len(self._parts)
@@ -97,13 +102,15 @@ class HiddenParts:
         # Only now, or the next attempt would skip the blocks whose links this one has not followed.
         self._parts |= new
 
-    def note_served(self, cid: CID, data: bytes) -> None:
-        """Reveal the blocks that a served block links to."""
-        if self._parts and cid.codec == DAG_PB:
+    def note_served(self, cid: CID, data: bytes, is_own_root: Callable[[CID], bool]) -> None:
+        """Reveal the blocks that a served block links to, if this home has made it."""
+        if not self._parts or cid.codec != DAG_PB:
+            return
+        if cid in self._own_nodes or is_own_root(cid):
             with suppress(InvalidBlock):
-                self._linked |= self._parts & {
-                    hash(child.multihash) for child in children(cid, data)
-                }
+                links = children(cid, data)
+                self._linked |= self._parts & {hash(child.multihash) for child in links}
+                self._own_nodes.update(child for child in links if child.codec == DAG_PB)
 
 
 class PrivateFiles:
@@ -350,6 +357,12 @@ class _Blocks(RestrictedBlockstore):
         super().__init__(archives)
         self._private_files = files
 
+    def _is_own_root(self, cid: CID) -> bool:
+        """Return whether a node is a recipe that this home has made, or its owner has pinned."""
+        if self.archives.with_recipe(cid) is not None:
+            return True
+        return any(not is_of_followed_index(name) for name in self.archives.pins.names_of(cid))
+
 
 class PublicBlocks(_Blocks):
     """The blocks that everybody may read."""
@@ -364,7 +377,7 @@ class PublicBlocks(_Blocks):
 
     def note_served(self, cid: CID, data: bytes) -> None:
         """Release the chunks that a public block links to."""
-        self._private_files.parts.note_served(cid, data)
+        self._private_files.parts.note_served(cid, data, self._is_own_root)
 
 
 class ReaderBlocks(_Blocks):
@@ -380,7 +393,7 @@ class ReaderBlocks(_Blocks):
 
     def note_served(self, cid: CID, data: bytes) -> None:
         """Release the chunks that a block for readers links to."""
-        self._private_files.owner_parts.note_served(cid, data)
+        self._private_files.owner_parts.note_served(cid, data, self._is_own_root)
 
 
 class _BlocksForIndexes(_Blocks):

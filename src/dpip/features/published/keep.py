@@ -25,9 +25,18 @@ from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import find_project, read_page, resolve_url
 from dpip.features.published.tree import FILE_LIST, JSON_PAGE, MAX_PAGE, PAGE, put_file
-from dpip.ipfs import CID, DAG_PB, Block, MemoryBlockstore, ObservedBlockstore, inline, unixfs
+from dpip.ipfs import (
+    CID,
+    DAG_PB,
+    Block,
+    BudgetedBlockstore,
+    MemoryBlockstore,
+    ObservedBlockstore,
+    inline,
+    unixfs,
+)
 from dpip.ipfs.disk import PARTIAL, Batch
-from dpip.ipfs.errors import InvalidPath, IpfsError, NoLink, Unavailable, Unwritable
+from dpip.ipfs.errors import InvalidPath, IpfsError, LimitExceeded, NoLink, Unavailable, Unwritable
 from dpip.ipfs.unixfs import Kind, named_links
 from dpip.store.archives.pin_names import IMPORTED, WHOLE
 
@@ -233,6 +242,8 @@ def fetch_dag(
     """
     store, seen, total, done = archives.store, set[CID](), 0, 0
     stack: list[tuple[CID, CID | None]] = [(root, base)]
+    # Each new block is read once, but many of them may have the same large counterpart in `base`.
+    old_blocks = BudgetedBlockstore(store)
 
     def read(cid: CID) -> tuple[bytes, bool]:
         # Leaves inside other archives do not count: those may be removed later, or be private.
@@ -260,7 +271,8 @@ def fetch_dag(
                     _check_space(archives)
                     batch.add(Block(cid, data))
                 # Also below a block that was stored: an earlier try may have ended there.
-                stack += _pairs(store, cid, data, step[cid])
+                old_blocks.budget.earn(len(data))
+                stack += _pairs(old_blocks, cid, data, step[cid])
                 # The first block is the root, whose links state the size of all the rest.
                 total = total or _stated_size(cid, data)
                 done += len(data)
@@ -285,10 +297,12 @@ def _pairs(
 ) -> Iterable[tuple[CID, CID | None]]:
     """Return the children of a block, each with the child of the same name in its old version."""
     # Only the links of dag-pb blocks have names by which they can be matched.
-    if old is None or not cid.codec == old.codec == DAG_PB or not store.has(old):
-        return [(child, None) for child in unixfs.children(cid, data)]
-    before = {link.name: link.cid for link in named_links(store.get(old))}
-    return [(link.cid, before.get(link.name)) for link in named_links(data)]
+    if old is not None and cid.codec == old.codec == DAG_PB and store.has(old):
+        # Without the old version, the walk only takes longer.
+        with contextlib.suppress(LimitExceeded):
+            before = {link.name: link.cid for link in named_links(store.get(old))}
+            return [(link.cid, before.get(link.name)) for link in named_links(data)]
+    return [(child, None) for child in unixfs.children(cid, data)]
 
 
 def _stored_entries(store: Blockstore, root: CID) -> Iterator[str]:

@@ -21,7 +21,7 @@ from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
 from dpip.features.published.own_index import RENEWAL_INTERVAL, renew
 from dpip.home import Home
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.gateway import ContentSource, DelegatedRouter, RoutingPeer, serve
+from dpip.ipfs.gateway import ContentSource, DelegatedRouter, RoutingPeer, Workers, serve
 from dpip.ipfs.ipns import DnsLinks, parse_name
 from dpip.ipfs.kubo import POLL_INTERVAL
 from dpip.ipfs.remote import in_thread
@@ -75,6 +75,7 @@ class PublishedService(Service):
         """The heads that this node tells its peers about, and takes from them."""
         self._renewed_at = 0.0
         self._provider: RoutingPeer | None = None
+        self._workers = Workers()
         self.routes = [
             Route(f"/ipfs{AND_BELOW}", None, Access.BLOCKS, self._gateway),
             Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, self._gateway),
@@ -158,6 +159,7 @@ class PublishedService(Service):
 
     async def aclose(self) -> None:
         """Stop keeping indexes, and close all connections."""
+        self._workers.close()
         await asyncio.to_thread(self._keeping.close)
         await self.followed.aclose()
         if self.kubo is not None:
@@ -200,7 +202,10 @@ class PublishedService(Service):
             records.put(name, raw, now, guest=not self.heads.is_followed(name.encode("k")))
 
         blocks = access.reader_blocks if view.is_reader else access.public_blocks
-        return DelegatedRouter(blocks, records, lambda: self._provider, keep).answer
+        router = DelegatedRouter(
+            blocks, records, lambda: self._provider, keep, workers=self._workers
+        )
+        return router.answer
 
     def _gateway(self, view: View) -> Handler:
         settings = self._core.settings
@@ -214,6 +219,7 @@ class PublishedService(Service):
             ipfs_content.records(settings),
             dns=None if settings.offline else DnsLinks(settings.dnslink_servers),
             other_url=file_url,
+            workers=self._workers,
         )
         return partial(serve, source)
 

@@ -29,7 +29,7 @@ from dpip.base.system.names import inside
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.features.snapshots.snapshot import SnapshotFile, root_files, seeds_of
 from dpip.home import disk_errors
-from dpip.ipfs import car, unixfs
+from dpip.ipfs import BudgetedBlockstore, ObservedBlockstore, WalkBudget, car, unixfs
 from dpip.ipfs.errors import Damaged, IpfsError, NotFound, Unavailable, Unwritable
 from dpip.ipfs.unixfs import walk
 from dpip.simple.archive_metadata import read_metadata
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 
     from dpip.cache.files.restricted_files import PrivateFiles
     from dpip.features.snapshots.snapshot import ShowProgress
-    from dpip.ipfs import CID, Blockstore
+    from dpip.ipfs import CID, Block, Blockstore
     from dpip.ipfs.disk import Archives
     from dpip.store.catalog.catalog import Catalog
 
@@ -160,8 +160,24 @@ def _blaming(path: Path | CID, part: str) -> Iterator[None]:
         raise BadSnapshot(f"{path} is damaged: {part}: {error}") from None
 
 
+def _with_one_budget(blocks: Blockstore) -> BudgetedBlockstore:
+    """Return a store in which many walks share a budget. Each new block earns its own way.
+
+    Each walk has a budget anyway, but an index could list one costly file under 200,000 names.
+    """
+    budget, seen = WalkBudget(), set[bytes]()
+
+    def earn_if_new(block: Block) -> None:
+        if block.cid.multihash not in seen:
+            seen.add(block.cid.multihash)
+            budget.earn(len(block.cid.raw) + len(block.data))
+
+    return BudgetedBlockstore(ObservedBlockstore(blocks, earn_if_new), budget)
+
+
 def _listed(path: Path | CID, blocks: Blockstore, root: CID) -> list[Listed]:
     """Return the files on the pages of an index, which has no others. Errors name `path`."""
+    blocks = _with_one_budget(blocks)
     with _blaming(path, "the list of projects"):
         entries = _entries(blocks, root)
     if PAGE not in entries:
@@ -187,7 +203,7 @@ def _of_project(
 ) -> Iterator[Listed]:
     with _blaming(path, f"the page of {name}"):
         entries = _entries(blocks, directory)
-        as_json, as_html = (unixfs.resolve(blocks, directory, [x]).cid for x in (JSON_PAGE, PAGE))
+        as_json, as_html = _entry(entries, JSON_PAGE), _entry(entries, PAGE)
         page = decode_json_page(b"".join(unixfs.read(blocks, as_json, 0, MAX_PAGE)))
         if page.status == QUARANTINED:
             # It would block upstream's files too, which the list of files does not show.
@@ -206,7 +222,7 @@ def _of_project(
     _check_names(path, f"{name}/", entries, {PAGE, JSON_PAGE, *names})
     for file in page.files:
         with _blaming(path, file.filename):
-            cid, sha256 = unixfs.resolve(blocks, directory, [file.filename]).cid, file.sha256 or ""
+            cid, sha256 = _entry(entries, file.filename), file.sha256 or ""
             listed = SnapshotFile(name, file.filename, sha256, unixfs.size(blocks, cid))
             if (metadata := entries.get(f"{file.filename}.metadata")) is not None:
                 unixfs.size(blocks, metadata)  # fails for a directory, which could hide files
@@ -224,6 +240,12 @@ def _entries(blocks: Blockstore, cid: CID) -> dict[str, CID]:
         # A gateway might serve the one that was not checked.
         raise UpstreamInvalid("its directory has a name twice")
     return entries
+
+
+def _entry(entries: dict[str, CID], name: str) -> CID:
+    if name not in entries:
+        raise UpstreamInvalid(f"its directory has no {name!r}")
+    return entries[name]
 
 
 def _check_names(path: Path | CID, folder: str, names: Collection[str], listed: set[str]) -> None:
@@ -250,10 +272,12 @@ def _unpack_all(path: Path, index: VerifiedIndex, folder: Path, progress: ShowPr
     total, done = sum(each.file.size for each in everything), 0
     if total > shutil.disk_usage(folder).free:
         raise DiskFull(f"no space left in {folder.parent} for the {total / 1e6:.1f} MB of {path}")
+    blocks = _with_one_budget(index.blocks)
     for each in everything:
         digest = hashlib.sha256()
         with _blaming(path, each.file.filename), each.path.open("wb") as target:
-            for piece in unixfs.read(index.blocks, each.cid):
+            for piece in unixfs.read(blocks, each.cid):
+                blocks.budget.earn(len(piece))
                 digest.update(piece)
                 with disk_errors(folder):
                     done += target.write(piece)
@@ -265,7 +289,8 @@ def _unpack_all(path: Path, index: VerifiedIndex, folder: Path, progress: ShowPr
             own = read_metadata(each.path, each.file.filename)
             name = f"{each.file.project}/{each.file.filename}.metadata"
             with _blaming(path, name):
-                _check_content(path, name, index.blocks, each.metadata, own)
+                _check_content(path, name, blocks, each.metadata, own)
+            blocks.budget.earn(len(own))
 
 
 def store_archive(archives: Archives, catalog: Catalog, each: VerifiedFile) -> None:

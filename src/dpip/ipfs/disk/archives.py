@@ -33,6 +33,7 @@ from dpip.base.hashes import is_sha256
 from dpip.base.system.files import open_shared
 
 from ..archive.store import LocalArchives, SharedArchiveStore
+from ..budget import stopping_when
 from ..cid import CID
 from ..errors import ContentMismatch, InvalidArchive, NotFound
 from ..recipes import exporter
@@ -92,10 +93,19 @@ class Archives:
     Args:
         store: Holds their list, their recipes and their pins.
         files: Holds the complete files. Default: a folder next to the blocks.
+        is_secret: Gets a SHA-256, and returns whether that archive must never be split. A chunk is
+            named by its hash, so whoever can ask the store for blocks could test guesses of it.
     """
 
-    def __init__(self, store: DiskBlockstore, files: ArchiveStore | None = None) -> None:
+    def __init__(
+        self,
+        store: DiskBlockstore,
+        files: ArchiveStore | None = None,
+        *,
+        is_secret: Callable[[str], bool] = lambda _: False,
+    ) -> None:
         self.store = store
+        self._is_secret = is_secret
         self.pins = Pins(store)
         self._rebuild_locks = tuple(threading.Lock() for _ in range(64))
         """The hash of an archive chooses one, so that their number does not grow with the store."""
@@ -132,6 +142,14 @@ class Archives:
     def published_as(self, root: CID) -> Archive | None:
         """Return the archive whose published file is `root`, or None."""
         return self._one("root", root.raw)
+
+    def with_recipe(self, recipe: CID) -> Archive | None:
+        """Return the archive that a recipe was made of, or None.
+
+        Args:
+            recipe: The root of the recipe, as in `Archive.recipe`.
+        """
+        return self._one("recipe", recipe.raw)
 
     def pinned_names(self) -> set[str]:
         """Return the file names of the archives that have a pin besides the automatic one."""
@@ -198,6 +216,7 @@ class Archives:
             split = split and not isinstance(self.files, SharedArchiveStore)
             # Beside a file that is never deleted, they would only take more space.
             split = split and not file.is_permanent
+            split = split and not self._is_secret(sha256)
             try:
                 archive = self._import(file, search, split=split)
             except FileNotFoundError as error:
@@ -225,7 +244,9 @@ class Archives:
         with self._rebuild_locks[int(sha256[:2], 16) % len(self._rebuild_locks)]:
             whole = self.whole(archive)
             if whole is None:
-                whole = self._rebuild(archive)
+                # It goes on if this caller leaves, so that the next attempt finds the file.
+                with stopping_when(lambda: False):
+                    whole = self._rebuild(archive)
         now = int(self.store.clock())
         if now - archive.used >= NOTE:
             with self.store.index.write() as db:

@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ..cid import CID, DAG_CBOR, DAG_PB
-from ..errors import InvalidBlock, NotFound
+from ..errors import InvalidBlock, LimitExceeded, NotFound
 from ..unixfs.dag import children
 from .index import remove_block
 from .pins import PARTIAL
@@ -261,7 +261,7 @@ class ReachableBlocks:
                     continue
                 self._opened_partial.add(cid.multihash)
                 # Anybody may have made these blocks. An invalid one must not stop the collection.
-                with suppress(NotFound, InvalidBlock):
+                with suppress(NotFound, InvalidBlock, LimitExceeded):
                     stack += children(cid, self._store.get(cid))
 
     def _counterparts(self, cid: CID) -> list[CID]:

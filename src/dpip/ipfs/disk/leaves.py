@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from ..blockstore import WritableBlockstore
-from ..cid import CID, SHA2_256, verify
+from ..cid import CID, RAW, SHA2_256, verify
 from ..errors import ArchiveUnreadable, ContentMismatch, NotFound
 from .archives import leaf_key
 
@@ -88,7 +88,8 @@ class ArchiveBlockstore(WritableBlockstore):
         self._store.put(blocks)
 
     def _slices(self, cid: CID) -> list[Slice]:
-        if cid.multihash[0] != SHA2_256:
+        # Leaves are raw. Under another codec, any downloaded file could pose as a node with links.
+        if cid.codec != RAW or cid.multihash[0] != SHA2_256:
             return []
         rows = self._store.index.read(
             "SELECT archives.sha256, leaves.at, leaves.size FROM leaves JOIN archives"

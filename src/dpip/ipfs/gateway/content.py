@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from .. import ipns
@@ -12,6 +12,7 @@ from ..errors import InvalidPath, IpfsError, LimitExceeded
 from ..ipns.dnslink import DnsLinks, is_domain
 from ..ipns.keys import parse_name
 from ..unixfs import dag
+from .workers import Workers
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -46,6 +47,8 @@ class ContentSource:
     dns: DnsLinks | None = None
     other_url: Callable[[CID], str | None] = lambda _: None
     """Returns where clients can get an archive that cannot be read now."""
+    workers: Workers = field(default_factory=Workers)
+    """The threads in which the store is read."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,12 +7,12 @@ are left to the client, and there is no lookup of peers.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import hashlib
 import json
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from starlette.requests import ClientDisconnect
@@ -22,6 +22,7 @@ from .. import ipns
 from ..cid import CID, inline
 from ..errors import InvalidCid, InvalidRecord, NotFound
 from ..ipns.keys import parse_name
+from .workers import Workers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -70,6 +71,7 @@ class DelegatedRouter:
         peer: Returns the address of this node, or None if it is not known.
         keep: Stores an IPNS record that a client sends, like `DiskRecords.put`.
         clock: Returns nanoseconds since 1970.
+        workers: The threads in which the store and the records are read.
     """
 
     store: Blockstore
@@ -77,6 +79,7 @@ class DelegatedRouter:
     peer: Callable[[], RoutingPeer | None]
     keep: Callable[[CID, bytes, int], object]
     clock: Callable[[], int] = time.time_ns
+    workers: Workers = field(default_factory=Workers)
 
     async def answer(self, request: Request) -> Response:
         """Answer one request.
@@ -102,7 +105,8 @@ class DelegatedRouter:
                 return await self._ipns(request, parse_name(subject))
             if method == "PUT":
                 return _problem(501, "this node does not store provider records")
-            return await asyncio.to_thread(self._providers, request, CID.parse(subject))
+            cid = CID.parse(subject)
+            return await self.workers.run(request, partial(self._providers, request, cid))
         except InvalidCid as error:
             return _problem(400 if kind == "ipns" else 422, str(error))
 
@@ -122,12 +126,12 @@ class DelegatedRouter:
 
     async def _ipns(self, request: Request, name: CID) -> Response:
         if request.method != "PUT":
-            return await asyncio.to_thread(self._get_record, request, name)
+            return await self.workers.run(request, partial(self._get_record, request, name))
         if _header(request, "content-type").partition(";")[0].strip() != RECORD:
             return _problem(406, f"unsupported Content-Type, use {RECORD}")
         body = await _body(request, ipns.MAX_RECORD)
         try:
-            await asyncio.to_thread(self.keep, name, body, self.clock())
+            await self.workers.run(request, partial(self.keep, name, body, self.clock()))
         except InvalidRecord as error:
             return _problem(400, str(error))
         return Response(headers={"content-type": "text/plain"})

@@ -5,13 +5,12 @@ from __future__ import annotations
 import mimetypes
 from functools import partial
 from http import HTTPStatus
-from itertools import chain
 from typing import TYPE_CHECKING
 
 from ..cid import CID, DAG_PB, RAW
 from ..errors import ArchiveUnreadable, NoLink
 from ..unixfs import dag, files, nodes
-from .answer import GatewayResponse, disposition, error_response, not_modified, redirect
+from .answer import GatewayResponse, disposition, error_response, joined, not_modified, redirect
 from .ranges import ranged
 from .request import quote_path
 
@@ -92,7 +91,8 @@ def _body(store: Blockstore, cid: CID, start: int, stop: int) -> bytes | Iterato
     """Return a file's data: bytes if small, otherwise a stream."""
     if stop - start <= SMALL:
         return b"".join(files.read(store, cid, start, stop))
+    # The first piece is tried now, while an error can still change the status. It is not kept,
+    # because the stream may have to wait for its turn, and should hold no memory until then.
+    next(files.read(store, cid, start, stop), b"")
     # Nothing is listed in advance: a few shared nodes can describe a file of any size.
-    stream = files.read(store, cid, start, stop)
-    # The first piece is read now, while an error can still change the status.
-    return chain([next(stream, b"")], stream)
+    return joined(files.read(store, cid, start, stop))

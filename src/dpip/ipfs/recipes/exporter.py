@@ -9,11 +9,13 @@ import hashlib
 import struct
 import zlib
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 from ..archive import gzips, tars, zips
 from ..archive.inflate import Budget
 from ..archive.spool import join_pieces
+from ..budget import BLOCKS, SIZE, WalkBudget
 from ..errors import ContentMismatch, InvalidArchive, Unavailable
 from ..unixfs import nodes
 from . import content, encoders, plan, recipe
@@ -26,8 +28,8 @@ if TYPE_CHECKING:
     from .content import Get
 
 MAX_ABOUT = 2**20
-COST_OF_BLOCK, COST_OF_MEMBER = 512, 128
-"""Bytes that each block and member adds to its size in the budget, because empty ones take time."""
+COST_OF_MEMBER = 128
+"""Bytes that each member adds to its size in the budget, because empty ones take memory too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +42,8 @@ class _Item:
 
 
 def read_about(get: Get, cid: CID) -> recipe.RecipeInfo:
-    """Return a recipe's description of its archive. Raises NotFound, InvalidArchive."""
+    """Return a recipe's description of its archive. Raises as `rebuild` does."""
+    get = partial(WalkBudget().read, get)
     text = _limited(content.read(get, _parts(get, cid)[recipe.ABOUT]), Budget(MAX_ABOUT))
     return recipe.decode(b"".join(text))
 
@@ -64,6 +67,7 @@ def rebuild(
         Unavailable: An encoder is missing.
         ContentMismatch: The result is wrong.
         InvalidArchive: The recipe is invalid.
+        LimitExceeded: It has far more blocks than an archive of that size needs.
     """
     about = read_about(get, cid)
     if size not in {None, about.size}:
@@ -101,18 +105,16 @@ class _Rebuild:
     def __init__(self, get: Get, about: recipe.RecipeInfo, parts: dict[str, CID]) -> None:
         self._about = about
         self._budget = Budget.of_recipe(about.size)
-
-        def counted(cid: CID) -> bytes:
-            self._budget.spend(COST_OF_BLOCK)
-            return get(cid)
-
-        self._get = counted
+        # A tar.gz of empty files comes closest to these limits: each member takes about ten bytes
+        # there, and a block and a link of sixty bytes here.
+        walk = WalkBudget(BLOCKS + about.size // 4, SIZE + 16 * about.size)
+        self._get = get = partial(walk.read, get)
         self._members: dict[str, CID] = {}
-        for path, member in content.walk(counted, parts[recipe.MEMBERS]):
+        for path, member in content.walk(get, parts[recipe.MEMBERS]):
             self._budget.spend(len(path) + COST_OF_MEMBER)
             self._members[path] = member
-        self._rows = plan.decode(self._gather(content.read(counted, parts[recipe.PLAN])))
-        self._times, self._at = self._gather(content.read(counted, parts[recipe.TIMES])), 0
+        self._rows = plan.decode(self._gather(content.read(get, parts[recipe.PLAN])))
+        self._times, self._at = self._gather(content.read(get, parts[recipe.TIMES])), 0
 
     def _gather(self, pieces: Iterable[bytes]) -> memoryview:
         """Join pieces in one buffer, within the budget."""

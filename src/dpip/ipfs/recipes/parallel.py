@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextvars
 import functools
 import os
 from collections import deque
@@ -22,7 +23,8 @@ def in_order(work: Callable[[T], R], items: Iterable[T]) -> Iterator[R]:
     waiting: deque[Future[R]] = deque()
     try:
         for item in items:
-            waiting.append(threads().submit(work, item))
+            # With the context, the threads also notice when the caller has gone (`stopping_when`).
+            waiting.append(threads().submit(contextvars.copy_context().run, work, item))
             if len(waiting) >= AHEAD:
                 yield waiting.popleft().result()
         while waiting:

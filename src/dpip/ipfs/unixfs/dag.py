@@ -6,6 +6,7 @@ import urllib.parse
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from ..budget import BudgetedBlockstore
 from ..cid import CID, DAG_CBOR, DAG_PB, RAW, inline
 from ..codecs import dagcbor, dagpb
 from ..errors import InvalidBlock, InvalidCid, InvalidPath, LimitExceeded, NoLink
@@ -93,10 +94,16 @@ def entries(store: Blockstore, entry: nodes.UnixfsEntry) -> Iterator[dagpb.Link]
         entry: The directory's root, from `load`.
     """
     if entry.kind is nodes.Kind.HAMT:
-        return hamt.entries(lambda child: load(store, child), entry)
+        return _sharded_entries(BudgetedBlockstore(store), entry)
     if entry.kind is not nodes.Kind.DIRECTORY:
         raise InvalidPath(f"not a directory but a {entry.kind.name.lower()}")
     return iter(entry.links)
+
+
+def _sharded_entries(store: BudgetedBlockstore, entry: nodes.UnixfsEntry) -> Iterator[dagpb.Link]:
+    for link in hamt.entries(lambda child: load(store, child), entry):
+        store.budget.earn(len(link.cid.raw) + len(link.name))
+        yield link
 
 
 def split(path: str) -> tuple[CID, tuple[str, ...]]:
@@ -119,13 +126,15 @@ def split(path: str) -> tuple[CID, tuple[str, ...]]:
 def resolve(store: Blockstore, root: CID, segments: Sequence[str]) -> ResolvedPath:
     """Resolve a path through UnixFS and DAG-CBOR. It ends at a block if it ends inside it.
 
-    Raises NoLink if the path does not exist, and NotFound if a block is missing.
+    Raises NoLink if the path does not exist, NotFound if a block is missing, and LimitExceeded if
+    the blocks on the way exceed a `WalkBudget`.
 
     Args:
         store: Has the blocks along the path.
         root: Where the path begins.
         segments: Decoded names, as from `split`. Without any, the result is the root.
     """
+    store = BudgetedBlockstore(store)
     cid, roots = root, [root]
     before: list[CID] = []
     left = list(segments)

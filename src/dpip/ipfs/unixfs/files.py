@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from ..budget import BudgetedBlockstore, check_pending
 from ..cid import CID, RAW
 from ..errors import InvalidBlock, InvalidPath, LimitExceeded
 from . import dag
@@ -27,6 +28,8 @@ class Extent:
     offset: int
     length: int
     data: bytes | None = None
+    block_size: int | None = None
+    """The size of the whole raw block, as its parent node states it."""
 
 
 def size(store: Blockstore, cid: CID) -> int:
@@ -42,7 +45,8 @@ def size(store: Blockstore, cid: CID) -> int:
 def read(store: Blockstore, cid: CID, start: int = 0, stop: int | None = None) -> Iterator[bytes]:
     """Yield a file's data from `start` up to `stop`, block by block.
 
-    Raises NotFound if a block is missing, and InvalidBlock if sizes in the DAG are inconsistent.
+    Raises NotFound if a block is missing, InvalidBlock if sizes in the DAG are inconsistent, and
+    LimitExceeded if its nodes take far more work than their content explains (`WalkBudget`).
 
     Args:
         store: Has the blocks of the file. Only those for the range are read.
@@ -64,10 +68,10 @@ def content(store: Blockstore, extent: Extent) -> bytes:
     if extent.data is not None:
         return extent.data
     block = dag.get(store, extent.cid)
-    data = block[extent.offset : extent.offset + extent.length]
-    if len(data) != extent.length:
-        raise InvalidBlock(f"{extent.cid} is shorter than its parent node says")
-    return data
+    # A longer block is refused too: a parent could use one byte of a large block again and again.
+    if extent.block_size is not None and len(block) != extent.block_size:
+        raise InvalidBlock(f"{extent.cid} does not have the size in its parent node")
+    return block[extent.offset : extent.offset + extent.length]
 
 
 def extents(
@@ -81,23 +85,35 @@ def extents(
         start: The offset of the first byte.
         stop: The offset after the last byte. None, or a larger one than the file has, is its end.
     """
+    store = BudgetedBlockstore(store)
     entry = None if cid.codec == RAW else _file(cid, dag.load(store, cid))
     total = dag.block_size(store, cid) if entry is None else entry.size
     stop = total if stop is None else min(stop, total)
     if start >= stop:
         return
     if entry is None:
-        yield Extent(cid, start, stop - start)
-    else:
-        yield from _extents(store, cid, entry, (start, stop), 0)
+        yield Extent(cid, start, stop - start, block_size=total)
+        return
+    for extent in _extents(store, cid, entry, (start, stop), ()):
+        if extent.data is None:
+            # The caller reads this leaf, perhaps in another thread.
+            store.budget.count_block()
+        store.budget.earn(extent.length)
+        yield extent
 
 
 def _extents(
-    store: Blockstore, cid: CID, entry: UnixfsEntry, wanted: tuple[int, int], depth: int
+    store: Blockstore,
+    cid: CID,
+    entry: UnixfsEntry,
+    wanted: tuple[int, int],
+    parents: tuple[UnixfsEntry, ...],
 ) -> Iterator[Extent]:
     """Yield the extents of one node. The range is relative to its first byte."""
-    if depth > MAX_DEPTH:
+    if len(parents) > MAX_DEPTH:
         raise LimitExceeded(f"file has more than {MAX_DEPTH} levels")
+    path = (*parents, entry)
+    check_pending(sum(len(node.links) for node in path))
     start, stop = wanted
     own = entry.data.data or b""
     if start < len(own):
@@ -107,12 +123,12 @@ def _extents(
     for link, length in zip(entry.links, entry.data.blocksizes, strict=True):
         low, high = max(start - at, 0), min(stop - at, length)
         if low < high and link.cid.codec == RAW:
-            yield Extent(link.cid, low, high - low)
+            yield Extent(link.cid, low, high - low, block_size=length)
         elif low < high:
             child = _file(link.cid, dag.load(store, link.cid))
             if child.size != length:
                 raise InvalidBlock(f"{link.cid} does not have the size in its parent node")
-            yield from _extents(store, link.cid, child, (low, high), depth + 1)
+            yield from _extents(store, link.cid, child, (low, high), path)
         at += length
 
 

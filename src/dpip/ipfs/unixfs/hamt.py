@@ -86,19 +86,27 @@ def lookup(load: Load, entry: nodes.UnixfsEntry, name: str) -> tuple[Link | None
         entry = load(link.cid)
 
 
-def entries(load: Load, entry: nodes.UnixfsEntry, depth: int = 0) -> Iterator[Link]:
+def entries(load: Load, entry: nodes.UnixfsEntry) -> Iterator[Link]:
     """Yield all entries below a shard in trie order."""
-    if depth > HASH_BITS // 3:
-        raise InvalidBlock("directory shards deeper than the hash of a name")
-    if depth and not entry.links:
-        # A few shards that lead to it on all their links would be walked for ever, to no entry.
-        raise InvalidBlock("directory has an empty shard")
-    prefix = prefix_length(entry)
-    for link in entry.links:
-        if len(link.name) > prefix:
-            yield Link(link.cid, link.name[prefix:], link.tsize)
-        else:
-            yield from entries(load, load(link.cid), depth + 1)
+    seen: set[CID] = set()
+
+    def below(shard: nodes.UnixfsEntry, depth: int) -> Iterator[Link]:
+        if depth > HASH_BITS // 3:
+            raise InvalidBlock("directory shards deeper than the hash of a name")
+        if depth and not shard.links:
+            raise InvalidBlock("directory has an empty shard")
+        prefix = prefix_length(shard)
+        for link in shard.links:
+            if len(link.name) > prefix:
+                yield Link(link.cid, link.name[prefix:], link.tsize)
+            elif link.cid in seen:
+                # A name has one place. A few shards could otherwise list it without end.
+                raise InvalidBlock("directory has the same shard twice")
+            else:
+                seen.add(link.cid)
+                yield from below(load(link.cid), depth + 1)
+
+    return below(entry, 0)
 
 
 @dataclass(slots=True)

@@ -6,11 +6,13 @@ have visited (under 100 bytes for each block) in memory, not the blocks.
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING
 
 from ..blockstore import Block
+from ..budget import BudgetedBlockstore, WalkBudget
 from ..cid import CID, DAG_CBOR, DAG_PB, IDENTITY, RAW
-from ..errors import InvalidBlock, LimitExceeded
+from ..errors import InvalidBlock
 from . import dag, hamt
 from .nodes import Kind
 
@@ -23,6 +25,9 @@ if TYPE_CHECKING:
 
 
 MAX_BLOCKS = 200_000_000
+"""Blocks of a whole DAG. Each is visited once, so only the memory for that needs a limit."""
+MAX_COMPARED_BLOCKS, MAX_COMPARED_SIZE = 20_000, 32 * 2**20
+"""Blocks and bytes that `changed_entries` reads: enough for thousands of changed entries."""
 
 
 def walk(store: Blockstore, root: CID, seen: set[bytes] | None = None) -> Iterator[Block]:
@@ -33,6 +38,7 @@ def walk(store: Blockstore, root: CID, seen: set[bytes] | None = None) -> Iterat
         root: The first block.
         seen: Multihashes of blocks to leave out, with all below them. Visited blocks are added.
     """
+    store = BudgetedBlockstore(store, WalkBudget(MAX_BLOCKS, inf))
     seen = set() if seen is None else seen
     stack, leaves = [root], set[bytes]()
     while stack:
@@ -45,7 +51,7 @@ def walk(store: Blockstore, root: CID, seen: set[bytes] | None = None) -> Iterat
             continue
         elif cid.codec == RAW:
             leaves.add(cid.multihash)
-        _add_seen(seen, cid.multihash)
+        seen.add(cid.multihash)
         block = Block(cid, dag.get(store, cid))
         if is_new and cid.hash_code != IDENTITY:
             yield block
@@ -59,6 +65,7 @@ def difference(store: Blockstore, root: CID, base: CID) -> Iterator[Block]:
     the size of the difference. A block that moved to another depth may be yielded although `base`
     has it.
     """
+    store = BudgetedBlockstore(store, WalkBudget(MAX_BLOCKS, inf))
     seen: set[bytes] = set()
     frontier, other = [root], [base]
     while frontier:
@@ -67,40 +74,39 @@ def difference(store: Blockstore, root: CID, base: CID) -> Iterator[Block]:
         blocks = []
         for cid in frontier:
             if cid not in shared and cid.raw not in seen:
-                _add_seen(seen, cid.raw)
+                seen.add(cid.raw)
                 blocks.append(Block(cid, dag.get(store, cid)))
         yield from (block for block in blocks if block.cid.hash_code != IDENTITY)
-        other = _children(store, [cid for cid in other if cid not in wanted])
+        # From a set, or nodes that link twice to the next would double the list at each level.
+        other = _children(store, shared - wanted)
         frontier = [child for block in blocks for child in dag.children(block.cid, block.data)]
 
 
-def _children(store: Blockstore, cids: list[CID]) -> list[CID]:
+def _children(store: Blockstore, cids: set[CID]) -> list[CID]:
     nodes = (cid for cid in cids if cid.codec in {DAG_PB, DAG_CBOR} and store.has(cid))
     return [child for cid in nodes for child in dag.children(cid, dag.get(store, cid))]
-
-
-def _add_seen(seen: set[bytes], key: bytes) -> None:
-    seen.add(key)
-    if len(seen) > MAX_BLOCKS:
-        raise LimitExceeded(f"a DAG of more than {MAX_BLOCKS} blocks")
 
 
 # Difference between two directories. Only shards with different CIDs are loaded. If two shards
 # split their names differently, unchanged names may be reported too, but no change is missed.
 
 
-def changed_entries(store: Blockstore, old: CID, new: CID, depth: int = 0) -> Iterator[str]:
+def changed_entries(store: Blockstore, old: CID, new: CID) -> Iterator[str]:
     """Yield the names whose entries differ between two directories, and perhaps some others.
 
-    Names may be repeated. Raises NotFound, InvalidBlock, and InvalidPath if a CID is not a
-    directory.
+    Names may be repeated. Raises NotFound, InvalidBlock, InvalidPath if a CID is not a
+    directory, and LimitExceeded if the two differ too much to be compared.
 
     Args:
         store: Has the blocks of both directories.
         old: The earlier directory, plain or sharded.
         new: The later one.
-        depth: The level of shards, for the recursion. Callers leave it out.
     """
+    budget = WalkBudget(MAX_COMPARED_BLOCKS, MAX_COMPARED_SIZE)
+    return _changed(BudgetedBlockstore(store, budget), old, new, 0)
+
+
+def _changed(store: Blockstore, old: CID, new: CID, depth: int) -> Iterator[str]:
     if old.multihash == new.multihash:
         return
     if depth > hamt.HASH_BITS // 3:
@@ -130,7 +136,7 @@ def _shards(
             if before.cid == after.cid:
                 continue
             if len(name) == prefix:
-                yield from changed_entries(store, before.cid, after.cid, depth + 1)
+                yield from _changed(store, before.cid, after.cid, depth + 1)
                 continue
         for link in (before, after):
             if link is not None:

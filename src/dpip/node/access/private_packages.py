@@ -66,6 +66,8 @@ class PackageAccess:
         self.public_blocks = PublicBlocks(stored.contents, private_files)
         self.reader_blocks = ReaderBlocks(stored.contents, private_files)
         self._owner = owner
+        self._checking_blocks = asyncio.Lock()
+        """Keeps all requests for blocks together to one thread of the pool that pages need."""
 
     def _is_token(self, secret: str) -> bool:
         return self._owner.may_read(secret) or self.tokens.grant(secret) is not None
@@ -149,10 +151,12 @@ class PackageAccess:
         """Serve readers by a handler over all blocks, others by one over the public blocks."""
         if not self._private_files:
             return await full(request)
-        await asyncio.to_thread(self._private_files.scan_blocks)
+        async with self._checking_blocks:
+            await asyncio.to_thread(self._private_files.scan_blocks)
         if not self.readers.is_allowed(request) or header(request, PUBLIC_ONLY.encode()):
             return await public(request)
-        is_public = await asyncio.to_thread(self._leads_to_public, request["path"])
+        async with self._checking_blocks:
+            is_public = await asyncio.to_thread(self._leads_to_public, request["path"])
         response = await full(request)
         return response if is_public else without_sharing(response)
 

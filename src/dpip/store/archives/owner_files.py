@@ -33,6 +33,13 @@ def _exists(path: str) -> bool:
     return True
 
 
+def is_marked(home: Path, sha256: str) -> bool:
+    """Return whether an archive is marked for the owner or for readers, without listing marks."""
+    roots = {home, Home(home).shared.root}
+    places = (Home.owner_files, Home.reader_files)
+    return any(_exists(str(inside(root / place, sha256))) for root in roots for place in places)
+
+
 class MarkedFiles:
     """A set of SHA-256 hashes. Only `in` sees what other processes have added meanwhile."""
 

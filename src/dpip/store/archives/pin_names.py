@@ -10,6 +10,11 @@ PUBLISHED = "index "
 """The same for an index that the home publishes."""
 
 
+def is_of_followed_index(name: str) -> bool:
+    """Return whether a pin keeps an index that somebody else has made, and may change."""
+    return name.startswith((PARTIAL, WHOLE, IMPORTED))
+
+
 def is_of_one_home(name: str) -> bool:
     """Return whether a home makes pins of this name by itself, so that no other needs them."""
     return name == PIN or name.startswith((PARTIAL, WHOLE, PUBLISHED))

@@ -11,15 +11,14 @@ import asyncio
 import contextlib
 import logging
 import struct
-import threading
 from concurrent.futures import ThreadPoolExecutor
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, BinaryIO
 
 import zstandard
 
-from dpip.ipfs import CID, DAG_PB, Block, inline, verify
-from dpip.ipfs.errors import IpfsError, NotFound, Unavailable
+from dpip.ipfs import CID, DAG_PB, Block, BudgetedBlockstore, WalkBudget, inline, run_walk, verify
+from dpip.ipfs.errors import IpfsError, LimitExceeded, NotFound, Unavailable
 from dpip.ipfs.recipes import rebuild
 from dpip.ipfs.unixfs import children, get, named_links
 
@@ -37,7 +36,8 @@ COMPRESSION = 3
 """Typical compression ratio of blocks."""
 MAX_STORED = 2
 """How many times the file's size a delta may add to the store, whatever its tree claims."""
-MAX_BLOCKS = 200_000
+MAX_BLOCKS, MAX_NODES_SIZE = 200_000, 32 * 2**20
+"""The budget for the tree of a recipe: its blocks, and the bytes of those that have links."""
 BATCH = 64
 """Blocks in one request. Their CIDs are in a header, which proxies limit to 8 kB."""
 BATCH_SIZE = 2**21
@@ -45,6 +45,8 @@ BATCH_SIZE = 2**21
 MAX_UNPACKED = BATCH_SIZE + 2**22
 LEVEL = 6
 REBUILDS_AT_ONCE = 3
+REBUILD_RATE = 2**18
+"""Bytes of an archive per second. Compressing is several times as fast, also on slow machines."""
 _LENGTH = struct.Struct(">I")
 
 
@@ -92,25 +94,20 @@ class Recipes:
                 parts.add(child.multihash)
         return parts
 
-    async def rebuild(self, recipe: CID, size: int, file: BinaryIO) -> bool:
-        """Write the archive of a recipe to `file`; return False if that fails."""
-        is_cancelled = threading.Event()
+    async def rebuild(self, recipe: CID, size: int, file: BinaryIO, *, patience: float) -> bool:
+        """Write the archive of a recipe to `file`; return False if that fails.
 
-        def write(data: bytes) -> None:
-            if is_cancelled.is_set():
-                raise Unavailable("stopped")
-            file.write(data)
-
-        loop = asyncio.get_running_loop()
+        It also fails if it takes `patience` seconds longer than `REBUILD_RATE` allows: a peer can
+        make a recipe that stays within all limits, and is only slow.
+        """
+        work = partial(rebuild, self.blocks.get, recipe, file.write, size=size)
         try:
-            await loop.run_in_executor(
-                self._threads, lambda: rebuild(self.blocks.get, recipe, write, size=size)
-            )
+            async with asyncio.timeout(patience + size / REBUILD_RATE):
+                await run_walk(self._threads, work)
         except (IpfsError, OSError) as error:
-            log.info("cannot rebuild the recipe %s: %s", recipe, error)
+            # TimeoutError is an OSError without a message.
+            log.info("cannot rebuild the recipe %s: %s", recipe, str(error) or "it takes too long")
             return False
-        finally:
-            is_cancelled.set()
         return True
 
 
@@ -129,6 +126,7 @@ class Delta:
         has: Callable[[CID], bool],
     ) -> None:
         self._blocks = blocks
+        self._tree = BudgetedBlockstore(blocks, WalkBudget(MAX_BLOCKS, MAX_NODES_SIZE))
         self._has = has
         self._size = size
         self._request = request
@@ -148,12 +146,12 @@ class Delta:
         Raises PeerFailed, and IpfsError for wrong blocks.
         """
         leaves, level, seen = dict[CID, int](), [recipe], {recipe.multihash}
-        with contextlib.suppress(NotFound):
+        with contextlib.suppress(NotFound, LimitExceeded):
             while level:
                 await self._store(await asyncio.to_thread(self._missing, level))
-                level = await asyncio.to_thread(self._descend, level, seen, leaves)
+                level = await run_walk(None, partial(self._descend, level, seen, leaves))
                 cost = self.received + sum(leaves.values()) // COMPRESSION
-                if cost > self._size * MAX_MISSING or len(seen) > MAX_BLOCKS:
+                if cost > self._size * MAX_MISSING:
                     return False
             await self._store(list(leaves), are_leaves=True)
             return True
@@ -166,9 +164,10 @@ class Delta:
         """Return the nodes below `nodes`, and add the missing leaves with their sizes."""
         below = []
         for cid in nodes:
-            for link in named_links(get(self._blocks, cid)):
-                if link.cid.multihash in seen or len(seen) > MAX_BLOCKS:
+            for link in named_links(get(self._tree, cid)):
+                if link.cid.multihash in seen:
                     continue
+                self._tree.budget.count_block()
                 seen.add(link.cid.multihash)
                 if link.cid.codec == DAG_PB:
                     below.append(link.cid)

@@ -100,6 +100,7 @@ class Follower(BlobReader):
         """The most bytes that the file can have."""
         self._is_size_known = bool(size)
         self._period = network.timeouts.peer_progress
+        self._patience = network.timeouts.peer_rebuild
         self._sink: Sink
         self._is_last_resort = self._has_overflowed = False
         self._skipped: set[Peer] = set()
@@ -283,7 +284,8 @@ class Follower(BlobReader):
         # Not straight into the sink: if rebuilding fails, the whole file can still be requested.
         folder = self.content.path.parent
         with disk_errors(folder), tempfile.TemporaryFile(dir=folder) as file:
-            if not await recipes.rebuild(recipe, size, cast("BinaryIO", file)):
+            target = cast("BinaryIO", file)
+            if not await recipes.rebuild(recipe, size, target, patience=self._patience):
                 return False
             file.seek(0)
             self._senders.add((peer, Stage.COMPLETE))

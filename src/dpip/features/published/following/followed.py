@@ -14,7 +14,8 @@ from dpip.features.published.following import merged
 from dpip.features.published.following.subscribed import PublishedIndex
 from dpip.features.published.project_page import SCHEME
 from dpip.features.published.tree import MAX_SEED_LIST, SEED_LIST
-from dpip.ipfs.errors import IpfsError
+from dpip.ipfs import run_walk
+from dpip.ipfs.errors import IpfsError, LimitExceeded
 from dpip.ipfs.unixfs import changed_entries
 from dpip.simple.model import Project
 from dpip.simple.repository import FileNotFound
@@ -151,9 +152,13 @@ class FollowedIndex(PublishedIndex):
             self.was_missed = False
             pages.expire_all()
         elif old is not None and old != new:
+            changed = changed_entries(self._store, old, new)
             try:
-                for name in await asyncio.to_thread(set, changed_entries(self._store, old, new)):
+                for name in await run_walk(None, lambda: set(changed)):
                     pages.expire(name)
+            except LimitExceeded:
+                # The heads differ too much to be compared.
+                pages.expire_all()
             except IpfsError as error:
                 # Pages are still checked when they become stale.
                 log.warning("comparing heads: %s", error)

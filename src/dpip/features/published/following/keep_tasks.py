@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from dpip.features.published.following.reading import keep_whole
 from dpip.features.published.following.subscribed import NoHead
+from dpip.ipfs import stopping_when
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.remote import in_thread
 from dpip.simple.repository import UpstreamInvalid
@@ -95,15 +96,18 @@ class ReplicatorTasks:
     def _keep_used(self, replicator: Replicator, root: CID, stop: Stop, names: set[str]) -> None:
         done, retry_at = self._done.get(replicator, (None, 0.0))
         try:
-            if done != root or time.monotonic() > retry_at:
-                # There is a new head, or a retry is due. No other is needed unless this fails.
-                self._done[replicator] = root, float("inf")
-                replicator.follow(root, stop)
-            elif names:
-                # Downloads also come from upstream, of projects that this index does not have.
-                for name in names & replicator.projects():
-                    replicator.keep_files(root, name)
+            with stopping_when(stop):
+                if done != root or time.monotonic() > retry_at:
+                    # There is a new head, or a retry is due. No other is needed unless this fails.
+                    self._done[replicator] = root, float("inf")
+                    replicator.follow(root, stop)
+                elif names:
+                    # Downloads also come from upstream, of projects that this index does not have.
+                    for name in names & replicator.projects():
+                        replicator.keep_files(root, name)
         except IpfsError as error:
+            if stop():
+                return
             self._done[replicator] = root, time.monotonic() + RETRY_INTERVAL
             extra = {"cause": "keeping an index"}
             log.warning("cannot keep the index at %s yet: %s", root, error, extra=extra)
