@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.ipfs.costly import add_leaf, repeated
 
 from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
@@ -128,8 +129,10 @@ def test_car_with_duplicates_repeats_shared_nodes(scope: car.Scope) -> None:
 
 def test_gateway_begins_to_send_a_huge_file_at_once() -> None:
     store = Counting()
-    body = _body(store, doubling(store, 50), 0, 2**50)
-    assert next(iter(body)) == b"x"
+    cid = add_leaf(store, bytes(2**20))
+    for level in range(20, 50):
+        cid = repeated(store, cid, 2**level, 2)
+    assert next(iter(_body(store, cid, 0, 2**50))) == bytes(2**20)
 
 
 def test_shards_that_lead_to_no_entry_are_rejected() -> None:
@@ -171,8 +174,6 @@ def test_invalid_fan_out_is_rejected(store: MemoryBlockstore, fanout: int) -> No
 
 def test_many_links_use_proportional_memory(store: MemoryBlockstore) -> None:
     """The number of links is limited by the size of blocks."""
-    links = [dagpb.Link(LEAF, "", 1)] * 40_000
-    data = nodes.Data(nodes.Kind.FILE, filesize=40_000, blocksizes=(1,) * 40_000)
-    cid = node(store, data, *links)
-    assert b"".join(files.read(store, cid)) == b"x" * 40_000
+    cid = repeated(store, add_leaf(store, b"x" * 64), 64, 40_000)
+    assert b"".join(files.read(store, cid)) == b"x" * 64 * 40_000
     assert len(store.get(cid)) < 2 * 2**20

@@ -8,6 +8,7 @@ import json
 import os
 import subprocess
 import sys
+import threading
 import tomllib
 from pathlib import Path
 from unittest import mock
@@ -19,6 +20,7 @@ from tests import programs
 from tests.features.team.office import JSON, Office, dpip, in_office
 from tests.node.as_proxy import relay
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until_async
 from yarl import URL
 
 from dpip.base.http.credentials import basic
@@ -191,6 +193,21 @@ async def test_made_up_hashes_do_not_repeat_a_download(office: Office) -> None:
         assert all(isinstance(answer, int) for answer in answers)
         assert downloads(index) == MAX_ATTEMPTS + 1
         assert await ask(office, f"{file_at(index)}?sha256={CPU.sha256}") == CPU.content
+
+
+@in_office()
+async def test_a_made_up_hash_keeps_no_file_from_others(office: Office) -> None:
+    index = listed_index(office)
+    assert isinstance(await ask(office, f"{index.url}lamp/"), bytes)
+    running, index.switches.gate = office.server.core.downloader._running, threading.Event()
+    office.callback(index.switches.gate.set)
+    stranger = asyncio.create_task(ask(office, f"{file_at(index)}?sha256={'0' * 64}"))
+    await until_async(lambda: len(running) == 1)
+    member = asyncio.create_task(ask(office, f"{file_at(index)}?sha256={CPU.sha256}"))
+    await until_async(lambda: len(running) == 2 or member.done())
+    index.switches.gate.set()
+    assert await member == CPU.content
+    assert isinstance(await stranger, int)
 
 
 @in_office()

@@ -68,7 +68,7 @@ class HiddenParts:
 
     Clients get such a block if they follow links from a recipe that this home has made, or from a
     root that its owner has pinned. Those that guess its CID, to find out what a hidden file
-    contains, do not. Other links do not count: anybody can have a node stored that links to a guess.
+    contains, do not. Other links do not count: anybody can have a node with a guess stored.
     """
 
     def __init__(self) -> None:
