@@ -25,10 +25,13 @@ from dpip.features.snapshots import importing
 from dpip.ipfs import CID, MemoryBlockstore, car, unixfs
 from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.ipfs.unixfs import Directory
+from dpip.simple.repository import UpstreamInvalid
 from dpip.store.archives.content_store import maintain, opened
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+    from starlette.types import Receive, Scope, Send
 
     from dpip.ipfs import WritableBlockstore
 
@@ -118,12 +121,14 @@ def test_the_gateway_leaves_threads_for_pages_and_stops_for_clients_that_have_go
             blocks = office.server.stored.blocks
             file = costly.repeated(blocks, costly.add_leaf(blocks, b"x"), 1, 100)
             monkeypatch.setattr(ArchiveBlockstore, "get", slow_disk)
-            unanswered = set[object]()
+            unanswered = set[int]()
 
-            async def counting(scope, receive, send) -> None:  # type: ignore[no-untyped-def]
+            async def counting(scope: Scope, receive: Receive, send: Send) -> None:
                 unanswered.add(id(scope))
-                await office.server.application(scope, receive, send)
-                unanswered.remove(id(scope))
+                try:
+                    await office.server.application(scope, receive, send)
+                finally:
+                    unanswered.remove(id(scope))
 
             office.front = counting
             requests = [asyncio.create_task(get(office, f"/ipfs/{file}")) for _ in range(8)]
@@ -214,7 +219,7 @@ async def test_a_followed_index_with_a_bomb_for_a_page_is_refused(office: Office
     with opened(office.folder / "laptop") as archives:
         root = index_with_pages(archives.store, costly.padded_bomb(archives.store, 100), ["lamp"])
     node = office.node("laptop", followed_indexes=(str(root),))
-    with pytest.raises(Exception, match="far more work"):
+    with pytest.raises(UpstreamInvalid, match="far more work"):
         await node.features.published.followed.indexes[0].fetch("lamp")
 
 

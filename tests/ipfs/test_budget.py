@@ -54,6 +54,7 @@ def test_honest_content_at_the_start_does_not_pay_for_a_bomb_at_the_end() -> Non
         sum(map(len, unixfs.read(store, file)))
 
 
+@pytest.mark.full
 def test_nested_nodes_cannot_fill_the_memory_with_links() -> None:
     store = MemoryBlockstore()
     cid = add_leaf(store, b"x")
@@ -87,6 +88,7 @@ def test_a_directory_cannot_list_a_name_without_end() -> None:
         list(unixfs.entries(store, root))
 
 
+@pytest.mark.full
 def test_comparing_two_endless_directories_ends() -> None:
     store = CountingStore(limit=20_000)
     old, new = (costly.endless_directory(store, name) for name in ("lamp", "oil"))

@@ -1,0 +1,306 @@
+"""How a member fares while a stranger attacks a server that has opened everything. Needs Linux.
+
+    make bench-attacks
+    python -m benchmarks.attacks --seconds 5 gateway-bomb
+
+Each attack gets a new server on loopback. A member installs a private package with pip, first on
+the quiet server, and then again and again during the attack. The attacker runs in threads of this
+process, on the same processors. The column "attack" shows that it has reached the server.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import http.client
+import json
+import os
+import re
+import runpy
+import secrets
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from pathlib import Path
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+from tests.ipfs import costly
+from tests.node.nodes import dpip, node_process
+from tests.node.uploading import token, upload
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.settings import PUBLIC_SERVICES
+from dpip.store.archives.content_store import opened
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from tests.node.nodes import NodeProcess
+
+# A KOI-net peer that sends what it is told to. koinode's tests are not importable from here.
+raw = SimpleNamespace(**runpy.run_path(str(Path(__file__).parents[1] / "koinode/tests/raw.py")))
+
+HEADER = (
+    "| what | attack | quiet install, s | during the attack, s | slowest, s | ratio "
+    "| peak memory, MB | disk growth, MB | 5 s later, % CPU | targets |"
+)
+MAX_RATIO = 3
+"""The median install during an attack, divided by that on the quiet server."""
+MAX_MEMORY = 300
+"""Megabytes of the server."""
+MAX_GROWTH = 32 * 2**20
+"""Bytes that strangers may store, as docs/reference/koi-net.md says."""
+MAX_IDLE_CPU = 5
+"""Percent of one processor. A node's periodic tasks take about one."""
+PRIVATE, PUBLIC = wheel("acme-tool", "1.0", size=2**20), wheel("lamp", "1.0", size=2**23)
+
+
+@dataclass
+class Target:
+    """A server under attack. `seen` counts the answers to the attacker."""
+
+    server: NodeProcess
+    listed_host: FixtureIndex
+    bomb: str
+    rid: str
+    has_ended: threading.Event = field(default_factory=threading.Event)
+    seen: Counter[str] = field(default_factory=Counter)
+    failures: set[str] = field(default_factory=set)
+
+    def connect(self, timeout: float) -> http.client.HTTPConnection:
+        """Return a connection to the server."""
+        return http.client.HTTPConnection(urlsplit(self.server.url).netloc, timeout=timeout)
+
+    def get(self, path: str, timeout: float) -> bytes:
+        """Return a body, or nothing after hanging up."""
+        try:
+            with contextlib.closing(self.connect(timeout)) as connection:
+                connection.request("GET", path)
+                response = connection.getresponse()
+                body = response.read()
+        except (OSError, http.client.HTTPException):
+            self.seen["broken off"] += 1
+            return b""
+        self.seen[f"status {response.status}"] += 1
+        return body
+
+    def broadcast(self, peer: Any, events: list[Any]) -> None:
+        """Send signed events of KOI-net."""
+        try:
+            answer = peer.broadcast(f"{self.server.url}/koi-net", self.rid, events)
+        except (OSError, http.client.HTTPException):
+            self.seen["broken off"] += 1
+        else:
+            self.seen[f"status {answer.status}"] += 1
+
+    def subscribe(self, peer: Any, edge_type: str) -> None:
+        """Introduce a peer, and have it ask for the events about nodes."""
+        self.broadcast(peer, peer.introduction())
+        edge = {"source": self.rid, "target": peer.rid, "edge_type": edge_type}
+        proposal = edge | {"status": "PROPOSED", "rid_types": [raw.NODE]}
+        self.broadcast(peer, [raw.event("NEW", raw.edge_rid(self.rid, peer.rid), proposal)])
+
+    def repeat(self, step: Callable[[], object], threads: int = 1) -> None:
+        """Call a function again and again in some threads, until the attack ends."""
+
+        def work() -> None:
+            while not self.has_ended.wait(0.02):
+                step()
+
+        with ThreadPoolExecutor(threads) as pool:
+            for working in [pool.submit(work) for _ in range(threads)]:
+                working.result()
+
+
+def queued_events(target: Target) -> None:
+    """Subscribe 200 keys that never poll, and then send profiles of 15 kB."""
+    for _ in range(200):
+        if not target.has_ended.is_set():
+            target.subscribe(raw.Peer(), "POLL")
+    rid_types = tuple(f"orn:padding.{'x' * 80}{number}" for number in range(150))
+
+    def introduce() -> None:
+        peer = raw.Peer(event=rid_types)
+        target.broadcast(peer, peer.introduction())
+
+    target.repeat(introduce)
+
+
+def unfinished_bodies(target: Target) -> None:
+    """Leave 60 bodies of 16 MB unfinished."""
+    body = b"[" + b"[]," * 5_300_000
+
+    def send() -> None:
+        with contextlib.closing(target.connect(timeout=2)) as connection:
+            try:
+                headers = {"content-length": str(len(body) + 3)}
+                connection.request("POST", "/koi-net/events/broadcast", body, headers)
+                target.seen["sent"] += 1
+            except OSError:
+                target.seen["refused or held up"] += 1
+            target.has_ended.wait(20)
+
+    target.repeat(send, threads=60)
+
+
+def loopback_url(target: Target) -> None:
+    """Give a path on the server's loopback as the address of a subscriber."""
+    with socket.create_server(("127.0.0.1", 0)) as trap:
+        url = f"http://127.0.0.1:{trap.getsockname()[1]}/admin/shutdown"
+        target.repeat(
+            lambda: target.subscribe(raw.Peer(base_url=url + secrets.choice(["#", ""])), "WEBHOOK")
+        )
+        trap.setblocking(False)  # noqa: FBT003
+        with contextlib.suppress(BlockingIOError), trap.accept()[0]:
+            target.failures.add("the server has called its own loopback")
+
+
+def gateway_bomb(target: Target) -> None:
+    """Request a file that takes minutes to decode on eight connections, and hang up."""
+    target.repeat(lambda: target.get(f"/ipfs/{target.bomb}", timeout=3), threads=8)
+
+
+def made_up_hashes(target: Target) -> None:
+    """Request a listed host's file with random hashes. Meanwhile, a member needs that file."""
+    host = urlsplit(target.listed_host.origin).netloc
+    path = f"/upstream/{host}/packages/{PUBLIC.filename}?sha256="
+
+    def as_member() -> None:
+        if target.get(path + PUBLIC.sha256, timeout=60) != PUBLIC.content:
+            target.failures.add("a member has not got the file")
+
+    member = threading.Timer(0.5, as_member)
+    member.start()
+    target.repeat(lambda: target.get(path + secrets.token_hex(32), timeout=3), threads=4)
+    member.join()
+
+
+ATTACKS = {
+    attack.__name__.replace("_", "-"): attack
+    for attack in (queued_events, unfinished_bodies, loopback_url, gateway_bomb, made_up_hashes)
+}
+
+
+def install(target: Target, secret: str) -> float:
+    """Install the private package with pip; return the seconds that it took."""
+    index = target.server.simple.replace("://", f"://__token__:{secret}@")
+    pip = [sys.executable, "-m", "pip", "--isolated", "--disable-pip-version-check", "install"]
+    with tempfile.TemporaryDirectory() as folder:
+        began = time.monotonic()
+        options = ["--no-cache-dir", "--retries=0", "--index-url", index, "--target", folder]
+        done = subprocess.run([*pip, *options, "acme-tool"], capture_output=True, check=False)
+        if done.returncode != 0:
+            target.failures.add("an install has failed")
+        return time.monotonic() - began
+
+
+def processor_time(server: NodeProcess) -> float:
+    """Return the seconds that a server has run."""
+    text = Path(f"/proc/{server.process.pid}/stat").read_text()
+    return sum(map(int, text.rpartition(")")[2].split()[11:13])) / os.sysconf("SC_CLK_TCK")
+
+
+def peak_memory(server: NodeProcess) -> float:
+    """Return the largest resident size of a server, in megabytes."""
+    text = Path(f"/proc/{server.process.pid}/status").read_text()
+    return int(re.findall(r"VmHWM:\s+(\d+)", text)[0]) * 1024 / 1e6
+
+
+def disk_usage(home: Path) -> int:
+    """Return the bytes of all files in a home."""
+    size = 0
+    for path in home.rglob("*"):
+        with contextlib.suppress(FileNotFoundError):
+            size += path.stat().st_size
+    return size
+
+
+def start_server(stack: contextlib.ExitStack) -> Target:
+    """Start a server that is open to strangers, and has the blocks of a bomb."""
+    home = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "server"
+    upstream, listed_host = (stack.enter_context(FixtureIndex()) for _ in range(2))
+    listed_host.add("lamp", PUBLIC)
+    listed_host.switches.slow_piece = 0.005
+    with opened(home) as archives:
+        # A server that deduplicates stores such blocks if they are members of a public wheel.
+        bomb = costly.bomb(archives.store)
+    settings: dict[str, Any] = {
+        "DPIP_PUBLIC_SERVICES": ",".join(PUBLIC_SERVICES),
+        "DPIP_PUBLIC_HOSTS": listed_host.origin,
+        "DPIP_PUBLIC_URL": "https://pypi.example",
+        "DPIP_PRIVATE_READERS": "",
+    }
+    server = stack.enter_context(node_process(home, "--index-url", upstream.url, **settings))
+    # Its log must not fill the pipe.
+    threading.Thread(target=list, args=[server.process.stderr], daemon=True).start()
+    status = dpip("peers", "status", "--json", "--home", str(home))
+    return Target(server, listed_host, str(bomb), json.loads(status.stdout)["rid"])
+
+
+def measure(name: str, seconds: float) -> tuple[str, bool]:
+    """Return one row of the table, and whether the targets are met."""
+    with contextlib.ExitStack() as stack:
+        target = start_server(stack)
+        server, secret = target.server, token(target.server)
+        assert upload(server, secret, PRIVATE)[0] == 200
+        quiet = statistics.median(install(target, secret) for _ in range(3))
+        disk_before, times, growth = disk_usage(server.home), [], 0
+        with ThreadPoolExecutor(1) as attacker:
+            attack = attacker.submit(ATTACKS[name], target)
+            threading.Timer(seconds, target.has_ended.set).start()
+            while not target.has_ended.is_set():
+                times.append(install(target, secret))
+                growth = max(growth, disk_usage(server.home) - disk_before)
+            attack.result()
+        time.sleep(5)
+        used = processor_time(server)
+        time.sleep(2)
+        idle = 100 * (processor_time(server) - used) / 2
+        growth = max(growth, disk_usage(server.home) - disk_before)
+        memory, attacked = peak_memory(server), statistics.median(times)
+    met = {
+        "time": attacked <= MAX_RATIO * quiet,
+        "memory": memory < MAX_MEMORY,
+        "disk": growth <= MAX_GROWTH,
+        "idle": idle <= MAX_IDLE_CPU,
+    }
+    missed = [f"{what} missed" for what, is_met in met.items() if not is_met]
+    missed += sorted(target.failures)
+    seen = ", ".join(f"{count:,} {what}" for what, count in sorted(target.seen.items()))
+    row = (
+        f"| {name} | {seen} | {quiet:.2f} | {attacked:.2f} | {max(times):.2f} "
+        f"| {attacked / quiet:.1f} | {memory:.0f} | {growth / 1e6:.1f} | {idle:.0f} "
+        f"| {'; '.join(missed) or 'met'} |"
+    )
+    return row, not missed
+
+
+def main() -> None:
+    """Print a Markdown table; exit with 1 if a target is missed."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("attacks", nargs="*", help=f"default: {', '.join(ATTACKS)}")
+    parser.add_argument("--seconds", type=float, default=60, help="duration of each attack")
+    args = parser.parse_args()
+    if unknown := set(args.attacks) - ATTACKS.keys():
+        parser.error(f"there is no attack {min(unknown)}")
+    print(HEADER)
+    print("|---" * (HEADER.count("|") - 1) + "|")
+    all_met = True
+    for name in args.attacks or ATTACKS:
+        row, is_met = measure(name, args.seconds)
+        print(row, flush=True)
+        all_met &= is_met
+    sys.exit(0 if all_met else 1)
+
+
+if __name__ == "__main__":
+    main()
