@@ -159,7 +159,7 @@ def loopback_url(target: Target) -> None:
         target.repeat(
             lambda: target.subscribe(raw.Peer(base_url=url + secrets.choice(["#", ""])), "WEBHOOK")
         )
-        trap.setblocking(False)  # noqa: FBT003
+        trap.setblocking(False)
         with contextlib.suppress(BlockingIOError), trap.accept()[0]:
             target.failures.add("the server has called its own loopback")
 

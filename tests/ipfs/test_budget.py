@@ -11,6 +11,7 @@ import pytest
 from tests.ipfs import costly
 from tests.ipfs.archive.test_recipe_bombs import Bomb
 from tests.ipfs.costly import EMPTY, CountingStore, add_leaf, add_node, repeated
+from tests.ipfs.gateway.asking import world
 
 from dpip import ipfs
 from dpip.ipfs import CID, MemoryBlockstore, ObservedBlockstore, car, recipes, unixfs
@@ -30,6 +31,12 @@ def test_a_file_with_a_large_node_for_each_byte_is_refused() -> None:
     store = CountingStore(limit=30)
     with pytest.raises(LimitExceeded, match="far more work"):
         b"".join(unixfs.read(store, costly.padded_bomb(store)))
+
+
+def test_a_file_of_empty_parts_is_refused_at_its_first_node() -> None:
+    store = CountingStore(limit=2)
+    with pytest.raises(LimitExceeded):
+        b"".join(unixfs.read(store, costly.bomb(store)))
 
 
 def test_a_file_with_a_block_for_each_byte_is_refused() -> None:
@@ -131,6 +138,13 @@ def test_gigabytes_of_zeros_are_read(chunk: int, width: int) -> None:
     assert b"".join(unixfs.read(store, file, size - 3)) == bytes(3)
     sent = car.select(store, unixfs.resolve(store, file, []), duplicates=True)
     assert sum(1 for _ in sent) == 1 + count * (1 + width)
+
+
+def test_the_gateway_sends_a_file_of_zeros_and_any_range_of_it() -> None:
+    gateway = world()
+    zeros = repeated(gateway.store, add_leaf(gateway.store, bytes(300_000)), 300_000, 20)
+    assert gateway.ask(f"/ipfs/{zeros}").body == bytes(6_000_000)
+    assert gateway.ask(f"/ipfs/{zeros}", range="bytes=7-2500006").body == bytes(2_500_000)
 
 
 @pytest.mark.full

@@ -50,6 +50,8 @@ class GatewayResponse:
     headers: dict[str, str]
     body: bytes | Iterator[bytes] = b""
     length: int | None = None
+    holds_nodes: bool = False
+    """Whether the stream keeps decoded nodes in memory between its pieces."""
 
 
 def joined(pieces: Iterator[bytes]) -> Iterator[bytes]:

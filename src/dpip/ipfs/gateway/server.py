@@ -58,7 +58,8 @@ async def serve(source: ContentSource, request: Request) -> Response:
     elif isinstance(body, bytes):
         response = Response(body, int(answered.status))
     else:
-        response = _ContentStream(_made_ahead(body, source.workers, request), int(answered.status))
+        pieces = _made_ahead(body, source.workers, request, holds_nodes=answered.holds_nodes)
+        response = _ContentStream(pieces, int(answered.status))
     # Starlette would refuse file names that are not Latin-1.
     response.raw_headers = [
         (name.encode(), value.encode("utf-8", "surrogateescape")) for name, value in headers.items()
@@ -83,11 +84,12 @@ class _ContentStream(StreamingResponse):
 
 
 async def _made_ahead(
-    pieces: Iterator[bytes], workers: Workers, request: Request
+    pieces: Iterator[bytes], workers: Workers, request: Request, *, holds_nodes: bool
 ) -> AsyncGenerator[bytes]:
     """Yield the pieces of a body; the next one is created while one is being sent."""
     next_piece = partial(next, pieces, None)
-    async with workers.streams.take(request):
+    turn = workers.long_walks.take(request) if holds_nodes else contextlib.nullcontext()
+    async with turn:
         coming = asyncio.create_task(workers.run(request, next_piece))
         try:
             while (piece := await coming) is not None:

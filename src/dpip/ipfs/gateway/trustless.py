@@ -71,7 +71,8 @@ def archive(source: ContentSource, target: ContentRequest) -> GatewayResponse:
     blocks = car.select(
         source.store, resolved, options.scope, options.byte_range, duplicates=options.duplicates
     )
-    return GatewayResponse(HTTPStatus.OK, headers, joined(car.write([resolved.cid], blocks)))
+    body = joined(car.write([resolved.cid], blocks))
+    return GatewayResponse(HTTPStatus.OK, headers, body, holds_nodes=True)
 
 
 def record(source: ContentSource, request: GatewayRequest, path: ContentPath) -> GatewayResponse:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import mimetypes
 from functools import partial
 from http import HTTPStatus
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from ..cid import CID, DAG_PB, RAW
-from ..errors import ArchiveUnreadable, NoLink
+from ..errors import ArchiveUnreadable, InvalidBlock, NoLink
 from ..unixfs import dag, files, nodes
-from .answer import GatewayResponse, disposition, error_response, joined, not_modified, redirect
+from .answer import GatewayResponse, disposition, error_response, not_modified, redirect
 from .ranges import ranged
 from .request import quote_path
 
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
 INDEX = "index.html"
 SMALL = 256 * 1024
 """Maximum size of files that are read at once, in bytes."""
+STEP = 2**20
+"""Bytes of a larger file that are read in one walk from its root."""
 # The system's tables are not used, so that a file has the same type on all machines.
 _MEDIA_TYPES = mimetypes.MimeTypes(filenames=())
 
@@ -91,8 +94,31 @@ def _body(store: Blockstore, cid: CID, start: int, stop: int) -> bytes | Iterato
     """Return a file's data: bytes if small, otherwise a stream."""
     if stop - start <= SMALL:
         return b"".join(files.read(store, cid, start, stop))
-    # The first piece is tried now, while an error can still change the status. It is not kept,
-    # because the stream may have to wait for its turn, and should hold no memory until then.
-    next(files.read(store, cid, start, stop), b"")
     # Nothing is listed in advance: a few shared nodes can describe a file of any size.
-    return joined(files.read(store, cid, start, stop))
+    stream = _in_steps(store, cid, start, stop)
+    # The first piece is read now, while an error can still change the status.
+    return chain([next(stream)], stream)
+
+
+def _in_steps(store: Blockstore, cid: CID, start: int, stop: int) -> Iterator[bytes]:
+    """Yield a range of a file in pieces, each of which is read by a walk of its own.
+
+    A single walk would hold its decoded nodes in memory for as long as a slow client reads.
+    """
+    while start < stop:
+        piece = _step(store, cid, start, stop)
+        start += len(piece)
+        yield piece
+
+
+def _step(store: Blockstore, cid: CID, start: int, stop: int) -> bytes:
+    """Return at least `STEP` bytes of a range, up to the end of a leaf, or all that is left."""
+    pieces, size = [], 0
+    for piece in files.read(store, cid, start, stop):
+        pieces.append(piece)
+        size += len(piece)
+        if size >= STEP:
+            break
+    if size == 0:
+        raise InvalidBlock(f"{cid} is shorter than its root says")
+    return b"".join(pieces)

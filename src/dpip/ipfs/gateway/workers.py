@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 THREADS, THREADS_PER_CLIENT = 4, 2
-STREAMS, STREAMS_PER_CLIENT = 32, 8
-"""Streamed responses in progress. Each holds decoded nodes for as long as its client reads."""
+LONG_WALKS, LONG_WALKS_PER_CLIENT = 16, 4
+"""CAR responses in progress. Each holds decoded nodes for as long as its client reads."""
 
 
 class Turns:
@@ -49,7 +49,7 @@ class Workers:
     def __init__(self) -> None:
         self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="ipfs-gateway")
         self._running = Turns(THREADS, THREADS_PER_CLIENT)
-        self.streams = Turns(STREAMS, STREAMS_PER_CLIENT)
+        self.long_walks = Turns(LONG_WALKS, LONG_WALKS_PER_CLIENT)
 
     async def run(self, request: Request, work: Callable[[], T]) -> T:
         """Return the result of a function that blocks. If this is cancelled, its walks end.

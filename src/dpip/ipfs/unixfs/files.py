@@ -103,7 +103,7 @@ def extents(
 
 
 def _extents(
-    store: Blockstore,
+    store: BudgetedBlockstore,
     cid: CID,
     entry: UnixfsEntry,
     wanted: tuple[int, int],
@@ -122,7 +122,10 @@ def _extents(
     at = len(own)
     for link, length in zip(entry.links, entry.data.blocksizes, strict=True):
         low, high = max(start - at, 0), min(stop - at, length)
-        if low < high and link.cid.codec == RAW:
+        if length == 0:
+            # It is never read, but it has taken time to decode, and honest files have none.
+            store.budget.count_block()
+        elif low < high and link.cid.codec == RAW:
             yield Extent(link.cid, low, high - low, block_size=length)
         elif low < high:
             child = _file(link.cid, dag.load(store, link.cid))
