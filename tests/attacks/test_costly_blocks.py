@@ -17,10 +17,12 @@ from tests.ipfs.archive.test_recipe_bombs import Bomb
 from tests.ipfs.costly import CountingStore
 from tests.node.nodes import dpip
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.timeouts import patient
 from tests.waiting import until_async
 
 from dpip.features.peers.transfer.deltas import Recipes
 from dpip.features.published import tree
+from dpip.features.published.following.subscribed import PublishedIndex
 from dpip.features.snapshots import importing
 from dpip.ipfs import CID, MemoryBlockstore, car, unixfs
 from dpip.ipfs.disk import ArchiveBlockstore
@@ -221,6 +223,22 @@ async def test_a_followed_index_with_a_bomb_for_a_page_is_refused(office: Office
     node = office.node("laptop", followed_indexes=(str(root),))
     with pytest.raises(UpstreamInvalid, match="far more work"):
         await node.features.published.followed.indexes[0].fetch("lamp")
+
+
+def test_a_followed_index_with_an_endless_list_of_projects_is_refused() -> None:
+    store = CountingStore(limit=10)
+    gigabyte = costly.repeated(store, costly.add_leaf(store, b" " * 2**20), 2**20, 1024)
+    root = Directory(store)
+    root.set(tree.PAGE, costly.repeated(store, gigabyte, 2**30, 1024), 1)
+    path = f"/ipfs/{root.write().cid}"
+
+    async def story() -> None:
+        index = PublishedIndex("index", store, lambda: path, patient())
+        async with contextlib.aclosing(index):
+            await anext(index.projects())
+
+    with pytest.raises(UpstreamInvalid, match="larger than"):
+        asyncio.run(story())
 
 
 def test_a_snapshot_with_a_bomb_for_a_page_is_refused(tmp_path: Path) -> None:

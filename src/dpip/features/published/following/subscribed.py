@@ -48,6 +48,8 @@ READ_AHEAD = 8
 """Blocks of a file that are fetched in parallel."""
 HEAD_POLL = 0.05
 MAX_PROJECTS = 5_000_000
+MAX_ROOT_PAGE = 100 * MAX_PROJECTS
+"""Bytes. A few blocks can describe a page of any size, which need not name a single project."""
 CACHE = 16 * 2**20
 """Bytes of remote directory and page blocks that are cached in memory."""
 
@@ -202,12 +204,14 @@ class PublishedIndex:
         reader = HtmlListReader()
         url = f"{SCHEME}{self.root()}/{PAGE}"
         try:
-            await self._locate(url)
+            _, size = await self._locate(url)
         except FileNotFound:
             # Installers never ask for that page, so an index works without it.
             for name in await self.directories():
                 yield ProjectEntry(name)
             return
+        if size > MAX_ROOT_PAGE:
+            raise UpstreamInvalid(f"{url} is larger than {MAX_ROOT_PAGE} bytes")
         async with self.open_file(url) as listing:
             async for chunk in listing.chunks:
                 for entry in reader.feed(chunk):
