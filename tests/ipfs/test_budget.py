@@ -189,7 +189,7 @@ def test_a_walk_ends_when_the_task_that_awaits_it_is_cancelled() -> None:
 
     async def story() -> None:
         pieces = unixfs.read(ObservedBlockstore(store, pause), file)
-        reading = asyncio.create_task(ipfs.run_walk(None, lambda: list(islice(pieces, 5))))
+        reading = asyncio.create_task(unixfs.run_walk(None, lambda: list(islice(pieces, 5))))
         await asyncio.to_thread(began.wait)
         reading.cancel()
         await asyncio.wait([reading])

@@ -60,14 +60,13 @@ __all__ = [
     "WalkBudget",
     "WritableBlockstore",
     "inline",
-    "run_walk",
     "stopping_when",
     "verify",
 ]
 
 if TYPE_CHECKING:
     from .blockstore import Block, Blockstore, MemoryBlockstore, WritableBlockstore
-    from .budget import BudgetedBlockstore, WalkBudget, run_walk, stopping_when
+    from .budget import BudgetedBlockstore, WalkBudget, stopping_when
     from .cid import CID, DAG_PB, RAW, inline, verify
     from .wrappers import (
         BufferedBlockstore,

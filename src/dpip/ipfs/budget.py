@@ -8,14 +8,14 @@ A walk whose size is not known beforehand earns its budget back with what it del
 any size can be read, also one that has the same block a million times, while a walk that finds
 nothing to deliver ends soon.
 
-A budget also ends a walk whose caller has gone: see `stopping_when`, and `run_walk` for asyncio.
+A budget also ends a walk whose caller has gone: see `stopping_when`, and `unixfs.run_walk`.
 """
 
 from __future__ import annotations
 
 import contextlib
 import contextvars
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from .blockstore import Blockstore
 from .cid import RAW
@@ -23,11 +23,9 @@ from .errors import LimitExceeded, Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-    from concurrent.futures import Executor
 
     from .cid import CID
 
-T = TypeVar("T")
 BLOCKS = 10_000
 """Blocks that a walk may read without delivering anything."""
 SIZE = 4 * 2**20
@@ -145,25 +143,3 @@ def stopping_when(must_stop: Callable[[], bool]) -> Iterator[None]:
         yield
     finally:
         _must_stop.reset(token)
-
-
-async def run_walk(threads: Executor | None, work: Callable[[], T]) -> T:
-    """Return the result of a function that reads blocks. If this is cancelled, its walks end.
-
-    Args:
-        threads: Runs the function. None is the default pool of the event loop.
-        work: Its exceptions are raised here.
-    """
-    import asyncio  # noqa: PLC0415 - slow, and most commands that read blocks need no event loop
-
-    has_gone = False
-
-    def work_while_awaited() -> T:
-        with stopping_when(lambda: has_gone):
-            return work()
-
-    loop, context = asyncio.get_running_loop(), contextvars.copy_context()
-    try:
-        return await loop.run_in_executor(threads, context.run, work_while_awaited)
-    finally:
-        has_gone = True

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, TypeVar
 from weakref import WeakValueDictionary
 
-from ..budget import run_walk
+from ..unixfs.tasks import run_walk
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable

@@ -4,7 +4,8 @@ To write: `FileHasher` converts a stream, `Directory` makes and changes a direct
 has the parameters that determine a file's CID.
 
 To read: `split` parses a path and `resolve` follows it. Then `read` yields a file's data, `entries`
-lists a directory, and `walk` yields all blocks below a root.
+lists a directory, and `walk` yields all blocks below a root. In an event loop, `run_walk` runs
+such a function in a thread.
 """
 
 from ..codecs.dagpb import Link
@@ -14,6 +15,7 @@ from .files import content, extents, read, size
 from .hamt import hash_name, prefix_length
 from .importer import FileHasher, Leaf, Profile, layout
 from .nodes import Kind
+from .tasks import run_walk
 from .traverse import changed_entries, walk
 
 __all__ = [
@@ -36,6 +38,7 @@ __all__ = [
     "prefix_length",
     "read",
     "resolve",
+    "run_walk",
     "size",
     "split",
     "walk",

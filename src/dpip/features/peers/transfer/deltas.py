@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import zstandard
 
-from dpip.ipfs import CID, DAG_PB, Block, BudgetedBlockstore, WalkBudget, inline, run_walk, verify
+from dpip.ipfs import CID, DAG_PB, Block, BudgetedBlockstore, WalkBudget, inline, verify
 from dpip.ipfs.errors import IpfsError, LimitExceeded, NotFound, Unavailable
 from dpip.ipfs.recipes import rebuild
-from dpip.ipfs.unixfs import children, get, named_links
+from dpip.ipfs.unixfs import children, get, named_links, run_walk
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence

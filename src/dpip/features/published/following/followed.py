@@ -14,9 +14,8 @@ from dpip.features.published.following import merged
 from dpip.features.published.following.subscribed import PublishedIndex
 from dpip.features.published.project_page import SCHEME
 from dpip.features.published.tree import MAX_SEED_LIST, SEED_LIST
-from dpip.ipfs import run_walk
 from dpip.ipfs.errors import IpfsError, LimitExceeded
-from dpip.ipfs.unixfs import changed_entries
+from dpip.ipfs.unixfs import changed_entries, run_walk
 from dpip.simple.model import Project
 from dpip.simple.repository import FileNotFound
 

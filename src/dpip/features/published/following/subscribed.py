@@ -19,7 +19,7 @@ from dpip.base.errors import DpipError
 from dpip.features.published import project_page
 from dpip.features.published.project_page import SCHEME
 from dpip.features.published.tree import JSON_PAGE, PAGE
-from dpip.ipfs import run_walk, unixfs
+from dpip.ipfs import unixfs
 from dpip.ipfs.errors import ContentMismatch, InvalidPath, IpfsError, NoLink, NotFound, Unavailable
 from dpip.ipfs.remote import in_thread
 from dpip.simple.client import Fetched, FileStream, Range
@@ -304,7 +304,7 @@ class PublishedIndex:
 
     async def _run(self, work: Callable[[], T], *, missing: type[DpipError] = FileNotFound) -> T:
         with _map_errors(missing):
-            return await run_walk(self._threads, work)
+            return await unixfs.run_walk(self._threads, work)
 
 
 @contextlib.contextmanager
