@@ -13,8 +13,7 @@ from tests.ipfs.archive.test_recipe_bombs import Bomb
 from tests.ipfs.costly import EMPTY, CountingStore, add_leaf, add_node, repeated
 from tests.ipfs.gateway.asking import world
 
-from dpip import ipfs
-from dpip.ipfs import CID, MemoryBlockstore, ObservedBlockstore, car, recipes, unixfs
+from dpip.ipfs import CID, MemoryBlockstore, ObservedBlockstore, car, recipes, stopping_when, unixfs
 from dpip.ipfs.errors import InvalidBlock, LimitExceeded, Unavailable
 from dpip.ipfs.recipes import recipe
 from dpip.ipfs.unixfs import Link, nodes, traverse
@@ -175,7 +174,7 @@ WALKS: dict[str, Callable[[Blockstore, CID], object]] = {
 def test_a_walk_that_must_stop_reads_nothing(name: str) -> None:
     store = CountingStore(limit=0)
     file = repeated(store, add_leaf(store, b"x"), 1, 2)
-    with ipfs.stopping_when(lambda: True), pytest.raises(Unavailable, match="stopped"):
+    with stopping_when(lambda: True), pytest.raises(Unavailable, match="stopped"):
         WALKS[name](store, file)
 
 

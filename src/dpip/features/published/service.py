@@ -21,7 +21,7 @@ from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
 from dpip.features.published.own_index import RENEWAL_INTERVAL, renew
 from dpip.home import Home
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.gateway import ContentSource, DelegatedRouter, RoutingPeer, Workers, serve
+from dpip.ipfs.gateway import ContentSource, DelegatedRouter, GatewayWorkers, RoutingPeer, serve
 from dpip.ipfs.ipns import DnsLinks, parse_name
 from dpip.ipfs.kubo import POLL_INTERVAL
 from dpip.ipfs.remote import in_thread
@@ -78,7 +78,7 @@ class PublishedService(Service):
         """The heads that this node tells its peers about, and takes from them."""
         self._renewed_at = 0.0
         self._provider: RoutingPeer | None = None
-        self._workers = Workers()
+        self._workers = GatewayWorkers()
         self.routes = [
             Route(f"/ipfs{AND_BELOW}", None, Access.BLOCKS, self._gateway, service=_service_of),
             Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, self._gateway, service=_service_of),

@@ -12,7 +12,7 @@ from ..errors import InvalidPath, IpfsError, LimitExceeded
 from ..ipns.dnslink import DnsLinks, is_domain
 from ..ipns.keys import parse_name
 from ..unixfs import dag
-from .workers import Workers
+from .workers import GatewayWorkers
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -47,7 +47,7 @@ class ContentSource:
     dns: DnsLinks | None = None
     other_url: Callable[[CID], str | None] = lambda _: None
     """Returns where clients can get an archive that cannot be read now."""
-    workers: Workers = field(default_factory=Workers)
+    workers: GatewayWorkers = field(default_factory=GatewayWorkers)
     """The threads in which the store is read."""
 
 

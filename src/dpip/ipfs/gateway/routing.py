@@ -22,7 +22,7 @@ from .. import ipns
 from ..cid import CID, inline
 from ..errors import InvalidCid, InvalidRecord, NotFound
 from ..ipns.keys import parse_name
-from .workers import Workers
+from .workers import GatewayWorkers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -79,7 +79,7 @@ class DelegatedRouter:
     peer: Callable[[], RoutingPeer | None]
     keep: Callable[[CID, bytes, int], object]
     clock: Callable[[], int] = time.time_ns
-    workers: Workers = field(default_factory=Workers)
+    workers: GatewayWorkers = field(default_factory=GatewayWorkers)
 
     async def answer(self, request: Request) -> Response:
         """Answer one request.

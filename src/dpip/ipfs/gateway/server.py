@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from starlette.types import Receive, Scope, Send
 
     from .content import ContentSource
-    from .workers import Workers
+    from .workers import GatewayWorkers
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -84,7 +84,7 @@ class _ContentStream(StreamingResponse):
 
 
 async def _made_ahead(
-    pieces: Iterator[bytes], workers: Workers, request: Request, *, holds_nodes: bool
+    pieces: Iterator[bytes], workers: GatewayWorkers, request: Request, *, holds_nodes: bool
 ) -> AsyncGenerator[bytes]:
     """Yield the pieces of a body; the next one is created while one is being sent."""
     next_piece = partial(next, pieces, None)

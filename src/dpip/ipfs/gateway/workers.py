@@ -43,7 +43,7 @@ class Turns:
             yield
 
 
-class Workers:
+class GatewayWorkers:
     """The threads of a gateway or a router. They start when they are needed."""
 
     def __init__(self) -> None:
