@@ -23,6 +23,7 @@ from dpip.client import control
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, plan_headers
 from dpip.ipfs.cid import CID, RAW
+from dpip.ipfs.disk import Archives
 from dpip.store.archives.content_store import maintain, opened
 from dpip.store.databases import Databases
 
@@ -136,14 +137,18 @@ def test_blocked_file_of_another_index_is_refused_under_any_name(world: World) -
     assert world.get(f"/files/{LAMP.sha256}/x.whl", owner)[0] == 403
 
 
-def test_readers_get_no_part_of_a_file_of_the_owner(world: World) -> None:
+@pytest.mark.parametrize("was_split", [False, True])
+def test_readers_get_no_part_of_a_file_of_the_owner(world: World, *, was_split: bool) -> None:
     assert LAMP.metadata is not None
     assert world.relay(world.company.origin + FILE) == (200, LAMP.content)
     guess = CID.of(LAMP.metadata, RAW)
     assert world.get(f"/ipfs/{guess}?format=raw", {})[0] == 404
     with opened(world.node.home) as archives:
+        if was_split:
+            # Maintenance does not split such a file. This store knows nothing of its mark.
+            Archives(archives.store, archives.files).add(LAMP.sha256)
         maintain(archives, hot_size=0)
-        assert archives.store.has(guess)
+        assert archives.store.has(guess) == was_split
     assert world.get(f"/ipfs/{guess}?format=raw", {})[0] == 404
 
 
