@@ -57,8 +57,9 @@ MAX_RATIO = 3
 """The median install during an attack, divided by that on the quiet server."""
 MAX_MEMORY = 300
 """Megabytes of the server."""
-MAX_GROWTH = 32 * 2**20
-"""Bytes that strangers may store, as docs/reference/koi-net.md says."""
+MAX_GROWTH = (2 * 32 + 16 + 16 + 25 + 20) * 2**20
+"""Bytes on the disk: the sum of the quotas in docs/reference/koi-net.md. They are for profiles and
+their updates, events that wait in either direction, signatures, and the write-ahead log."""
 MAX_IDLE_CPU = 5
 """Percent of one processor. A node's periodic tasks take about one."""
 PRIVATE, PUBLIC = wheel("acme-tool", "1.0", size=2**20), wheel("lamp", "1.0", size=2**23)
