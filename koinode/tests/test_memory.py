@@ -118,7 +118,7 @@ def test_unfinished_bodies_give_way_to_other_requests(node: NodeInterface) -> No
     asyncio.run(run())
 
 
-def test_answers_that_nobody_reads_are_given_up(
+def test_answers_that_nobody_reads_are_given_up_and_their_events_kept(
     node: NodeInterface, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(server, "MAX_BODIES_BYTES", 1 << 20)
@@ -144,6 +144,9 @@ def test_answers_that_nobody_reads_are_given_up(
                 polls, timeout=20, return_when=asyncio.FIRST_COMPLETED
             )
             assert [task.result() for task in done] == [None]
+            given_up = peers[polls.index(done.pop())]
+            # A node of koi-net confirms an answer just by polling again.
+            assert node.network.outbox.poll(given_up) is not None
             waiting.pop().cancel()
 
     asyncio.run(run())

@@ -239,7 +239,7 @@ LogLevel = Annotated[_Level, _Kind(_LEVELS, _parse_log_level)]
 _LinkMode = Literal["clone", "copy", "hardlink"]
 _LINK_MODES = "clone, copy or hardlink"
 LinkMode = Annotated[_LinkMode, _Kind(_LINK_MODES, _parse_link_mode)]
-_SERVICES = "koi-net, ipfs-gateway or ipns-publishing"
+_SERVICES = f"one of {', '.join(PUBLIC_SERVICES)}"
 ServiceList = Annotated[tuple[str, ...], _Kind("a list of services", _parse_services)]
 
 

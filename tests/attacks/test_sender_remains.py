@@ -80,6 +80,16 @@ def test_the_page_of_the_index_inherits_no_forged_facts(catalog: Catalog) -> Non
     assert catalog.metadata(to_record("demo", REAL)) is None
 
 
+@in_office()
+async def test_commands_can_tell_when_a_running_node_has_other_sources(office: Office) -> None:
+    node = office.node("bob")
+    before = node.index.sources_digest()
+    node.features.published.follow(node.settings._replace(followed_indexes=("index.example",)))
+    assert node.index.sources_digest() != before
+    node.features.published.follow(node.settings)
+    assert node.index.sources_digest() == before
+
+
 def as_tool(member: Member, index: FixtureIndex) -> tuple[str, dict[str, str]]:
     """Return the URL and the headers with which the proxy asks a node for a page."""
     headers = JSON | {

@@ -71,7 +71,9 @@ def test_dependencies_that_were_guessed_without_a_build_are_not_those_of_a_build
         index.add("src", dynamic_sdist())
         index.add("lib", wheel("lib", "2.0"))
         index.add("helper", wheel("helper", "1.0"))
-        with resolver_for(index.url, tmp_path, may_build=False, may_guess=True) as resolver:
+        with resolver_for(
+            index.url, tmp_path, may_build=False, uses_listed_dependencies=True
+        ) as resolver:
             assert "lib" not in versions(solve(resolver, "src"))
         with resolver_for(index.url, tmp_path) as resolver:
             assert "lib" in versions(solve(resolver, "src"))

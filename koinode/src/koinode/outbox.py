@@ -1,8 +1,9 @@
 """Outgoing event queue, with one lane per target.
 
-Events are delivered at least once, in order. While a batch is being sent, its range and its
-signature are in the database. After a crash, the same bytes are sent again, so that the receiver
-recognises the copy. Events returned to a poll stay queued until the next poll confirms them.
+Events are delivered in order, and at least once unless a quota is full. While a batch is being
+sent, its range and its signature are in the database. After a crash, the same bytes are sent again,
+so that the receiver recognises the copy. Events returned to a poll stay queued until the next poll
+confirms them.
 
 Each lane has its own copy of an event, so a few messages and many subscribers could fill the disk.
 The lanes therefore share a quota. When it is full, the longest lanes are emptied, and the others
@@ -117,7 +118,7 @@ class Outbox:
             self._paused_until[target] = now + PAUSE_SECONDS
             emptied.append(target)
         logger.warning(
-            "the queues are full; dropped the events of %d, the longest of them for %.200s",
+            "the outgoing queues are full: emptied %d of them; the longest was for %.200s",
             len(emptied),
             emptied[0],
         )
@@ -206,6 +207,11 @@ class Outbox:
                 with self._store.change() as connection:
                     self._confirm(connection, str(target), confirmed, rows[-1][0] if rows else 0)
         return Batch(rows[0][0], rows[-1][0], [event for _, event in rows]) if rows else None
+
+    def take_back_poll(self, target: RID) -> None:
+        """Note that the answer to a poll was not sent. The next poll must not confirm it."""
+        with self._store.change() as connection:
+            connection.execute("UPDATE lane SET handed=0 WHERE target=?", (str(target),))
 
     def failed(self, target: RID, now: datetime) -> timedelta:
         """Record that a target is unreachable; return for how long it has been."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 
@@ -27,7 +28,7 @@ from .protocol.errors import ErrorResponse, ErrorType
 from .protocol.event import Event
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
     from .network.response_handler import ResponseHandler
     from .node import NodeInterface
@@ -52,6 +53,8 @@ class Reply:
     status: int
     body: bytes | Iterator[bytes]
     headers: dict[str, str] = field(default_factory=dict)
+    if_not_sent: Callable[[], None] = lambda: None
+    """To be called if the server gives up before the end of the body. It may block."""
 
 
 ACCEPTED = Reply(200, b"null")
@@ -107,10 +110,10 @@ class Responder:
         events = self._responses.visible_events(batch.events if batch else [], opened.sender)
         extra = {} if batch is None else {SEQUENCE_HEADER: self._span(batch)}
         if opened.sender is None:
-            plain = EventsPayload([decode(event, Event) for event in events])
-            return Reply(200, wire.plain_payload(plain), extra)
-        body, _ = self._node.envelopes.seal(wire.events_payload(events), opened.sender)
-        return Reply(200, body, extra)
+            body = wire.plain_payload(EventsPayload([decode(event, Event) for event in events]))
+        else:
+            body, _ = self._node.envelopes.seal(wire.events_payload(events), opened.sender)
+        return Reply(200, body, extra, partial(self._node.network.outbox.take_back_poll, who))
 
     def _next_batch(self, who: KoiNetNode, limit: int, headers: Mapping[str, str]) -> Batch | None:
         if self._node.network.delivery.is_webhook(who):

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from .memory import MAX_DECODED, BodyBudget, DecodedSize, OverBudget
@@ -196,7 +196,11 @@ class App:
         if isinstance(reply.body, bytes):
             headers.append((b"content-length", str(len(reply.body)).encode()))
             await send({"type": "http.response.start", "status": reply.status, "headers": headers})
-            await self._send_body(send, reply.body)
+            try:
+                await self._send_body(send, reply.body)
+            except (TimeoutError, OverBudget):
+                # The HTTP server closes the connection of a response that is left incomplete.
+                await self._off_loop(reply.if_not_sent)
             return
         await send({"type": "http.response.start", "status": reply.status, "headers": headers})
         while piece := await self._off_loop(_next, reply.body):
@@ -208,14 +212,12 @@ class App:
             await send({"type": "http.response.body", "body": body})
             return
         # A large answer to a poll stays in memory for as long as its client does not read it.
-        # If it is left incomplete, the HTTP server closes the connection.
-        with suppress(TimeoutError, OverBudget):
-            async with self._budget.transfer(BODY_SECONDS) as resize:
-                resize(len(body))
-                for start in range(0, len(body), SMALL_BODY):
-                    end = start + SMALL_BODY
-                    part = {"body": body[start:end], "more_body": end < len(body)}
-                    await send({"type": "http.response.body", **part})
+        async with self._budget.transfer(BODY_SECONDS) as resize:
+            resize(len(body))
+            for start in range(0, len(body), SMALL_BODY):
+                end = start + SMALL_BODY
+                part = {"body": body[start:end], "more_body": end < len(body)}
+                await send({"type": "http.response.body", **part})
 
 
 JSON = "application/json"

@@ -8,6 +8,10 @@ A walk whose size is not known beforehand earns its budget back with what it del
 any size can be read, also one that has the same block a million times, while a walk that finds
 nothing to deliver ends soon.
 
+The default limits are for files, paths, directories and the gateway's CAR files. Other walks pass
+their own: a recipe by the size of its archive, and `unixfs/traverse.py` for whole DAGs,
+of which it reads each block once.
+
 A budget also ends a walk whose caller has gone: see `stopping_when`, and `unixfs.run_walk`.
 """
 

@@ -52,7 +52,7 @@ class IndexConfig(msgspec.Struct, frozen=True):
     """What is asked in place of the hosts, such as a node."""
     relay_kind: RelayKind = RelayKind.NONE
     """What the `relay` does."""
-    relay_sources: str = ""
+    sources_digest: str = ""
     """Identifies whose word the relay takes in place of an index, such as a team's server.
 
     What cannot be verified is cached under this text, and so is not used once that has changed."""
@@ -60,9 +60,10 @@ class IndexConfig(msgspec.Struct, frozen=True):
     """Projects that are routed elsewhere are never requested from the indexes."""
     may_build: bool = True
     """Whether code of source archives and projects may run to find out their dependencies."""
-    why_no_builds: str = "builds are turned off"
-    """For messages, if not `may_build`."""
-    may_guess: bool = False
+    why_no_builds: str = ""
+    """If not `may_build`: the reason with which a resolve fails when it needs a build. Without one,
+    it goes on to another version."""
+    uses_listed_dependencies: bool = False
     """Whether a source archive that would need a build gets the dependencies that it lists."""
     builds: BuildOptions | None = None
     """With these, a build may give another result than a plain one, so none is cached."""

@@ -11,7 +11,7 @@ from dpip.base.http.urls import without_credentials
 from dpip.ipfs.disk import INDEX, ArchiveBlockstore, Archives
 from dpip.store import disk_reserve
 from dpip.store.archives.content_store import open_blocks, open_uploads
-from dpip.store.archives.owner_files import OwnerFiles, is_marked
+from dpip.store.archives.owner_files import OwnerFiles, is_private_archive
 from dpip.store.archives.shared_packages import copy_pages
 from dpip.store.catalog.schema import IS_NEW
 from dpip.store.checks.rebuild import record_archives
@@ -48,7 +48,7 @@ class Stores(Databases):
         archives = self.uploads.with_cache()
         self.blocks, remade = open_blocks(home, max_size=REINDEXED_AT_START)
         self.callback(self.blocks.close)
-        self.contents = Archives(self.blocks, archives, is_secret=partial(is_marked, home))
+        self.contents = Archives(self.blocks, archives, is_secret=partial(is_private_archive, home))
         """All archives; complete files are in `contents.files`."""
         self.catalog.check_against(self.contents.has)
         self.leaves = ArchiveBlockstore(self.contents)

@@ -13,6 +13,7 @@ import os
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
@@ -141,12 +142,15 @@ def _as_route_of_another_project(world: World, liar: Liar) -> Iterator[str]:
     yield "lamp\n"
 
 
-def _as_former_team(world: World, liar: Liar) -> Iterator[str]:
+def _as_former_team(world: World, liar: Liar, *, runs_leave: bool = True) -> Iterator[str]:
     page = liar.page("lamp")[1].decode()
     member = world.join_team("{}", page, f"{world.upstream.url}lamp/")
     yield "lamp\n"
     member.stop()
-    del os.environ["DPIP_TEAM"]
+    invitation = os.environ.pop("DPIP_TEAM")
+    if runs_leave:
+        assert dpip("config", "set", "team", invitation).returncode == 0
+        assert "Left" in dpip("leave").stdout
     world.start_node()
 
 
@@ -158,6 +162,7 @@ WAYS: dict[str, Callable[[World, Liar], Iterator[str]]] = {
     "former-route": _as_former_route,
     "other-route": _as_route_of_another_project,
     "former-team": _as_former_team,
+    "team-by-variable": partial(_as_former_team, runs_leave=False),
 }
 
 

@@ -61,7 +61,7 @@ def test_git_is_not_run_on_a_repository_in_the_folder(resolve: Resolve, log: Pat
     commit = "git -c user.name=a -c user.email=a@example.org commit -qm first"
     subprocess.run(["sh", "-c", f"git init -q && git add . && {commit}"], cwd="vendor", check=True)
     url = Path("vendor").absolute().as_uri()
-    assert "git could run code" in resolve(f"'hidden @ git+{url}' --no-build", code=1).err
+    assert "could run its code" in resolve(f"'hidden @ git+{url}' --no-build", code=1).err
     assert not log.exists()
 
 

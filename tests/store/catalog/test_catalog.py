@@ -14,7 +14,8 @@ from dpip.simple.model import File, Project
 from dpip.simple.page import PageResponse
 from dpip.store.catalog import catalog as catalog_module
 from dpip.store.catalog.catalog import Catalog
-from dpip.store.catalog.file_records import to_records
+from dpip.store.catalog.excerpts import read_excerpts, write_excerpts
+from dpip.store.catalog.file_records import OWN_INDEX, to_records
 from dpip.store.catalog.page_values import MAX_FILES, StoredContent, encode_value
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import Reason
@@ -191,3 +192,15 @@ def test_a_file_is_found_again_without_decoding_its_page(
     moved = File("a-1.tar.gz", "https://a.invalid/moved", {"sha256": key(1)})
     put(catalog, Project("a", (moved,)))
     assert catalog.file(key(1), "a-1.tar.gz") == found._replace(url=moved.url)
+
+
+def test_an_excerpt_keeps_the_metadata_of_a_wheel_that_is_not_stored(
+    catalog: Catalog, tmp_path: Path
+) -> None:
+    put(catalog, page_of("a", 1))
+    [file] = catalog.files("a")
+    catalog.put_sent_metadata(file, b"Name: a").result(60)
+    excerpt = read_excerpts(catalog.read, [OWN_INDEX], "a", [file.filename])
+    with closing(Catalog(tmp_path / "new.db")) as new:
+        new.write(lambda connection: write_excerpts(connection, "a", excerpt)).result(60)
+        assert new.metadata(file) == b"Name: a"

@@ -150,13 +150,14 @@ class NetworkInterface:
             self.transport.policy = replace(self.transport.policy, local=False)
 
     def note_message_from_outside(self) -> None:
-        """Like `assume_reachable`, but also after a restart, which the sender's URL outlasts."""
+        """Like `assume_reachable`, and remembered after a restart, as the sender's URL is."""
         with self.store.change() as connection:
             connection.execute("REPLACE INTO meta VALUES (?, '')", (_REACHED_FROM_OUTSIDE,))
         self.assume_reachable()
         logger.warning(
             "a message came from another machine or through a proxy, so this node no longer calls"
-            " loopback or private addresses, except in the networks that it is told to allow"
+            " loopback or private addresses, except those in allowed_networks (in dpip, the"
+            " setting peer_networks)"
         )
 
     def start(self) -> None:

@@ -53,7 +53,7 @@ class FilesByScheme(FilesByUrl):
         return self._content if url.startswith(self._scheme) else self._default
 
 
-class ExposedFiles(FilesByUrl):
+class PlainHttpFiles(FilesByUrl):
     """Files that anybody on the network could alter, while their pages and hashes are signed.
 
     That is the case with a team server without HTTPS. Only a hash can show that such bytes are
@@ -78,6 +78,6 @@ class ExposedFiles(FilesByUrl):
         raise UpstreamInvalid("a range that comes without HTTPS cannot be verified")
 
 
-def is_exposed(fetcher: FileFetcher) -> bool:
+def is_plain_http(fetcher: FileFetcher) -> bool:
     """Return whether nothing from a fetcher may be used before a hash has confirmed it."""
-    return isinstance(fetcher, ExposedFiles)
+    return isinstance(fetcher, PlainHttpFiles)

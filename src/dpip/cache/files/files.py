@@ -45,7 +45,7 @@ from dpip.cache.files.archive_metadata import (
     read_wheel_metadata,
 )
 from dpip.cache.files.downloads import Waiter
-from dpip.cache.files.fetchers import is_exposed
+from dpip.cache.files.fetchers import is_plain_http
 from dpip.ipfs.archive import RemoteStoreError
 from dpip.ipfs.archive.zips import TAIL
 from dpip.simple.archive_metadata import MAX_METADATA
@@ -678,7 +678,7 @@ class Files:
 
     async def _fetch_sidecar(self, record: FileRecord) -> bytes | None:
         """Return upstream's metadata file, or None if it is unavailable or wrong twice."""
-        if not record.metadata_sha256 and is_exposed(self._fetcher_of(record.project)):
+        if not record.metadata_sha256 and is_plain_http(self._fetcher_of(record.project)):
             return None
         # A file that was damaged on its way is usually right the second time.
         with contextlib.suppress(DpipError):
@@ -708,7 +708,7 @@ class Files:
         # Whoever can make the request for the sidecar fail must not get around its hash that way.
         if record.metadata_sha256 and not _has_hash(body, record.metadata_sha256):
             raise UpstreamInvalid(
-                f"{record.filename}: its ranges have other metadata than its page"
+                f"{record.filename}: the metadata read by ranges does not match the page's hash"
             )
         return body
 

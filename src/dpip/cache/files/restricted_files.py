@@ -19,8 +19,8 @@ There are three audiences, and a file belongs to the first that applies:
 Hashes are no secret, because lock files are published. So neither knowing a hash nor listing it on
 a page proves anything. The same holds for blocks: the CID of a small file is its SHA-256, and
 whoever guesses a short member of an archive, such as a file with a password, knows the CID of that
-block. So private files are never split into chunks (`is_marked`). `HiddenParts` is for those
-that were split before they became private.
+block. So private files are never split into chunks (`is_private_archive`). `HiddenParts` is for
+those that were split before they became private.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.archives.content_store import StoreDamaged
 from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
-from dpip.store.archives.pin_names import is_of_followed_index
+from dpip.store.archives.pin_names import is_foreign_pin
 from dpip.store.catalog.file_records import FOUND_ON_DISK, PUBLIC_URLS
 
 if TYPE_CHECKING:
@@ -361,7 +361,7 @@ class _Blocks(RestrictedBlockstore):
         """Return whether a node is a recipe that this home has made, or its owner has pinned."""
         if self.archives.with_recipe(cid) is not None:
             return True
-        return any(not is_of_followed_index(name) for name in self.archives.pins.names_of(cid))
+        return any(not is_foreign_pin(name) for name in self.archives.pins.names_of(cid))
 
 
 class PublicBlocks(_Blocks):

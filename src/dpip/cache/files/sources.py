@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dpip.base.storage_threads import to_storage_thread
-from dpip.cache.files.fetchers import is_exposed
+from dpip.cache.files.fetchers import is_plain_http
 from dpip.simple.client import is_retryable
 from dpip.simple.page import Validators
 from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid, UpstreamUnavailable
@@ -205,7 +205,7 @@ class _OriginReader(BlobReader):
         self._request = request
         self._record = request.record
         self._fetcher = request.origin or source.fetcher_of(request.record.project)
-        if is_exposed(self._fetcher) and self._record.is_verifiable:
+        if is_plain_http(self._fetcher) and self._record.is_verifiable:
             # Without ranges, uv reads a wheel only as far as its metadata. So it would not notice
             # that the last byte is held back.
             self.is_trusted = False

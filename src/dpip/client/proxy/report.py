@@ -129,7 +129,7 @@ class ProxyReport:
             lines.append(
                 f"refused: {_named(self.refused)}, because your rules or settings need a TLS"
                 " connection that both the tool and dpip can verify; `--no-node` bypasses the node,"
-                " and its rules"
+                " and with it your rules and settings"
             )
         if self.rejected:
             lines.append(

@@ -61,7 +61,8 @@ def check_bypasses(
     problem = unknown_settings(command)
     if problem and _needs_node(loaded, additions):
         raise BypassesNode(
-            f"dpip cannot tell whether the command would bypass your rules, because {problem}",
+            f"dpip cannot tell whether the command would bypass your rules or settings, because"
+            f" {problem}",
             hint="correct that file",
         )
 
@@ -84,7 +85,8 @@ def _check_pip_options(command: ToolCommand, loaded: Settings, additions: ToolAd
         return
     if unknown := first_unknown(options, command):
         raise BypassesNode(
-            f"dpip does not know pip's option {unknown.shown}, which may bypass your rules",
+            f"dpip does not know pip's option {unknown.shown}, which may bypass your rules or"
+            " settings",
             hint="check its spelling, or upgrade dpip",
         )
 
@@ -140,10 +142,12 @@ def _lost_without_node(loaded: Settings, additions: ToolAdditions) -> str:
     node = read_record(loaded.home)
     # A node that no command has started may have settings of its own, as after `--offline`.
     if node is not None and node.variables is None:
-        with contextlib.suppress(DpipError):
+        try:
             of_node = Admin(loaded.home, node).get(NODE_UPSTREAM)
-            index_url = index_url or of_node["index_url"]
-            is_offline = is_offline or of_node["offline"]
+        except DpipError:
+            return "the settings that it was started with"
+        index_url = index_url or of_node["index_url"]
+        is_offline = is_offline or of_node["offline"]
     if is_offline:
         return "its setting offline"
     # `dpip setup` always sets it. If it names PyPI, the node replaces nothing.

@@ -156,7 +156,7 @@ class PipFetcher:
             find_links=tuple(links),
             refresh=refresh,
             relay_kind=RelayKind.FILTER,
-            relay_sources=proxy.node.sources_digest,
+            sources_digest=proxy.node.sources_digest,
             may_build=False,
             whole_up_to=WHOLE_UP_TO,
         )

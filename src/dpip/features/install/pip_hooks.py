@@ -13,11 +13,12 @@ arguments are five paths, followed by pip's own arguments:
    because dpip then checks the wheels itself.
 
 These functions are no stable interface. If one is missing, this script fails before anything is
-built. Without an output folder, it warns instead, and pip does the job.
+built. pip then does the whole job, but never without the check for hostile wheels.
 """
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import importlib.machinery
 import importlib.util
@@ -162,17 +163,20 @@ def main() -> None:
         assert spec.loader is not None
         sys.modules["pip"] = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(sys.modules["pip"])
-    try:
+    if output:
         # In another order, pip's modules import each other in a circle.
         _module("commands.install")
-        if not output:
-            refuse_hostile_wheels(dpip_folder, Path(refusal))
-        reuse_builds(Path(kept), keeps_new=bool(output))
-    except (ImportError, AttributeError):
-        if output:
-            raise
-        # Users must be able to upgrade pip, and no package can choose which pip runs.
-        sys.stderr.write("dpip: warning: this pip is too new for dpip to check its wheels\n")
-    if output:
+        reuse_builds(Path(kept), keeps_new=True)
         hand_over_wheels(Path(output))
+    else:
+        try:
+            refuse_hostile_wheels(dpip_folder, Path(refusal))
+        except (ImportError, AttributeError) as error:
+            sys.exit(
+                f"error: dpip cannot check the wheels that this pip would install: {error}\n"
+                "hint: add --use-pip to rely on pip's own checks"
+            )
+        # Without this, pip only has to build again.
+        with contextlib.suppress(ImportError, AttributeError):
+            reuse_builds(Path(kept), keeps_new=False)
     runpy.run_module("pip", run_name="__main__", alter_sys=True)

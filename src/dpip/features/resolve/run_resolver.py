@@ -95,7 +95,7 @@ def open_resolver(
                 relay.named_files.add_direct(url)
             links = [each for each in config.find_links if each.startswith(("http:", "https:"))]
             relay.set_locked([*_locked_hashes(given, earlier), *locked], links)
-            config = replace(config, relay=relay, relay_sources=given.node.sources_digest)
+            config = replace(config, relay=relay, sources_digest=given.node.sources_digest)
         cache = ResolveCache(
             None if options.no_cache else _database_in(directory), warn=options.warn
         )

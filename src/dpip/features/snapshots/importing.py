@@ -161,7 +161,7 @@ def _blaming(path: Path | CID, part: str) -> Iterator[None]:
 
 
 def _with_one_budget(blocks: Blockstore) -> BudgetedBlockstore:
-    """Return a store in which many walks share a budget. Each new block earns its own way.
+    """Return a store in which many walks share a budget. A block refills it when first read.
 
     Each walk has a budget anyway, but an index could list one costly file under 200,000 names.
     """

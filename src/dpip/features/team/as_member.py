@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError
 from dpip.base.invitation import Invitation
-from dpip.cache.files.fetchers import ExposedFiles
+from dpip.cache.files.fetchers import PlainHttpFiles
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.guard.rules import Subject, short_line
 from dpip.features.identity.client.renewal import CHECK_INTERVAL
@@ -83,7 +83,7 @@ class TeamSource:
                 TEAM,
                 index,
                 PAGE_POLICY,
-                files=index if index.url.startswith("https:") else ExposedFiles(index),
+                files=index if index.url.startswith("https:") else PlainHttpFiles(index),
                 url=index.url,
                 check_access=index.check_access,
             )

@@ -1,7 +1,7 @@
 """The threads of a gateway, and how its clients share them.
 
-Anybody may ask a gateway for any block, so it never uses the default thread pool of the event loop,
-which the rest of a server needs.
+A client of an open gateway may ask for any block. So the gateway never uses the default thread pool
+of the event loop, which the rest of a server needs.
 """
 
 from __future__ import annotations

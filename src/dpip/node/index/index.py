@@ -88,6 +88,11 @@ class UpstreamLayer:
         return ()
 
     @property
+    def source_names(self) -> tuple[str, ...]:
+        """The names or CIDs of the indexes whose files it adds to upstream's now."""
+        return ()
+
+    @property
     def closed_since(self) -> float:
         """Since when it has names that no other index may be asked for; 0 if it has none."""
         return 0.0
@@ -217,7 +222,8 @@ class Index:
         and stops using that when the node leaves its team, for example.
         """
         settings = self._settings
-        sources = [*settings.trusted_nodes, *settings.followed_indexes, *self.snapshot_roots]
+        sources = [*settings.trusted_nodes]
+        sources += [name for layer in self.layers for name in layer.source_names]
         sources += sorted(without_credentials(url) for url in self.routes().sources if "://" in url)
         if settings.index_url:
             sources.append(without_credentials(settings.index_url))

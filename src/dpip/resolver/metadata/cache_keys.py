@@ -59,7 +59,7 @@ class CacheKeys:
         if not source or self._is_from_find_links(file.url):
             source = file.url
         is_verified = all(map(self._transport.checks_certificate, (source, file.url)))
-        digest = _digest(source, is_verified, self._config.relay_sources)
+        digest = _digest(source, is_verified, self._config.sources_digest)
         return f"claim {file.sha256} {file.filename} {digest}"
 
     def of_build(self, archive_sha256: str, filename: str) -> str:
@@ -73,8 +73,8 @@ class CacheKeys:
             (without_credentials(url), self._transport.checks_certificate(url))
             for url in (*config.indexes, *map(_absolute, config.find_links))
         ]
-        how = config.may_build, config.may_guess
-        return _digest(archive_sha256, filename, how, sources, config.relay_sources)
+        how = config.may_build, config.uses_listed_dependencies
+        return _digest(archive_sha256, filename, how, sources, config.sources_digest)
 
     def of_source_tree(self, url: str) -> str:
         """Return the key for the wheel of a folder or a repository, in hexadecimal."""

@@ -199,9 +199,9 @@ class DirectUrlReader:
             )
         elif not self._config.may_build and not GitSource(repository, revision).location:
             # For a folder or an unusual URL, git starts programs that may obey a stranger's files.
-            reason = self._config.why_no_builds
+            reason = self._config.why_no_builds or "builds are turned off"
             raise BuildFailed(
-                f"{without_credentials(url)}: git could run code for it, but {reason}"
+                f"{without_credentials(url)}: cloning it could run its code, but {reason}"
             )
         try:
             commit = check_out(repository, revision, directory)

@@ -74,7 +74,7 @@ class SdistReader:
 
     def metadata(self, path: Path, filename: str) -> bytes:
         """Return the METADATA of a source archive."""
-        if self._config.may_guess:
+        if self._config.uses_listed_dependencies:
             return released_metadata(path, filename)
         static = static_metadata(path, filename)
         if static is not None:
@@ -89,7 +89,7 @@ class SdistReader:
     def build(self, tree: Path, where: str, sources: Sequence[PackageSource] = ()) -> IsolatedBuild:
         """Return the build of a source tree. Raises BuildFailed if no code may run."""
         if not self._config.may_build:
-            reason = self._config.why_no_builds
+            reason = self._config.why_no_builds or "builds are turned off"
             raise BuildFailed(
                 f"{where}: its dependencies are known only after a build, but {reason}"
             )

@@ -124,7 +124,7 @@ class MetadataReader:
     def read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a file from the first source that works.
 
-        Errors become the causes above. Raises Unreachable.
+        Errors become the causes above. Raises Unreachable, and BuildFailed for `why_no_builds`.
         """
         known = self.cached(file)
         if known is not None:
@@ -136,6 +136,9 @@ class MetadataReader:
         except NotOffline as error:
             return UnavailableFact("offline", error.message)
         except BuildFailed as error:
+            if self._config.why_no_builds:
+                # The release may be fine, so an older one must not take its place without a word.
+                raise
             return UnavailableFact("build-failed", error.message)
         except (BadMetadata, BadAnswer, HashMismatch, HttpFailure) as error:
             return UnavailableFact("broken", error.message)

@@ -55,7 +55,7 @@ from dpip.ipfs.errors import (
     Unwritable,
 )
 from dpip.ipfs.recipes import Search
-from dpip.store.archives.owner_files import OwnerFiles, is_marked
+from dpip.store.archives.owner_files import OwnerFiles, is_private_archive
 from dpip.store.archives.shared_packages import SecondaryArchives
 from dpip.store.archives.uploads import ObjectStoreUnavailable, UploadStore
 from dpip.store.sqlite import DatabaseTooNew
@@ -224,7 +224,7 @@ def opened(home: Path) -> Iterator[Archives]:
     """Open the store of a home, and close it in the end; errors inside are converted too."""
     prepare(home)
     with ipfs_errors(), closing(DiskBlockstore(Home(home).blocks)) as store:
-        yield Archives(store, open_archives(home), is_secret=partial(is_marked, home))
+        yield Archives(store, open_archives(home), is_secret=partial(is_private_archive, home))
 
 
 def delete_partial_downloads(home: Path, now: float) -> int:

@@ -33,7 +33,7 @@ def _exists(path: str) -> bool:
     return True
 
 
-def is_marked(home: Path, sha256: str) -> bool:
+def is_private_archive(home: Path, sha256: str) -> bool:
     """Return whether an archive is marked for the owner or for readers, without listing marks."""
     roots = {home, Home(home).shared.root}
     places = (Home.owner_files, Home.reader_files)

@@ -10,7 +10,7 @@ PUBLISHED = "index "
 """The same for an index that the home publishes."""
 
 
-def is_of_followed_index(name: str) -> bool:
+def is_foreign_pin(name: str) -> bool:
     """Return whether a pin keeps an index that somebody else has made, and may change."""
     return name.startswith((PARTIAL, WHOLE, IMPORTED))
 

@@ -24,7 +24,7 @@ from dpip.simple.filenames import release_of
 from dpip.simple.model import Project, with_files
 from dpip.simple.names import possible_projects
 from dpip.simple.routing import PRIVATE
-from dpip.store.catalog import page_rows
+from dpip.store.catalog import metadata_keys, page_rows
 from dpip.store.catalog.arrivals import FIRST_STORED
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import BY_URL, FOUND_ON_DISK, OWN_INDEX
@@ -136,7 +136,8 @@ def _read_excerpt(
     keys = {row[column] for row in rows["files"] for column in ("key", "sha256") if row[column]}
     keys.update(file_keys(project.files))
     urls = {row["url"] for row in rows["files"]}.union(file.url for file in project.files)
-    rows["metadata"] = select_each("metadata", "WHERE key=? AND index_url=?", keys, index_url)
+    of_file = f"WHERE {metadata_keys.belongs_to('?1')} AND index_url=?2"
+    rows["metadata"] = select_each("metadata", of_file, keys, index_url)
     rows["archives"] = select_each("archives", "WHERE sha256=?", keys)
     rows["marks"] = select_each("marks", "WHERE key=?", _marks_of(index_url, keys, urls))
     expired = record and record._replace(confirmed_at=0.0, etag=None, last_modified=None)

@@ -54,7 +54,8 @@ class RulesInForce(enum.Flag):
 def mark_for_shells(home: Home, rules: RulesInForce | None, *, may_create: bool = False) -> None:
     """Record whether uv may bypass the node once dpip has been uninstalled. Blocks.
 
-    With None for `rules`, the mark is removed: they cannot be read, or no shell is set up. Only a
+    With None for `rules`, the mark is removed: they cannot be read, no shell is set up, or tools
+    need the node for another reason. Only a
     command may create it, because a running node may be about to get a rule from a command, or have
     other settings than the home.
     """

@@ -109,7 +109,7 @@ class PrefetchClient:
                 connection=self.relay.connection,
                 relay=self.relay,
                 may_build=False,
-                may_guess=True,
+                uses_listed_dependencies=True,
                 rule=rule.with_urls({index: self.url_of(index) for index in indexes}),
             )
             # A cache of its own would hide from the node which pages are needed.

@@ -194,6 +194,12 @@ class FollowedLayer(UpstreamLayer, Explainer):
         return tuple(root for index in self.indexes if (root := index.subscription.root))
 
     @property
+    def source_names(self) -> tuple[str, ...]:
+        """The name, domain or CID of each followed index."""
+        followed = (index.subscription for index in self.indexes)
+        return tuple(each.name or each.domain or each.root for each in followed)
+
+    @property
     def closed_since(self) -> float:
         """Since when all closed indexes have been followed; 0 without any."""
         return max((index.closed_since for index in self.indexes), default=0.0)
