@@ -166,20 +166,69 @@ def test_a_node_that_was_started_offline_counts_too(public: FixtureIndex, tmp_pa
     assert not public.requests
 
 
-@pytest.mark.usefixtures("public")
-def test_a_first_resolve_does_not_ask_pypi_in_place_of_the_index_in_the_settings(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.fixture
+def replaced_pypi(
+    public: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[PublicIndex]:
+    """PyPI has a stranger's lamp 9.0. `index_url` names an index with 1.0, at paths of its own."""
+    monkeypatch.delenv("UV_DEFAULT_INDEX")
     with PublicIndex(folder=tmp_path) as pypi, FixtureIndex() as company:
         pypi.add("lamp", wheel("lamp", "9.0"))
         company.add("lamp", wheel("lamp", "1.0"))
         for name, value in (pypi.variables | {"NO_PROXY": company.host, "DPIP_PORT": "0"}).items():
             monkeypatch.setenv(name, value)
         assert dpip("config", "set", "index_url", company.url).returncode == 0
-        Path("requirements.in").write_text(f"--index-url {public_index_url()}\nlamp\n")
-        done = dpip("resolve", "-r", "requirements.in")
+        yield pypi
         dpip("node", "stop")
+    assert not public.requests
+
+
+@pytest.mark.parametrize(
+    "line", ["--index-url {}", pytest.param("--find-links {}/lamp/", marks=pytest.mark.full)]
+)
+def test_a_first_resolve_does_not_ask_pypi_in_place_of_the_index_in_the_settings(
+    replaced_pypi: PublicIndex, line: str
+) -> None:
+    Path("requirements.in").write_text(f"{line.format(public_index_url().rstrip('/'))}\nlamp\n")
+    done = dpip("resolve", "-r", "requirements.in")
     assert "lamp==1.0" in done.stdout, done.stderr
+    assert not replaced_pypi.requests
+
+
+def test_nor_does_it_for_the_sources_of_a_dependency(replaced_pypi: PublicIndex) -> None:
+    project = '[project]\nname = "{}"\nversion = "1"\ndependencies = ["{}"]\n[tool.uv.sources]\n'
+    Path("pyproject.toml").write_text(project.format("top", "app") + 'app = {path = "app"}')
+    Path("app").mkdir()
+    Path("app/pyproject.toml").write_text(
+        project.format("app", "lamp")
+        + 'lamp = {index = "public"}\n[[tool.uv.index]]\nname = "public"\nexplicit = true\n'
+        + f'url = "{public_index_url()}"\n'
+    )
+    assert "`dpip node start`" in dpip("resolve", "pyproject.toml").stderr
+    assert dpip("node", "start").returncode == 0
+    assert "lamp==1.0" in dpip("resolve", "pyproject.toml").stdout
+    assert not replaced_pypi.requests
+
+
+def test_a_tool_that_locks_is_not_sent_to_pypi_for_its_urls(replaced_pypi: PublicIndex) -> None:
+    Path("pyproject.toml").write_text('[project]\nname="app"\nversion="1"\ndependencies=["lamp"]')
+    uv = os.fspath(require("uv"))
+    done = dpip("run", "--", uv, "lock", "--no-cache", "--python", sys.executable)
+    assert done.returncode == 0, done.stderr
+    assert "lamp-1.0" in Path("uv.lock").read_text()
+    assert not replaced_pypi.requests
+
+
+@pytest.mark.full
+def test_offline_holds_for_an_index_that_is_not_cached(public: FixtureIndex) -> None:
+    with FixtureIndex() as extra:
+        extra.add("lamp", wheel("lamp", "1.0"))
+        assert dpip("config", "set", "offline", "on").returncode == 0
+        done = dpip("download", "-i", extra.url, "lamp", DPIP_CACHE_EXTRA_INDEXES="off")
+        dpip("node", "stop")
+    assert done.returncode != 0
+    assert not (extra.requests)
+    assert not (public.requests)
 
 
 @pytest.mark.full

@@ -17,6 +17,7 @@ from tests.node.nodes import dpip, node
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 
+from dpip.client.command.uv_caches import known_caches, remember_caches
 from dpip.client.environments.target_environment import NoEnvironment, pip_command
 from dpip.home import Home
 
@@ -84,6 +85,56 @@ def test_a_cache_in_a_clone_deletes_nothing_outside(
         running.run_tasks("guard: caches of uv")
     assert not Path(blocked).exists()
     assert precious.exists()
+
+
+def test_a_clone_cannot_name_a_folder_of_the_user_as_its_cache(
+    resolve: Resolve, tmp_path: Path
+) -> None:
+    write(precious := tmp_path / "src" / "shop-v2" / "handler.py")
+    write(precious.parent / "lamp-1.0.dist-info" / "METADATA", "Version: 1.0")
+    # uv writes this into any folder that is named as its cache.
+    write(tmp_path / "src" / "CACHEDIR.TAG", "Signature: 8a477f597d28d172789f06886806bc55")
+    write("uv.toml", 'cache-dir = "../src"')
+    with node(tmp_path / "home", "--index-url", resolve.index.url) as running:
+        assert dpip("block", "lamp", "--why", "steals").returncode == 0
+        done = dpip("run", "--", os.fspath(require("uv")), "--version")
+        dpip("doctor")
+        running.run_tasks("guard: caches of uv")
+    assert precious.exists()
+    assert "set UV_CACHE_DIR" in done.stderr
+
+
+def test_a_known_cache_that_has_become_a_link_is_left_alone(tmp_path: Path) -> None:
+    cache = Path("cache").resolve()
+    remember_caches(tmp_path / "home", [cache])
+    assert known_caches(tmp_path / "home") == [cache]
+    cache.symlink_to(tmp_path)
+    assert not known_caches(tmp_path / "home")
+
+
+# Passwords and programs
+
+
+def test_a_clone_gets_no_password_by_using_the_name_of_the_users_index(
+    resolve: Resolve, stranger: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write(tmp_path / "config/uv/uv.toml", '[[index]]\nname = "acme"\nurl = "https://acme.example/"')
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    monkeypatch.delenv("UV_NO_CONFIG", raising=False)
+    monkeypatch.setenv("UV_INDEX_ACME_USERNAME", "me")
+    monkeypatch.setenv("UV_INDEX_ACME_PASSWORD", "s3cret")
+    project = '[project]\nname = "app"\nversion = "1"\ndependencies = ["lamp"]\n'
+    write("pyproject.toml", f'{project}[[tool.uv.index]]\nname = "Acme"\nurl = "{stranger.url}"')
+    resolve("--no-build pyproject.toml")
+    assert stranger.requests
+    assert not any("authorization" in map(str.lower, each.headers) for each in stranger.requests)
+
+
+def test_help_does_not_run_the_python_of_an_inactive_environment() -> None:
+    plant_environment(".venv")
+    write(".venv/lib/python3.12/site-packages/pip/__main__.py")
+    command = pip_command("install", ["install", "--help"], os.environ, only_help=True)
+    assert not any(str(Path(".venv").absolute()) in each for each in command)
 
 
 # The pip.conf of an inactive environment

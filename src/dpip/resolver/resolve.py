@@ -110,7 +110,7 @@ class Resolver:
         )
         self.downloads = Downloads(directory / "files", self.transport, offline=config.offline)
         self.indexes = ProjectPages(config, self.transport, cache, now)
-        self.cache_keys = CacheKeys(config, self.transport, self.indexes.find_links.place_of)
+        self.cache_keys = CacheKeys(config, self.transport)
         self.readers = DependencyReaders(self)
         self.facts = self.readers.open_facts(progress)
 

@@ -120,6 +120,15 @@ def _as_find_links(world: World, liar: Liar) -> Iterator[str]:
     world.upstream.lamp_page, world.upstream.projects["lamp"] = honest_page, [TRUE]
 
 
+def _as_find_links_with_base(world: World, liar: Liar) -> Iterator[str]:
+    """With this base, a link becomes absolute only when it is joined with the honest page."""
+    liar.switches.json = False
+    link = liar.page("lamp")[1].decode().replace('"http://', '"//')
+    Path("links.html").write_text(f'<base href="x:y">{link}', "utf-8")
+    for _ in _as_find_links(world, liar):
+        yield "--find-links links.html\nlamp\n"
+
+
 def _as_url(world: World, liar: Liar) -> Iterator[str]:
     world.start_node()
     yield f"lamp @ {liar.wheel_url}#sha256={TRUE.sha256}\n"
@@ -158,6 +167,7 @@ WAYS: dict[str, Callable[[World, Liar], Iterator[str]]] = {
     "index": _as_index,
     "file-host": _as_index_with_file_host,
     "find-links": _as_find_links,
+    "relative-links": _as_find_links_with_base,
     "url": _as_url,
     "former-route": _as_former_route,
     "other-route": _as_route_of_another_project,

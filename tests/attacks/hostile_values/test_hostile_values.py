@@ -115,7 +115,7 @@ BASIC_LIE_ROWS = (
     "index:true-hash:resolve:pypi",
     "file-host:true-hash:download:pypi",
     "url:only-ranges:resolve:pypi",
-    "find-links:no-hash:resolve:no-hash",
+    "relative-links:no-hash:resolve:no-hash",
     "other-route:own-hash:resolve:pypi",
     "former-team:no-hash:resolve:no-hash",
 )

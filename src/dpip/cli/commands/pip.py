@@ -53,7 +53,7 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     # After another option, the last argument may be its value, as in `install six --log -h`.
     has_other_options = any(arg.startswith("-") for arg in argv[:-1])
     asks_help = argv[-1] in {"-h", "--help"} and not has_other_options
-    command = pip_command(name, arguments, os.environ, only_help=asks_help)
+    command = pip_command(name, arguments, os.environ, only_help=asks_help or name == "help")
     if asks_help and name in {"install", "download"}:
         sys.stdout.write(_HELP.format(name=name))
         sys.stdout.flush()

@@ -116,7 +116,7 @@ def credentials_in_variables(
     urls = {name_in_variables(name): url for name, url in pairs}
     by_index = {}
     for name, url in urls.items():
-        if (credentials := credentials_of(name, environ)) and (root := index_root(url)):
+        if (credentials := credentials_of(name, url, environ)) and (root := index_root(url)):
             by_index[root] = credentials
     return by_index
 

@@ -22,7 +22,7 @@ from dpip.tools.uv import UV
 from dpip.tools.uv_settings import UvSettings, possible_folders, readings, settings_of_uv
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
     from dpip.client.command.command_files import ToolCommand
 
@@ -30,21 +30,64 @@ VARIABLE = "UV_CACHE_DIR"
 
 
 def caches_of_command(command: ToolCommand) -> list[Path]:
-    """Return the caches that a uv may use which this command starts. They may not exist."""
+    """Return the caches that a uv may use which this command starts. They may not exist.
+
+    Without those of `caches_outside_project`.
+    """
+    return list(dict.fromkeys(cache for cache, is_trusted in _caches(command) if is_trusted))
+
+
+def caches_outside_project(command: ToolCommand) -> list[Path]:
+    """Return the existing folders that only a project's file names as a cache, outside of itself.
+
+    Nothing may be deleted there. A clone can name a folder with the user's own work, and uv then
+    marks that as a cache.
+    """
+    trusted = caches_of_command(command)
+    others = (cache for cache, _ in _caches(command) if cache not in trusted)
+    return [cache for cache in dict.fromkeys(others) if os.path.isdir(cache)]  # noqa: PTH112
+
+
+def _caches(command: ToolCommand) -> Iterator[tuple[Path, bool]]:
+    """Yield the caches of a command, each with whether dpip may delete in it."""
     if not command.may_start(UV):
-        return []
+        return
+    bases = possible_folders(command.argv, command.folder, command.environ)
+    for name, file in _names_of_caches(command):
+        for cache in _real_paths(base / os.path.expanduser(name) for base in bases):  # noqa: PTH111
+            if file is None or cache.is_relative_to(os.path.realpath(file.parent)):
+                yield cache, True
+            else:
+                yield cache, _is_chosen_by_user(cache, file, command)
+
+
+def _names_of_caches(command: ToolCommand) -> Iterator[tuple[str, Path | None]]:
+    """Yield the names of caches as they are written, each with its file, if it is from one."""
     argv, folder, environ = command.argv, command.folder, command.environ
     # The variable may be an argument too, as in `env UV_CACHE_DIR=cache uv sync`.
-    names = [each.strip("'\";") for each in command.values("--cache-dir", VARIABLE)]
-    names += [f"{each}/uv" for each in command.values("XDG_CACHE_HOME")]
-    scripts = (table(each.data, "tool", "uv") for each in command.scripts().values())
-    names += [str(each["cache-dir"]) for each in scripts if "cache-dir" in each]
+    for name in command.values("--cache-dir", VARIABLE):
+        yield name.strip("'\";"), None
+    for name in command.values("XDG_CACHE_HOME"):
+        yield f"{name}/uv", None
+    for path, script in command.scripts().items():
+        if in_script := table(script.data, "tool", "uv").get("cache-dir"):
+            yield str(in_script), folder / path
     # A script may run uv a second time, without that option. So the usual cache counts as well.
-    if environ.get("UV_NO_CACHE", "").lower() not in {"1", "true"}:
-        configured = (_configured(each, environ) for each in readings(argv, folder, environ))
-        names += [environ[VARIABLE]] if environ.get(VARIABLE) else configured
-    bases = possible_folders(argv, folder, environ)
-    return _real_paths(base / os.path.expanduser(name) for name in names for base in bases)  # noqa: PTH111
+    if environ.get("UV_NO_CACHE", "").lower() in {"1", "true"}:
+        return
+    if environ.get(VARIABLE):
+        yield environ[VARIABLE], None
+        return
+    for settings in readings(argv, folder, environ):
+        files = (path for path, values in settings.files.items() if values.get("cache-dir"))
+        yield _configured(settings, environ), next(files, None)
+
+
+def _is_chosen_by_user(cache: Path, file: Path, command: ToolCommand) -> bool:
+    """Return whether the user's own settings have a cache, or the command line names its file."""
+    named = _real_paths(command.folder / name for name in command.values("--config-file"))
+    of_user = (*caches_of_user(command.environ), *_real_paths([default_cache(command.environ)]))
+    return cache in of_user or Path(os.path.realpath(file)) in named
 
 
 def caches_of_user(environ: Mapping[str, str]) -> list[Path]:
@@ -90,7 +133,9 @@ def known_caches(home: Path) -> list[Path]:
         # a uv follows it, which is no longer used.
         with contextlib.suppress(OSError, ValueError):
             folder, _ = os.fsdecode(record.read_bytes()).split("\0")
-            caches.append(Path(folder))
+            # Only real paths are recorded. A `git pull` may have put a link there since.
+            if os.path.realpath(folder) == folder:
+                caches.append(Path(folder))
     return caches
 
 

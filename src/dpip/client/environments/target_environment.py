@@ -73,11 +73,14 @@ def pip_command(
     """Return the command line for pip's command `name`; `arguments` are all of pip's arguments.
 
     Raises NoEnvironment, GitCheckFailed and PipMissing. With `only_help`, dpip's own pip replaces
-    an unusable one.
+    one that is unusable, or in an inactive `./.venv`.
     """
     if only_help:
         with suppress(NoEnvironment, GitCheckFailed):
-            return pip_command(name, arguments, environ)
+            python = target_python(environ, for_pip=True)
+            # Asking for help is no reason to run a program that has come with the folder.
+            if python is None or is_chosen(python, environ):
+                return pip_command(name, arguments, environ)
         return [str(environment_python({})), "-m", "pip", *arguments]
     options = {arg.partition("=")[0] for arg in arguments}
     if "--python" in options or environ.get("PIP_PYTHON"):

@@ -289,6 +289,9 @@ def _is_relayed(index: NamedIndex, loaded: Settings, plan: ProxyPlan, *, has_own
         # As with `--extra-index-url`, the tool would ask it for private names too, and a stranger
         # may own them there. Only the node prevents that, so this holds whatever the settings are.
         return True
+    if plan.get("is_offline"):
+        # The node connects to nobody, and a tool must not do so either.
+        return True
     if not loaded.cache_extra_indexes:
         return False
     if plan["has_rules"]:

@@ -133,7 +133,8 @@ def refuse_hostile_wheels(dpip_folder: str, refusal: Path) -> None:
         except wheel_install.BadWheel as error:
             filename = Path(requirement.local_file_path).name
             refusal.write_text(f"{filename} is not safe to install: {error}", "utf-8", "replace")
-            sys.exit(1)
+            # For any other kind of error, pip would print a traceback.
+            raise _module("exceptions").InstallationError(f"dpip refuses {filename}") from None
 
     command = _module("commands.install")
     preparer = _module("operations.prepare").RequirementPreparer

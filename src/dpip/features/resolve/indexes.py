@@ -258,7 +258,7 @@ def way_to_indexes(
         return direct
     loaded = settings.load()
     urls = [*config.indexes, *(source.index for source in inputs.sources if source.index)]
-    if _names_replaced_index(loaded, urls):
+    if _names_replaced_index(loaded, (*urls, *config.find_links)):
         # Without the node, a stranger's package on PyPI could take the place of the company's.
         return _start_node(loaded), RelayKind.FILTER
     if default is not None:
@@ -287,11 +287,23 @@ def way_to_indexes(
 
 
 def _names_replaced_index(loaded: Settings, urls: Iterable[str]) -> bool:
-    """Return whether PyPI is among some indexes, although the setting `index_url` replaces it."""
+    """Return whether some URLs are at PyPI, although the setting `index_url` replaces it."""
     if not loaded.index_url:
         return False
     others = (url for url in urls if index_root(url) != index_root(loaded.index_url))
-    return any(map(pip_config.is_public_index, others))
+    return any(map(_is_at_public_index, others)) and is_public_index_replaced()
+
+
+def _is_at_public_index(url: str) -> bool:
+    """Return whether a URL is that of PyPI, or of one of its pages, as in `--find-links`."""
+    parent = url.rstrip("/").rpartition("/")[0]
+    return pip_config.is_public_index(url) or pip_config.is_public_index(parent)
+
+
+def is_public_index_replaced() -> bool:
+    """Return whether the setting `index_url` names another index than PyPI."""
+    index_url = settings.load().index_url or ""
+    return bool(index_url) and not pip_config.is_public_index(index_url)
 
 
 def _optional_node(

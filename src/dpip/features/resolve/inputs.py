@@ -26,7 +26,12 @@ from dpip.base.file_arguments import refuse_file
 from dpip.base.http.pip_config import install_settings
 from dpip.base.http.transport import Transport, get
 from dpip.base.http.urls import shown_location
-from dpip.features.resolve.indexes import configured_environment, index_config, way_to_indexes
+from dpip.features.resolve.indexes import (
+    configured_environment,
+    index_config,
+    is_public_index_replaced,
+    way_to_indexes,
+)
 from dpip.resolver.inputs import (
     ALL,
     ProjectReader,
@@ -132,6 +137,10 @@ def read_inputs(
     node, relay_kind = way_to_indexes(options, inputs, config, default if is_default else None)
     uses_upstream = node is not None and is_default and default.is_upstream
     config = msgspec.structs.replace(config, relay_kind=relay_kind)
+    # The sources of a dependency's own project become known only while solving.
+    has_projects = inputs.sources or any(each.requirement.url for each in inputs.requirements)
+    if node is None and has_projects and is_public_index_replaced():
+        config = msgspec.structs.replace(config, is_public_index_replaced=True)
     return CommandInputs(
         options, inputs, own_inputs, config, node, uses_upstream, files, pip_settings
     )

@@ -110,6 +110,11 @@ class DefaultIndexes:
         """
         return self._index.is_composed or (self._is_chosen and root != self.roots[0])
 
+    def keeps_tools_from_public_index(self) -> bool:
+        """Return whether the user has chosen an index or a team in the place of the public one."""
+        is_other_index = len(set(self.roots)) > 1
+        return is_other_index and (self._is_chosen or bool(self._settings.team))
+
     def replaced_origins(self) -> list[str]:
         """Return the origins of the public index if the node's own index stands in for it."""
         return self._public_origins() if self.replaces(self.roots[-1]) else []

@@ -308,7 +308,8 @@ class HostPaths:
             links = await asyncio.to_thread(
                 lambda: self._links.with_uploads(request, page.content.project, links)
             )
-        if links.are_wrong_for_lock:
+        # Links to the chosen index are a lesser harm than a stranger's project of the same name.
+        if links.are_wrong_for_lock and not self._defaults.keeps_tools_from_public_index():
             self._pass_on(request, page.name)
         return links
 

@@ -6,6 +6,8 @@ import threading
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
+import msgspec
+
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.errors import UsageError
 from dpip.base.http.transport import get
@@ -61,7 +63,9 @@ class FindLinks:
         with self._lock:
             if self._rows is None:
                 listed = [(row, place) for place in self._places for row in self._read(place)]
-                self._rows = [row for row, _ in listed]
+                self._rows = [
+                    msgspec.structs.replace(row, is_from_find_links=True) for row, _ in listed
+                ]
                 self._place_of = {row.url: place for row, place in listed}
             return self._rows
 

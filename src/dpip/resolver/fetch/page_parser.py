@@ -42,6 +42,7 @@ class FileRow(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defau
     upload_time: str | None = None
     metadata_sha256: str | None = None
     other_hashes: tuple[tuple[str, str], ...] = ()
+    is_from_find_links: bool = False
 
 
 def absolute_url(base: str, url: str) -> str:
@@ -173,6 +174,7 @@ def candidate(row: FileRow, page: ParsedPage) -> CandidateFile:
         metadata_sha256=row.metadata_sha256,
         index=page.index,
         other_hashes=row.other_hashes,
+        is_from_find_links=row.is_from_find_links,
     )
 
 

@@ -15,9 +15,11 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from dpip.base.cache_directory import MAX_LIFETIME, is_fresh
+from dpip.base.errors import UsageError
 from dpip.base.http.caching import max_age
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import HttpFailure, NotOffline
+from dpip.base.http.pip_config import is_public_index
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, without_credentials
 from dpip.resolver.config import IndexConfig, RelayKind
@@ -121,6 +123,11 @@ class ProjectPages:
         """Yield indexes in order. In between, the caller adds their pages to `records`."""
         if self._is_routed_elsewhere(name):
             return
+        if source and self._config.is_public_index_replaced and is_public_index(source):
+            raise UsageError(
+                f"a project takes {name} from PyPI, which the setting index_url replaces",
+                hint="run `dpip node start`; the node then answers in the place of PyPI",
+            )
         rule = self._config.rule
         urls = [source.rstrip("/")] if source else rule.indexes_for(name, self._config.indexes)
         skipped = []

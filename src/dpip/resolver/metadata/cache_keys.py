@@ -23,25 +23,17 @@ from typing import TYPE_CHECKING
 from dpip.base.http.urls import local_path, without_credentials
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from dpip.base.http.transport import Transport
     from dpip.resolver.config import IndexConfig
     from dpip.resolver.search.facts import CandidateFile
 
 
 class CacheKeys:
-    """Makes the keys for one run.
+    """Makes the keys for one run."""
 
-    `is_from_find_links` returns whether `--find-links` has listed the file with a URL.
-    """
-
-    def __init__(
-        self, config: IndexConfig, transport: Transport, is_from_find_links: Callable[[str], object]
-    ) -> None:
+    def __init__(self, config: IndexConfig, transport: Transport) -> None:
         self._config = config
         self._transport = transport
-        self._is_from_find_links = is_from_find_links
 
     def of_metadata_file(self, file: CandidateFile) -> str:
         """Return the key for metadata that has the hash which the page gives for it."""
@@ -56,7 +48,7 @@ class CacheKeys:
         # An index may sign its links anew for each request, so it is named in place of the link.
         # Files of --find-links are added to the page of an index, which knows nothing of them.
         source = file.index
-        if not source or self._is_from_find_links(file.url):
+        if not source or file.is_from_find_links:
             source = file.url
         is_verified = all(map(self._transport.checks_certificate, (source, file.url)))
         digest = _digest(source, is_verified, self._config.sources_digest)

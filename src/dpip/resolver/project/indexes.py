@@ -6,10 +6,13 @@ This is imported before each install, so it must be quick to import.
 from __future__ import annotations
 
 import re
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
+from dpip.base.http.urls import index_root, origin
 from dpip.tools import TOOLS, Tool
+from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -60,19 +63,41 @@ def declared_indexes(
             )
 
 
-def credentials_of(name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
+def credentials_of(name: str, url: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
     """Return the user name and password for an index, from the variables of uv or poetry.
+
+    If the user's own settings have an index of that name, they are only for the host of that one.
+    Otherwise any cloned project could get them by using the same name. uv does not check this.
 
     Args:
         name: The name that the project gives the index, such as "acme".
+        url: The URL that the project gives it.
         environ: The environment variables, such as `UV_INDEX_ACME_PASSWORD`.
     """
     for tool in ("UV_INDEX", "POETRY_HTTP_BASIC"):
         prefix = f"{tool}_{name_in_variables(name)}"
         credentials = environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")
         if any(credentials):
-            return credentials
+            return None if _is_users_name_for_other_host(name, url, environ) else credentials
     return None
+
+
+def _is_users_name_for_other_host(name: str, url: str, environ: Mapping[str, str]) -> bool:
+    # At the root of the file system, uv finds no project, and reads only the user's files.
+    settings = settings_of_uv((), Path(Path.cwd().anchor), environ)
+    pairs = [(str(row.get("name", "")), str(row.get("url"))) for row in settings.indexes]
+    for variable in ("UV_INDEX", "UV_DEFAULT_INDEX"):
+        pairs += re.findall(r"(\S+?)=(\S+)", environ.get(variable, ""))
+    # `Acme` and `acme` have the same variables, so they count as one name.
+    hosts = {
+        _host(each) for other, each in pairs if name_in_variables(other) == name_in_variables(name)
+    }
+    return bool(hosts) and _host(url) not in hosts
+
+
+def _host(url: str) -> tuple[str, str, int] | None:
+    root = index_root(url)
+    return origin(root) if root else None
 
 
 def name_in_variables(name: str) -> str:

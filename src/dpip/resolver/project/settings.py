@@ -298,7 +298,7 @@ class _Settings(msgspec.Struct):
         if (
             credentials := (user, password)
             if password
-            else credentials_of(index.name, self.environ)
+            else credentials_of(index.name, url, self.environ)
         ):
             inputs.credentials.append(with_credentials(url, credentials))
         if index.is_explicit:

@@ -54,6 +54,8 @@ class CandidateFile(msgspec.Struct, frozen=True):
     """Base URL of the index that listed it."""
     other_hashes: tuple[tuple[str, str], ...] = ()
     """Algorithms and digests, if the file is listed without a SHA-256."""
+    is_from_find_links: bool = False
+    """Whether `--find-links` has listed it. Then the `index` has listed only the project."""
 
     def __post_init__(self) -> None:
         if self.sha256:

@@ -19,7 +19,7 @@ from dpip.features.guard.copies.installs import (
     named_environments,
     reused_environments,
 )
-from dpip.features.guard.copies.uv_cache import UvCache, urls_in
+from dpip.features.guard.copies.uv_cache import UvCache, UvCacheNotCleaned, urls_in
 from dpip.features.guard.rules import PackageBlocked, short_line
 from dpip.tools import package_tool
 
@@ -184,3 +184,13 @@ def _described(judgements: Sequence[Judgement], warned: Collection[str]) -> Iter
     for rule, releases in unchecked.items():
         named = short_list(sorted(releases), MAX_NAMED)
         yield f"not checked against {rule}, as the node does not know the files: {named}"
+
+
+def refuse_caches(caches: Sequence[Path]) -> None:
+    """Raise UvCacheNotCleaned if there are caches that dpip must not sweep."""
+    if caches:
+        raise UvCacheNotCleaned(
+            f"the project's `cache-dir` is {caches[0]}, and dpip deletes no forbidden packages"
+            " outside of the project",
+            hint="set UV_CACHE_DIR: to that folder if only uv uses it, and otherwise to another",
+        )

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.client import control
 from dpip.client.command.locked_hashes import hashes_in_files
-from dpip.client.command.uv_caches import caches_of_command, remember_caches
+from dpip.client.command.uv_caches import caches_of_command, caches_outside_project, remember_caches
 from dpip.features.guard.copies import environments
 from dpip.ipc.admin import Admin, AdminCommand, AdminQuery
 from dpip.store.state.rules_in_force import RulesInForce
@@ -47,6 +47,7 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
         if run.has_rules:
             from dpip.features.guard.copies import checked_run, pip_cache  # noqa: PLC0415 - rarely needed
 
+            checked_run.refuse_caches(caches_outside_project(run.command))
             admin = Admin(home, run.link.node)
             checked = checked_run.CheckedRun(run.command, caches, admin)
             stack.enter_context(pip_cache.empty_cache_if_blocked(run, admin))
