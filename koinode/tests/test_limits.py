@@ -11,6 +11,7 @@ from tests.nodes import full_node, make, until
 from koinode import RID, Bundle, Event, EventType, KnowledgeSource, KoiNetNode
 from koinode import outbox as outboxes
 from koinode.processor import inbox, interface
+from koinode.responder import Responder
 from koinode.store import Store
 
 if TYPE_CHECKING:
@@ -118,3 +119,18 @@ def test_the_rid_of_a_sender_has_a_limit(tmp_path: Path) -> None:
         peer = raw.Peer("x" * 1000)
         url, rid = str(node.identity.profile.base_url), str(node.identity.rid)
         assert peer.broadcast(url, rid, peer.introduction()).status == 422
+
+
+def test_a_long_hash_is_not_stored_and_loses_no_other_event(tmp_path: Path) -> None:
+    node = make(tmp_path / "node", base_url="http://127.0.0.1:9/koi-net")
+    node.start()
+    padded, honest = raw.Peer(), raw.Peer()
+    events = [padded.introduction()[1], honest.introduction()[1]]
+    events[0]["manifest"]["sha256_hash"] = "0" * 1_000_000
+    payload = {"type": "events_payload", "events": events}
+    body = raw.compact(padded.envelope(payload, str(node.identity.rid)))
+    assert Responder(node).broadcast(body).status == 200
+    node.processor.flush_kobj_queue()
+    assert node.cache.exists(RID.from_string(honest.rid))
+    assert node.store.size < 500_000
+    node.close()

@@ -20,6 +20,8 @@ from .rid import RID
 
 T = TypeVar("T")
 
+_HASH_LENGTH = 64
+
 
 @dataclass(frozen=True, slots=True)
 class Manifest(WireModel):
@@ -30,9 +32,13 @@ class Manifest(WireModel):
     timestamp: datetime
     """When this version was made. It is converted to UTC."""
     sha256_hash: str
-    """The hash of the contents as canonical JSON."""
+    """The hash of the contents as canonical JSON. Text that is too long for one becomes empty."""
 
     def __post_init__(self) -> None:
+        if len(self.sha256_hash) > _HASH_LENGTH:
+            # It matches no contents, and would be stored. An error would lose the other events of
+            # the message, because koi-net forwards any text as a hash.
+            object.__setattr__(self, "sha256_hash", "")
         rid: Any = self.rid
         if not isinstance(rid, RID):
             object.__setattr__(self, "rid", RID.of(rid))

@@ -9,9 +9,8 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-import msgspec
-
 from koinode import EventType, KoiNetEdge, KoiNetNode
+from koinode.canonical import wire_form
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -23,17 +22,28 @@ if TYPE_CHECKING:
 MAX_OBJECT = 16 << 10
 """Maximum size of an object in bytes."""
 MAX_RID = 256
-"""Maximum length of a RID, which the database repeats in several tables and indexes."""
+"""Maximum size of a RID in bytes, which the database repeats in several tables and indexes."""
 MAX_TOTAL = 32 << 20
-ROW_OVERHEAD = 500
-"""Approximate size of an object without its contents, in bytes."""
+RID_COPIES = 3
+"""How often a RID is stored outside its manifest: in its row and in two indexes."""
+ROW_OVERHEAD = 250
+"""Approximate size of the other columns and of SQLite's own data for one object, in bytes."""
 RECOUNT_INTERVAL = 5.0
 """Minimum seconds between two counts of an exhausted quota."""
 _TAKEN = """
-SELECT (SELECT ifnull(sum(length(contents) + ?1), 0) FROM bundle WHERE type IN (?2, ?3))
-  + (SELECT count(*) * ?1 FROM tombstone WHERE rid GLOB 'orn:koi-net.*')
+SELECT (
+  SELECT total(?1 + ?2 * length(CAST(rid AS BLOB)) + ifnull(length(CAST(source AS BLOB)), 0)
+    + length(manifest) + length(contents))
+  FROM bundle WHERE type IN (?3, ?4)
+) + (
+  SELECT total(?1 + ?2 * length(CAST(rid AS BLOB)) + length(CAST(sender AS BLOB)))
+  FROM tombstone WHERE rid GLOB 'orn:koi-net.*'
+)
 """
-"""A forgotten node or edge leaves a tombstone, which counts like an object without contents."""
+"""A forgotten node or edge leaves a tombstone and a row in the journal, which count too.
+
+Without CAST, SQLite would count the characters of a text instead of its bytes.
+"""
 
 
 class UnlistedNodeQuota:
@@ -49,21 +59,23 @@ class UnlistedNodeQuota:
         """Return True for nodes and edges of normal size while the quota is not exhausted."""
         if not isinstance(kobj.rid, KoiNetNode | KoiNetEdge):
             return False
-        if max(len(str(kobj.rid)), len(str(kobj.sender))) > MAX_RID:
+        rid_size, sender_size = len(str(kobj.rid).encode()), len(str(kobj.sender).encode())
+        if max(rid_size, sender_size) > MAX_RID:
             return False
+        row_size = ROW_OVERHEAD + RID_COPIES * rid_size + sender_size
         is_unknown_edge = isinstance(kobj.rid, KoiNetEdge) and facts.record is None
         if kobj.event_type == EventType.FORGET and is_unknown_edge:
-            return self._fits(ROW_OVERHEAD, MAX_TOTAL)  # it frees nothing, but leaves a tombstone
+            return self._fits(row_size, MAX_TOTAL)  # it frees nothing, but leaves a tombstone
         if kobj.event_type == EventType.FORGET or kobj.contents is None:
             return True  # its contents are requested, and checked here when they arrive
-        size = len(msgspec.json.encode(kobj.contents)) + len(str(kobj.rid))
-        return size <= MAX_OBJECT and self._fits(size + ROW_OVERHEAD, _limit(kobj, facts))
+        size = len(wire_form(kobj.contents)) + len(wire_form(kobj.manifest))
+        return size <= MAX_OBJECT and self._fits(size + row_size, _limit(kobj, facts))
 
     def _fits(self, size: int, limit: int) -> bool:
         now = self._clock()
         if self._taken + size > limit and now - self._counted >= RECOUNT_INTERVAL:
-            types = (KoiNetNode.text, KoiNetEdge.text)
-            self._taken, self._counted = self._store.row(_TAKEN, (ROW_OVERHEAD, *types))[0], now
+            values = (ROW_OVERHEAD, RID_COPIES, KoiNetNode.text, KoiNetEdge.text)
+            self._taken, self._counted = int(self._store.row(_TAKEN, values)[0]), now
         if self._taken + size > limit:
             return False
         self._taken += size  # too much if an object is replaced; corrected by the next count
