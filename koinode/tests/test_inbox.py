@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tempfile
+import tracemalloc
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -154,6 +155,22 @@ def test_strangers_share_one_quota(queue: Queue, monkeypatch: pytest.MonkeyPatch
     queue.add("the node's own")
     queue.rest()
     queue.inbox.add([unsigned])
+
+
+def test_one_message_cannot_exceed_the_quota(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "MAX_UNTRUSTED_BYTES", 10_000)
+    queue.inbox.is_stranger = lambda _: True
+    kobj = KnowledgeObject(RID.from_string("a:b"), sender=KoiNetNode("x" * 900, "1"))
+    tracemalloc.start()
+    try:
+        with pytest.raises(QueueFull):
+            queue.inbox.add([kobj] * 5000)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 500_000
+    assert queue.inbox.size == 0
+    assert queue.inbox.add([kobj] * 5)
 
 
 def test_rolled_back_objects_are_processed_again(queue: Queue) -> None:

@@ -114,9 +114,10 @@ def test_a_lane_that_was_emptied_while_sending_works_again(tmp_path: Path) -> No
     store.close()
 
 
-def test_the_rid_of_a_sender_has_a_limit(tmp_path: Path) -> None:
+@pytest.mark.parametrize("name", ["x" * 1000, "😀" * 250, "\x01" * 170], ids=["ascii", "emoji", "escaped"])
+def test_the_rid_of_a_sender_has_a_limit(tmp_path: Path, name: str) -> None:
     with full_node(tmp_path / "node") as node:
-        peer = raw.Peer("x" * 1000)
+        peer = raw.Peer(name)
         url, rid = str(node.identity.profile.base_url), str(node.identity.rid)
         assert peer.broadcast(url, rid, peer.introduction()).status == 422
 

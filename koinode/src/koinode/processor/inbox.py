@@ -8,6 +8,7 @@ effect.
 
 from __future__ import annotations
 
+import math
 import time
 from collections import Counter, deque
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -31,9 +32,9 @@ if TYPE_CHECKING:
 MAX_QUEUED = 200_000
 MAX_PER_SENDER = 50_000
 MAX_QUEUED_BYTES = 256 << 20
-"""The size of the queue, in bytes, from which on messages of all other nodes are refused."""
+"""The size of the queue, in bytes, that no message of another node may exceed."""
 MAX_UNTRUSTED_BYTES = 16 << 20
-"""The size of the queue, in bytes, from which on messages of unknown senders are refused."""
+"""The size of the queue, in bytes, that no message of an unknown sender may exceed."""
 LOAD_BATCH_SIZE = 100
 LOAD_BATCH_BYTES = 256 << 10
 """Decoded objects can take thirty times the size of their rows."""
@@ -114,9 +115,7 @@ class Inbox:
                 kobjs = kobjs[max(0, known - batch.first + 1) :]
                 if known >= batch.last:
                     return False
-            rows = [(encode(kobj), kobj.sender) for kobj in kobjs]
-            if kobjs:
-                self._check_capacity(kobjs[0], len(rows))
+            rows = self._encode_within_quota(kobjs) if kobjs else []
             with self._store.change(later=later) as connection:
                 if token:
                     self._store_token(connection, token)
@@ -133,16 +132,31 @@ class Inbox:
                     self._of_sender[sender] += 1
         return True
 
-    def _check_capacity(self, first: KnowledgeObject, more: int) -> None:
-        sender = first.sender
-        # The node's own objects have no sender, and neither have unsigned ones.
-        is_own = sender is None and first.source is KnowledgeSource.Internal
-        mine = self._of_sender[sender] + more if sender else 0
-        full = self.size + more > MAX_QUEUED or mine > MAX_PER_SENDER
-        if not is_own and self._bytes > MAX_UNTRUSTED_BYTES:
-            full = full or self._bytes > MAX_QUEUED_BYTES or self.is_stranger(sender)
-        if full:
+    def _encode_within_quota(
+        self, kobjs: Sequence[KnowledgeObject]
+    ) -> list[tuple[bytes, KoiNetNode | None]]:
+        """Return the row and the sender of each object of one message; raise QueueFull."""
+        sender = kobjs[0].sender
+        of_sender = self._of_sender[sender] + len(kobjs) if sender else 0
+        if self.size + len(kobjs) > MAX_QUEUED or of_sender > MAX_PER_SENDER:
             raise QueueFull(f"{self.size} objects are queued; retry later")
+        free = self._max_bytes(kobjs[0]) - self._bytes
+        rows = []
+        # Each row repeats the sender, so the rows can be many times as large as their message.
+        for kobj in kobjs:
+            blob = encode(kobj)
+            free -= len(blob)
+            if free < 0:
+                raise QueueFull(f"{self._bytes} bytes are queued; retry later, or send less")
+            rows.append((blob, kobj.sender))
+        return rows
+
+    def _max_bytes(self, kobj: KnowledgeObject) -> float:
+        """Return the size up to which the sender of an object may fill the queue."""
+        # The node's own objects have no sender, and neither have unsigned ones.
+        if kobj.sender is None and kobj.source is KnowledgeSource.Internal:
+            return math.inf
+        return MAX_UNTRUSTED_BYTES if self.is_stranger(kobj.sender) else MAX_QUEUED_BYTES
 
     def accept_token(self, token: bytes) -> bool:
         """Store the signature of a message without events; return False for a copy."""

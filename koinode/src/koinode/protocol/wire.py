@@ -107,7 +107,7 @@ MAX_REWRITTEN = 2 << 20
 """The largest request whose signature may cover another form of it than the one that was sent.
 Writing the other forms takes a dozen copies of the request."""
 MAX_NODE_RID = 1000
-"""A node keeps the RID of a sender in memory, and stores it with each of its events."""
+"""In bytes of JSON. A node keeps the RID of a sender in memory, and with each of its events."""
 
 
 @lru_cache(maxsize=1024)
@@ -138,7 +138,8 @@ def read(body: bytes, kind: type[T]) -> tuple[T, Envelope | None]:
         raise MalformedMessage(f"payload is a {given}, not a {PAYLOAD_TYPES[kind]}")
     if not isinstance(source, KoiNetNode):
         raise MalformedMessage("source_node is not a node")
-    if max(len(outer.source_node), len(outer.target_node)) > MAX_NODE_RID:
+    nodes = (outer.source_node, outer.target_node)
+    if any(len(msgspec.json.encode(node)) > MAX_NODE_RID for node in nodes):
         raise MalformedMessage("the RID of a node is too long")
     envelope = Envelope(source, outer.target_node, outer.signature, raw)
     return decode(raw, kind), envelope
