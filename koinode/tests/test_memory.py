@@ -14,10 +14,13 @@ from tests.listener import FullPeer
 from tests.nodes import make, partial_node
 from tests.test_server import ask
 
-from koinode import RID, Event, EventType, KoiNetNode, server
+from koinode import RID, Bundle, Event, EventType, KoiNetNode, server
 from koinode.canonical import content_hash, wire_form
 from koinode.errors import UnusableAnswer
+from koinode.journal import JournalRid
 from koinode.memory import DecodedSize
+from koinode.network.response_handler import MAX_JOURNAL_PAGES, PIECE_BYTES
+from koinode.protocol.api_models import FetchBundles
 from koinode.responder import Responder
 
 if TYPE_CHECKING:
@@ -148,6 +151,94 @@ def test_answers_that_nobody_reads_are_given_up_and_their_events_kept(
             # A node of koi-net confirms an answer just by polling again.
             assert node.network.outbox.poll(given_up) is not None
             waiting.pop().cancel()
+
+    asyncio.run(run())
+
+
+def write_notes(node: NodeInterface, count: int) -> list[RID]:
+    """Store objects of 15 kB."""
+    rids = [RID.from_string(f"orn:test.note:{number}") for number in range(count)]
+    for rid in rids:
+        node.cache.write(Bundle.generate(rid, {"text": "x" * 15_000}))
+    return rids
+
+
+async def fetch(application: server.App, rids: list[RID], *, hangs_up: bool) -> int:
+    """Request bundles, and hang up or never read. Return the bytes that the app has written."""
+    messages = [{"type": "http.request", "body": FetchBundles(rids).to_json()}]
+    written = 0
+
+    async def receive() -> dict[str, Any]:
+        if not messages and not hangs_up:
+            await asyncio.Event().wait()
+        return messages.pop() if messages else {"type": "http.disconnect"}
+
+    async def send(message: Any) -> None:
+        nonlocal written
+        written += len(message.get("body", b""))
+        if message.get("more_body") and not hangs_up:
+            await asyncio.Event().wait()
+
+    scope = {"type": "http", "method": "POST", "path": raw.BUNDLES, "headers": []}
+    await application(scope, receive, send)
+    return written
+
+
+def test_a_response_is_made_in_small_pieces_and_has_each_object_once(node: NodeInterface) -> None:
+    rids = write_notes(node, 30)
+    pieces = list(node.network.response_handler.stream(FetchBundles(rids * 10)))
+    assert max(map(len, pieces)) < 2 * PIECE_BYTES
+    assert len(msgspec.json.decode(b"{" + b"".join(pieces))["bundles"]) == 30
+
+
+def test_a_listing_of_long_rids_holds_few_of_them(node: NodeInterface) -> None:
+    for number in range(50):
+        node.cache.write(Bundle.generate(RID.from_string(f"a:{number}{'x' * 20_000}"), {}))
+    tracemalloc.start()
+    try:
+        assert sum(1 for _ in node.cache.scan("rid", durable=True)) == 50
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 500_000
+
+
+def test_a_response_has_few_pages_of_the_journal(node: NodeInterface) -> None:
+    rids: list[RID] = [JournalRid(f"era:{number}") for number in range(10)]
+    answer = node.network.response_handler.fetch_bundles(FetchBundles(rids))
+    assert [bundle.rid for bundle in answer.bundles] == rids[:MAX_JOURNAL_PAGES]
+    assert answer.not_found == rids[MAX_JOURNAL_PAGES:]
+
+
+def test_a_stream_ends_when_its_client_has_gone(node: NodeInterface) -> None:
+    rids = write_notes(node, 50)
+
+    async def run() -> int:
+        async with server.running(node) as application:
+            return await fetch(application, rids, hangs_up=True)
+
+    assert asyncio.run(run()) < 2 * PIECE_BYTES
+
+
+@pytest.mark.parametrize(
+    ("limit", "value"), [("MAX_BODIES_BYTES", 1 << 20), ("BODY_SECONDS", 0.05)]
+)
+def test_streams_that_nobody_reads_are_given_up(
+    node: NodeInterface, monkeypatch: pytest.MonkeyPatch, limit: str, value: float
+) -> None:
+    monkeypatch.setattr(server, limit, value)
+    rids = write_notes(node, 10)
+
+    async def run() -> None:
+        async with server.running(node) as application:
+            unread = [
+                asyncio.create_task(fetch(application, rids, hangs_up=False)) for _ in range(10)
+            ]
+            ending = asyncio.as_completed(unread, timeout=20)
+            for _ in range(7):  # at most three fit into the budget
+                await next(ending)
+            for task in unread:
+                task.cancel()
 
     asyncio.run(run())
 

@@ -32,7 +32,7 @@ async def ask(
     sent: list[dict[str, Any]] = []
 
     async def receive() -> dict[str, Any]:
-        part = waiting.pop(0)
+        part = waiting.pop(0) if waiting else None
         if part is None:
             await asyncio.sleep(60)
         return {"type": "http.request", "body": part, "more_body": bool(waiting)}

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from time import time
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
@@ -31,6 +32,8 @@ logger = logging.getLogger(__name__)
 
 FILE_NAME = "koi.sqlite3"
 PAGE = 1000
+_RID_TEXT_PER_PAGE = 16 << 10
+"""Ends a page for another node early, because RIDs may be of any length."""
 EVERYBODY = "*"
 """The sender of a tombstone that applies to all senders."""
 
@@ -248,7 +251,8 @@ class Cache:
             page: The number of rows that one query reads.
             durable: Whether to read only committed rows, as for answers to other nodes.
         """
-        read = self.store.committed_rows if durable else self.store.rows
+        committed = partial(self.store.committed_rows, size=_RID_TEXT_PER_PAGE)
+        read = committed if durable else self.store.rows
         for kind in [None] if rid_types is None else sorted({str(kind) for kind in rid_types}):
             clause, first = ("rid>?", ("",)) if kind is None else ("type=? AND rid>?", (kind, ""))
             query = f"SELECT {columns}, rid FROM bundle WHERE {clause} ORDER BY rid LIMIT {page}"

@@ -44,6 +44,8 @@ MAX_CONCURRENT = 256
 BODY_SECONDS = 30.0
 STOP_SECONDS = 3  # for requests in progress, so that no client can keep a node from stopping
 SMALL_BODY = 64 << 10
+_SENDING_OVERHEAD = 3 * SMALL_BODY
+"""The buffer of a connection, and the rows that were read for the next piece of a response."""
 _PROXY_HEADERS = (b"forwarded", b"x-forwarded-", b"x-real-ip", b"via")
 
 NOT_FOUND = Reply(404, b'{"detail":"Not Found"}')
@@ -113,28 +115,32 @@ class App:
         self._readers = self._large_reader = None
 
     async def _respond(self, scope: Scope, receive: Receive, send: Send) -> None:
-        reply = await self._route(scope, receive)
-        if reply is not None:
-            await self._send(send, reply)
+        size = DecodedSize()
+        reply = await self._route(scope, receive, size)
+        if reply is None:
+            return
+        if isinstance(reply.body, bytes) and len(reply.body) <= SMALL_BODY:
+            await _send_small(send, reply)
+        else:
+            await self._send_large(receive, send, reply, size.total)
 
-    async def _route(self, scope: Scope, receive: Receive) -> Reply | None:
+    async def _route(self, scope: Scope, receive: Receive, size: DecodedSize) -> Reply | None:
         path: str = scope["path"].removeprefix(scope.get("root_path") or "\0")
         path = path.removeprefix(self._prefix) or "/"
         if path == BROADCAST_EVENTS_PATH or path in REQUESTS:
-            return await self._endpoint(path, scope, receive)
+            return await self._endpoint(path, scope, receive, size)
         if scope["method"] not in {"GET", "HEAD"}:
             return READ_ONLY if path == NODE_PATH else NOT_FOUND
         if path == NODE_PATH:
             return await self._off_loop(self._responder.node)
         return await self._off_loop(_page, path)
 
-    async def _endpoint(self, path: str, scope: Scope, receive: Receive) -> Reply | None:
+    async def _endpoint(self, path: str, scope: Scope, receive: Receive, size: DecodedSize) -> Reply | None:
         if scope["method"] != "POST":
             return WRONG_METHOD
         declared = _header(scope, "content-length")
         if declared.isdecimal() and int(declared) > MAX_BODY_BYTES:
             return TOO_LARGE
-        size = DecodedSize()
         try:
             async with self._budget.transfer(BODY_SECONDS) as resize:
                 body = await _read(receive, size, resize)
@@ -186,38 +192,44 @@ class App:
             self._large_reader = ThreadPoolExecutor(1, thread_name_prefix="koi-large-reader")
         return await asyncio.get_running_loop().run_in_executor(self._large_reader, function, *args)
 
-    async def _send(self, send: Send, reply: Reply) -> None:
-        headers = [(b"content-type", reply.headers.get("content-type", JSON).encode())]
-        headers += [
-            (name.encode(), value.encode())
-            for name, value in reply.headers.items()
-            if name != "content-type"
-        ]
-        if isinstance(reply.body, bytes):
-            headers.append((b"content-length", str(len(reply.body)).encode()))
-            await send({"type": "http.response.start", "status": reply.status, "headers": headers})
-            try:
-                await self._send_body(send, reply.body)
-            except (TimeoutError, OverBudget):
-                # The HTTP server closes the connection of a response that is left incomplete.
-                await self._off_loop(reply.if_not_sent)
-            return
-        await send({"type": "http.response.start", "status": reply.status, "headers": headers})
-        while piece := await self._off_loop(_next, reply.body):
-            await send({"type": "http.response.body", "body": piece, "more_body": True})
-        await send({"type": "http.response.body", "body": b""})
+    async def _send_large(
+        self, receive: Receive, send: Send, reply: Reply, request_size: int
+    ) -> None:
+        """Send a response within the budget: it stays in memory while its client does not read."""
+        has_started = False
+        try:
+            async with self._budget.transfer(BODY_SECONDS) as resize:
+                # The decoded request is needed until the last piece is made.
+                held = request_size + _SENDING_OVERHEAD
+                resize(held + (len(reply.body) if isinstance(reply.body, bytes) else 0))
+                await send(_start(reply))
+                has_started = True
+                if isinstance(reply.body, bytes):
+                    await _send_piece(send, reply.body)
+                else:
+                    await self._stream(receive, send, reply.body, lambda size: resize(held + size))
+                await send({"type": "http.response.body", "body": b""})
+        except (TimeoutError, OverBudget):
+            # The HTTP server closes the connection of a response that is left incomplete.
+            await self._off_loop(reply.if_not_sent)
+            if not has_started:
+                await _send_small(send, BUSY)
 
-    async def _send_body(self, send: Send, body: bytes) -> None:
-        if len(body) <= SMALL_BODY:
-            await send({"type": "http.response.body", "body": body})
-            return
-        # A large answer to a poll stays in memory for as long as its client does not read it.
-        async with self._budget.transfer(BODY_SECONDS) as resize:
-            resize(len(body))
-            for start in range(0, len(body), SMALL_BODY):
-                end = start + SMALL_BODY
-                part = {"body": body[start:end], "more_body": end < len(body)}
-                await send({"type": "http.response.body", **part})
+    async def _stream(
+        self, receive: Receive, send: Send, pieces: Iterator[bytes], resize: Callable[[int], None]
+    ) -> None:
+        """Make and send pieces until the last one, or until the client has gone."""
+        # After the body, the only message is `http.disconnect`. `send` does not report that.
+        disconnect = asyncio.ensure_future(receive())
+        try:
+            while not disconnect.done():
+                piece = await self._off_loop(next, pieces, None)
+                if piece is None:
+                    return
+                resize(2 * len(piece))  # the piece, and the rows that it was made of
+                await _send_piece(send, piece)
+        finally:
+            disconnect.cancel()
 
 
 JSON = "application/json"
@@ -321,8 +333,25 @@ def _header(scope: Scope, name: str) -> str:
     return ""
 
 
-def _next(pieces: Iterator[bytes]) -> bytes:
-    return next((piece for piece in pieces if piece), b"")
+def _start(reply: Reply) -> dict[str, Any]:
+    """Return the ASGI message with the status and the headers of a response."""
+    headers = {"content-type": JSON, **reply.headers}
+    if isinstance(reply.body, bytes):
+        headers["content-length"] = str(len(reply.body))
+    encoded = [(name.encode(), value.encode()) for name, value in headers.items()]
+    return {"type": "http.response.start", "status": reply.status, "headers": encoded}
+
+
+async def _send_small(send: Send, reply: Reply) -> None:
+    await send(_start(reply))
+    await send({"type": "http.response.body", "body": reply.body})
+
+
+async def _send_piece(send: Send, piece: bytes) -> None:
+    # In parts, because the HTTP server would copy all of it into the buffer of the connection.
+    for start in range(0, len(piece), SMALL_BODY):
+        part = piece[start : start + SMALL_BODY]
+        await send({"type": "http.response.body", "body": part, "more_body": True})
 
 
 def _page(path: str) -> Reply:

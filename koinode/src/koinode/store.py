@@ -189,18 +189,11 @@ class Store:
 
     def rows_up_to(self, size: int, statement: str, values: Sequence[Any] = ()) -> list[Any]:
         """Return the first rows whose last columns have `size` bytes together, but at least one."""
-        rows: list[Any] = []
         with self.lock:
             try:
-                with closing(self._connection.execute(statement, values)) as cursor:
-                    for row in cursor:
-                        size -= len(row[-1])
-                        if rows and size < 0:
-                            break
-                        rows.append(row)
+                return _first_rows(self._connection.execute(statement, values), size)
             except sqlite3.Error as error:
                 raise UnreadableState(f"{self.path}: {error}") from None
-        return rows
 
     def row(self, statement: str, values: Sequence[Any] = ()) -> Any:
         """Return the first row of a query, or None."""
@@ -210,16 +203,20 @@ class Store:
             except sqlite3.Error as error:
                 raise UnreadableState(f"{self.path}: {error}") from None
 
-    def committed_rows(self, statement: str, values: Sequence[Any] = ()) -> list[Any]:
+    def committed_rows(
+        self, statement: str, values: Sequence[Any] = (), *, size: int | None = None
+    ) -> list[Any]:
         """Return all rows of a query on committed data, without waiting for the lock.
 
-        It uses a separate connection, so the result remains valid after a crash.
+        It uses a separate connection, so the result remains valid after a crash. `size` limits
+        the result as in `rows_up_to`.
         """
         with self._reader_lock:
             try:
                 if self._reader is None:
                     self._reader = self._connect()
-                return self._reader.execute(statement, values).fetchall()
+                cursor = self._reader.execute(statement, values)
+                return cursor.fetchall() if size is None else _first_rows(cursor, size)
             except sqlite3.Error as error:
                 raise UnreadableState(f"{self.path}: {error}") from None
 
@@ -249,3 +246,14 @@ class Store:
                 self._reader.close()
                 self._reader = None
         self._connection.close()
+
+
+def _first_rows(cursor: sqlite3.Cursor, size: int) -> list[Any]:
+    rows: list[Any] = []
+    with closing(cursor):
+        for row in cursor:
+            size -= len(row[-1])
+            if rows and size < 0:
+                break
+            rows.append(row)
+    return rows

@@ -7,7 +7,6 @@ reported as not found, and their events are left out of polls and deliveries.
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
@@ -32,7 +31,12 @@ if TYPE_CHECKING:
 
     from ..rid import KoiNetNode
 
-CHUNK = 1000
+PIECE_BYTES = 64 << 10
+PIECE_OBJECTS = 250
+"""A piece of a response ends at either limit. Between two pieces, the server can give up."""
+MAX_JOURNAL_PAGES = 2
+"""In one response; further pages are reported as not found. A page takes hundreds of rows to make,
+and a reader needs one at a time."""
 
 
 class Audience(Protocol):
@@ -84,9 +88,8 @@ class ResponseHandler:
     ) -> ManifestsPayload:
         """Return manifests by RID or, if the request has no RIDs, by type."""
         missing: list[RID] = []
-        manifests = [
-            decode(blob, Manifest) for blob in self._answers(requester).manifests(req, missing)
-        ]
+        blobs = self._answers(requester).manifests(req, missing)
+        manifests = [decode(blob, Manifest) for blob in blobs if blob]
         return ManifestsPayload(manifests, missing)
 
     def fetch_bundles(
@@ -95,13 +98,16 @@ class ResponseHandler:
         """Return bundles by RID."""
         missing: list[RID] = []
         blobs = self._answers(requester).by_rid(req.rids, missing, "bundle")
-        bundles = [decode(blob, Bundle) for blob in blobs]
+        bundles = [decode(blob, Bundle) for blob in blobs if blob]
         return BundlesPayload(bundles, missing)
 
     def stream(
         self, req: FetchRids | FetchManifests | FetchBundles, requester: KoiNetNode | None = None
     ) -> Iterator[bytes]:
-        """Yield the response's JSON in pieces, without the opening brace and `type`."""
+        """Yield the response's JSON in pieces, without the opening brace and `type`.
+
+        A piece is empty if none of its RIDs was found.
+        """
         missing: list[RID] = []
         answers = self._answers(requester)
         if isinstance(req, FetchRids):
@@ -137,7 +143,7 @@ class _Answers:
     def rids(self, req: FetchRids) -> Iterator[str]:
         """Yield the RIDs of some types."""
         if isinstance(self._cache, Cache):
-            rows = self._cache.scan("rid, verified", req.rid_types or None, durable=True)
+            rows = _scan(self._cache, "rid, verified", req)
             yield from (rid for rid, verified in self._visible(rows) if verified)
         else:
             cached = self._cache.list_rids(req.rid_types or None)
@@ -148,50 +154,60 @@ class _Answers:
         if req.rids:
             yield from self.by_rid(req.rids, missing, "manifest")
         elif isinstance(self._cache, Cache):
-            columns = "rid, manifest, verified"
-            rows = self._cache.scan(columns, req.rid_types or None, durable=True)
+            rows = _scan(self._cache, "rid, manifest, verified", req)
             yield from (blob for _, blob, verified in self._visible(rows) if verified)
         else:
             cached = self._cache.list_rids(req.rid_types or None)
             yield from self.by_rid(cached, missing, "manifest")
 
     def by_rid(self, rids: list[RID], missing: list[RID], what: str) -> Iterator[bytes]:
-        """Yield manifests or bundles by RID; add the others to `missing`."""
-        wanted: list[RID] = []
-        for rid in rids:
+        """Yield a manifest or bundle for each distinct RID, or b"" and add it to `missing`."""
+        pages = 0
+        for rid in dict.fromkeys(rids):
+            blob = b""
             if isinstance(rid, JournalRid) and self._journal is not None and what == "bundle":
-                page = self._journal.page(rid.reference, self._hidden)
-                yield wire_form(Bundle.generate(rid, to_plain(page)))
-            elif self._hidden is not None and self._hidden(str(rid)):
+                pages += 1
+                if pages <= MAX_JOURNAL_PAGES:
+                    blob = _page(self._journal, rid, self._hidden)
+            elif self._hidden is None or not self._hidden(str(rid)):
+                blob = self._cached(rid, what)
+            if not blob:
                 missing.append(rid)
-            else:
-                wanted.append(rid)
-        yield from self._cached(wanted, missing, what)
+            yield blob
 
-    def _cached(self, rids: list[RID], missing: list[RID], what: str) -> Iterator[bytes]:
+    def _cached(self, rid: RID, what: str) -> bytes:
+        """Return a manifest or bundle, or b"" if there is no verified one."""
         if not isinstance(self._cache, Cache):
-            for rid in rids:
-                bundle = self._cache.read(rid)
-                if bundle is None or not bundle.verified:
-                    missing.append(rid)
-                else:
-                    yield wire_form(bundle if what == "bundle" else bundle.manifest)
-            return
-        for rid, row in self._cache.rows_by_rid("manifest, contents, verified", rids):
-            if row is None or not row[2]:
-                missing.append(rid)
-            else:
-                yield row[0] if what == "manifest" else _bundle(row)
+            bundle = self._cache.read(rid)
+            if bundle is None or not bundle.verified:
+                return b""
+            return wire_form(bundle if what == "bundle" else bundle.manifest)
+        columns = "verified, manifest, contents" if what == "bundle" else "verified, manifest"
+        ((_, row),) = self._cache.rows_by_rid(columns, [rid])
+        if row is None or not row[0]:
+            return b""
+        return b'{"manifest":%s,"contents":%s}' % row[1:] if what == "bundle" else bytes(row[1])
 
 
-def _bundle(row: Any) -> bytes:
-    return b'{"manifest":%s,"contents":%s}' % (row[0], row[1])
+def _scan(cache: Cache, columns: str, req: FetchRids | FetchManifests) -> Iterator[Any]:
+    # Small pages, because one stays in memory while the client does not read.
+    return cache.scan(columns, req.rid_types or None, page=PIECE_OBJECTS, durable=True)
+
+
+def _page(journal: Journal, rid: JournalRid, hidden: Callable[[str], bool] | None) -> bytes:
+    return wire_form(Bundle.generate(rid, to_plain(journal.page(rid.reference, hidden))))
 
 
 def _joined(parts: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the parts separated by commas, in larger blocks."""
-    source = iter(parts)
-    first = True
-    while chunk := list(islice(source, CHUNK)):
-        yield (b"" if first else b",") + b",".join(chunk)
-        first = False
+    """Yield the parts that are not empty, separated by commas, in larger pieces."""
+    piece = bytearray()
+    separator = b""
+    for count, part in enumerate(parts, 1):
+        if part:
+            piece += separator
+            piece += part
+            separator = b","
+        if len(piece) >= PIECE_BYTES or count % PIECE_OBJECTS == 0:
+            full, piece = bytes(piece), bytearray()
+            yield full
+    yield bytes(piece)
