@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import gc
 import tracemalloc
+from contextlib import closing
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -19,6 +21,8 @@ from koinode.canonical import content_hash, wire_form
 from koinode.errors import UnusableAnswer
 from koinode.journal import JournalRid
 from koinode.memory import DecodedSize
+from koinode.network import transport
+from koinode.network.address import AddressPolicy
 from koinode.network.response_handler import MAX_JOURNAL_PAGES, PIECE_BYTES
 from koinode.protocol.api_models import FetchBundles
 from koinode.responder import Responder
@@ -253,3 +257,39 @@ def test_the_response_of_a_stranger_has_the_limit_of_a_request(tmp_path: Path) -
         stranger.misbehave = lambda _: (200, b"[" + b"[]," * 300_000 + b"[]]")
         with pytest.raises(UnusableAnswer, match="too large"):
             node.network.request_handler.fetch_rids(node=rid, url=stranger.base_url)
+
+
+def test_a_stalled_response_gives_way_to_smaller_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(transport, "MAX_READ_FROM_STRANGERS", 10_000)
+    large_is_counted = asyncio.Event()
+
+    class ObservedSize(DecodedSize):
+        def add(self, part: bytes) -> None:
+            super().add(part)
+            if self.length == 9000:
+                large_is_counted.set()
+
+    monkeypatch.setattr(transport, "DecodedSize", ObservedSize)
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer):
+            stalls = b"/stalls" in await reader.readuntil(b"\r\n\r\n")
+            declared, sent = (9001, 9000) if stalls else (2000, 2000)
+            writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % declared + b" " * sent)
+            await reader.read()
+
+    async def run() -> None:
+        client = transport.HttpTransport(AddressPolicy(local=True))
+        async with await asyncio.start_server(answer, "127.0.0.1") as listener:
+            url = f"http://127.0.0.1:{listener.sockets[0].getsockname()[1]}"
+            get = partial(client.send, body=None, headers={}, seconds=20, to_stranger=True)
+            try:
+                stalled = asyncio.create_task(get(f"{url}/stalls"))
+                await asyncio.wait_for(large_is_counted.wait(), 20)
+                assert len((await get(f"{url}/honest")).body) == 2000
+                with pytest.raises(UnusableAnswer, match="too large"):
+                    await stalled
+            finally:
+                await client.close()
+
+    asyncio.run(run())

@@ -51,7 +51,7 @@ class OverBudget(Exception):
 
 
 class BodyBudget:
-    """The memory for all bodies that a server receives, works on or sends. For one event loop.
+    """The memory for all bodies that are being received, worked on or sent. For one event loop.
 
     When it is used up, the largest transfer is ended, and not the latest. Otherwise a few clients
     that never finish their requests could keep all others out.
@@ -63,8 +63,8 @@ class BodyBudget:
         self._transfers: dict[asyncio.Timeout, int] = {}
 
     @asynccontextmanager
-    async def transfer(self, seconds: float) -> AsyncIterator[Callable[[int], None]]:
-        """Limit a block that waits for a client. Raises TimeoutError and OverBudget.
+    async def transfer(self, seconds: float | None) -> AsyncIterator[Callable[[int], None]]:
+        """Limit a block that waits for another machine. Raises TimeoutError and OverBudget.
 
         Yields a function that the block calls with the size of its body whenever that grows.
         """

@@ -92,12 +92,15 @@ def test_invalid_header_raises_no_exception(pair: tuple[NodeInterface, Liar], va
     assert node.network.poll_neighbors() == []
 
 
-def test_answers_that_are_too_large_are_not_read_to_the_end(
-    pair: tuple[NodeInterface, Liar], monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.fixture
+def small_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("koinode.network.transport.MAX_READ", 10_000)
+
+
+@pytest.mark.usefixtures("small_budget")
+def test_answers_that_are_too_large_are_not_read_to_the_end(pair: tuple[NodeInterface, Liar]) -> None:
     node, liar = pair
     ask = partial(node.network.request_handler.fetch_rids, KoiNetNode(liar.rid.split(":", 2)[2]))
-    monkeypatch.setattr("koinode.network.transport.MAX_READ", 10_000)
     liar.misbehave = lambda _: (200, b" " * 20_000)
     for _ in range(3):
         with pytest.raises(UnusableAnswer, match="too large"):

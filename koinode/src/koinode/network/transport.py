@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from ..errors import ForbiddenAddress, UnreachablePeer, UnusableAnswer
-from ..memory import MAX_DECODED, DecodedSize
+from ..memory import MAX_DECODED, BodyBudget, DecodedSize, OverBudget
 from .address import Address, AddressPolicy, literal
 
 DEFAULT_TIMEOUT = 10.0
@@ -67,8 +67,8 @@ class HttpTransport:
         self._look_up = look_up or system_look_up
         self._session: Any = None
         self._closed_in: asyncio.AbstractEventLoop | None = None
-        self._reading = {False: 0, True: 0}
-        """The size of the responses that are being read, by whether strangers send them."""
+        self._budget = BodyBudget(MAX_READ)
+        self._budget_of_strangers = BodyBudget(MAX_READ_FROM_STRANGERS)
 
     async def send(
         self,
@@ -108,20 +108,18 @@ class HttpTransport:
             raise UnreachablePeer(f"{url}: {cause}") from None
 
     async def _read(self, response: Any, *, from_stranger: bool) -> bytes:
-        limit = MAX_READ_FROM_STRANGERS if from_stranger else MAX_READ
+        budget = self._budget_of_strangers if from_stranger else self._budget
         parts: list[bytes] = []
         size = DecodedSize()
         try:
-            async for part in response.content.iter_any():
-                parts.append(part)
-                before = size.total
-                size.add(part)
-                self._reading[from_stranger] += size.total - before
-                if self._reading[from_stranger] > limit:
-                    raise UnusableAnswer(f"{response.url}: the response is too large")
-            return b"".join(parts)
-        finally:
-            self._reading[from_stranger] -= size.total
+            async with budget.transfer(None) as resize:  # the request has its own timeout
+                async for part in response.content.iter_any():
+                    parts.append(part)
+                    size.add(part)
+                    resize(size.total)
+        except OverBudget:
+            raise UnusableAnswer(f"{response.url}: the response is too large") from None
+        return b"".join(parts)
 
     def check_address(self, address: Address, host: str, port: int) -> None:
         """Raise ForbiddenAddress by the present `policy`, which may change after the first call."""
