@@ -114,7 +114,9 @@ def test_a_lane_that_was_emptied_while_sending_works_again(tmp_path: Path) -> No
     store.close()
 
 
-@pytest.mark.parametrize("name", ["x" * 1000, "😀" * 250, "\x01" * 170], ids=["ascii", "emoji", "escaped"])
+@pytest.mark.parametrize(
+    "name", ["x" * 1000, "😀" * 250, "\x01" * 170], ids=["ascii", "emoji", "escaped"]
+)
 def test_the_rid_of_a_sender_has_a_limit(tmp_path: Path, name: str) -> None:
     with full_node(tmp_path / "node") as node:
         peer = raw.Peer(name)

@@ -135,7 +135,9 @@ class App:
             return await self._off_loop(self._responder.node)
         return await self._off_loop(_page, path)
 
-    async def _endpoint(self, path: str, scope: Scope, receive: Receive, size: DecodedSize) -> Reply | None:
+    async def _endpoint(
+        self, path: str, scope: Scope, receive: Receive, size: DecodedSize
+    ) -> Reply | None:
         if scope["method"] != "POST":
             return WRONG_METHOD
         declared = _header(scope, "content-length")
@@ -226,7 +228,9 @@ class App:
                 piece = await self._off_loop(next, pieces, None)
                 if piece is None:
                     return
-                resize(2 * len(piece))  # the piece, and the rows that it was made of
+                # The rows that the piece was made of are still in memory too. The upper limit lets
+                # a node serve its own objects of any size, though only one at a time.
+                resize(min(2 * len(piece), MAX_DECODED))
                 await _send_piece(send, piece)
         finally:
             disconnect.cancel()

@@ -98,7 +98,9 @@ def small_budget(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("small_budget")
-def test_answers_that_are_too_large_are_not_read_to_the_end(pair: tuple[NodeInterface, Liar]) -> None:
+def test_answers_that_are_too_large_are_not_read_to_the_end(
+    pair: tuple[NodeInterface, Liar],
+) -> None:
     node, liar = pair
     ask = partial(node.network.request_handler.fetch_rids, KoiNetNode(liar.rid.split(":", 2)[2]))
     liar.misbehave = lambda _: (200, b" " * 20_000)

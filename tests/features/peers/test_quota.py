@@ -106,7 +106,9 @@ def test_a_rid_is_limited_in_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
     assert not Home(10, monkeypatch).hears(node, {}, node)
 
 
-@pytest.mark.parametrize("name", ["x" * 170, "😀" * 42, "\x01" * 170], ids=["ascii", "emoji", "escaped"])
+@pytest.mark.parametrize(
+    "name", ["x" * 170, "😀" * 42, "\x01" * 170], ids=["ascii", "emoji", "escaped"]
+)
 def test_long_names_take_no_more_disk_than_the_quota(
     monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
