@@ -16,7 +16,7 @@ from tests.listener import FullPeer
 from tests.nodes import make, partial_node
 from tests.test_server import ask
 
-from koinode import RID, Bundle, Event, EventType, KoiNetNode, server
+from koinode import RID, Bundle, Cache, Event, EventType, KoiNetNode, server
 from koinode.canonical import content_hash, wire_form
 from koinode.errors import UnusableAnswer
 from koinode.journal import JournalRid
@@ -196,6 +196,7 @@ def test_a_response_is_made_in_small_pieces_and_has_each_object_once(node: NodeI
 
 
 def test_a_listing_of_long_rids_holds_few_of_them(node: NodeInterface) -> None:
+    assert isinstance(node.cache, Cache)
     for number in range(50):
         node.cache.write(Bundle.generate(RID.from_string(f"a:{number}{'x' * 20_000}"), {}))
     tracemalloc.start()
