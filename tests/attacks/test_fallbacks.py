@@ -156,7 +156,7 @@ def test_a_tool_that_would_miss_the_settings_is_not_started(
     assert dpip("config", "set", *setting).returncode == 0
     done = with_own_proxy(tool, public.origin)
     assert done.returncode != 0
-    assert f"`--no-node` bypasses the node, and its setting {setting[0]}" in done.stderr
+    assert f"`--no-node` bypasses the node, and so ignores its setting {setting[0]}" in done.stderr
     assert not public.requests
 
 

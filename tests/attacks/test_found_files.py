@@ -130,6 +130,13 @@ def test_a_clone_gets_no_password_by_using_the_name_of_the_users_index(
     assert not any("authorization" in map(str.lower, each.headers) for each in stranger.requests)
 
 
+def test_no_build_is_not_passed_to_pip_which_would_build() -> None:
+    write("setup.py", "open('built', 'w')")
+    done = dpip("download", "--no-build", ".")
+    assert "only `dpip resolve` has --no-build" in done.stderr
+    assert not Path("built").exists()
+
+
 def test_help_does_not_run_the_python_of_an_inactive_environment() -> None:
     plant_environment(".venv")
     write(".venv/lib/python3.12/site-packages/pip/__main__.py")

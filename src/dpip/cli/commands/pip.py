@@ -12,6 +12,7 @@ import sys
 from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import UsageError
 from dpip.client.command.pip_commands import INSTALLS, LOCAL, command_name
 from dpip.client.environments.target_environment import pip_command, pip_process
 from dpip.client.proxy.environment import run
@@ -36,7 +37,7 @@ without pip if it is certain what pip would do, and runs pip otherwise.
 
 options of dpip:
   --use-pip   Always use pip; DPIP_USE_PIP=1 does the same
-  --no-node   Run plain pip, without the node, its cache and its rules
+  --no-node   Run plain pip, without the node, its cache, rules and settings
   -v          Also say whether pip is used, and why
 
 example:
@@ -50,6 +51,12 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     """Run pip with these arguments; returns its exit code. Raises NoEnvironment, PipMissing."""
     arguments = [arg for arg in argv if arg not in {NO_NODE, USE_PIP}]
     name = command_name(argv)
+    if "--no-build" in argv:
+        raise UsageError(
+            "only `dpip resolve` has --no-build; pip would take it for --no-build-isolation, and"
+            " run the code of packages",
+            hint="to install only wheels from an index, use --only-binary :all:",
+        )
     # After another option, the last argument may be its value, as in `install six --log -h`.
     has_other_options = any(arg.startswith("-") for arg in argv[:-1])
     asks_help = argv[-1] in {"-h", "--help"} and not has_other_options

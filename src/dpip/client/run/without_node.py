@@ -108,7 +108,7 @@ def go_without_node_or_raise(
             sys.stderr.write(f"dpip: hint: {error.hint}\n")
     elif lost := _lost_without_node(loaded, additions):
         # Otherwise a node that cannot start would leave the user no way to install anything.
-        hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and {lost}"
+        hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and so ignores {lost}"
         if control.needs_port(loaded.home):
             # The user's own settings lead to the node too.
             hint += ", after `dpip setup --undo`"

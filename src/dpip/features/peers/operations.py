@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from koinode import EventType, KoiError, KoiNetNode
-from koinode.errors import UnreachablePeer
 from koinode.network.contact import Contact
 from koinode.protocol.consts import PREFIX
 
@@ -57,7 +56,11 @@ def connect(own: NodeInterface, blocked: BlockedNodes, text: str, seconds: float
 
     rid = runner.call(introduce())
     if rid is None:
-        raise UnreachablePeer(f"{contact.url} has not responded to the introduction")
+        raise PeerCommandFailed(
+            f"{contact.url} has not responded to the introduction",
+            hint="that node has to call this one back: check `host` and `public_url` here; in a"
+            " private network, both nodes need the setting peer_networks",
+        )
     return str(rid)
 
 

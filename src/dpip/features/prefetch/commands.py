@@ -155,9 +155,10 @@ def _prefetch(
     """Fetch what tasks need. Whether that is enough is then decided as by --check."""
     _warn_if_only_here(loaded)
     if control.is_offline(control.ensure_running(loaded).url):
+        command = "dpip config unset offline" if loaded.offline else "dpip node stop"
         raise UsageError(
             "the node works offline, so it downloads nothing",
-            hint="run `dpip node stop`, or use --check",
+            hint=f"run `{command}`, or use --check",
         )
     for_trials = FetchedPlans()
     if args.build:

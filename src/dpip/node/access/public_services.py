@@ -49,7 +49,7 @@ class ServiceClosed(DpipError):
 
     slug = "service-closed"
     http_status = 403
-    default_hint = "send a token, or ask the node's owner to add it to the setting public_services"
+    default_hint = "authenticate as `__token__`, with a token of that node as the password"
 
 
 def open_services(settings: Settings, choices: OwnerChoices) -> dict[PublicService, str]:

@@ -33,6 +33,7 @@ from dpip.features.published.ipfs_content import keys
 from dpip.features.published.own_index import publish
 from dpip.home import check_format, prepare
 from dpip.ipfs import ipns
+from dpip.node.access.public_services import is_reachable
 from dpip.store.archives.content_store import ipfs_errors
 from dpip.store.team_config import settings_in_force
 
@@ -104,6 +105,8 @@ def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
     until = ipns.format_time(done.head.record.expires)[:10]
     about = f"valid until {until}; {counted(done.projects, 'project')} checked for changes"
     following.serve(config, args.serve, f"dpip index use {name}")
+    if args.serve is None and is_reachable(config):
+        sys.stderr.write("note: strangers may use this node's IPFS gateway; see `dpip status`\n")
     return answer, [name, f"root {answer['root']}", about]
 
 
