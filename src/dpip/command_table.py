@@ -304,7 +304,9 @@ def setting_checks(name: str) -> list[Callable[[Settings], None]]:
         from dpip.features.guard.feeds.feeds import check_feeds
 
         return [check_feeds]
-    return []
+    from dpip.node.admin.setting_checks import BY_SETTING
+
+    return [BY_SETTING[name]] if name in BY_SETTING else []
 
 
 # `dpip store gc`, `pin` and `unpin`

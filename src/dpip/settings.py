@@ -10,6 +10,7 @@ from typing import Annotated, Any, Literal, NamedTuple, cast, get_args
 from dpip.base import toml
 from dpip.base.errors import UsageError
 from dpip.base.http.public_hosts import PublicHosts
+from dpip.base.http.urls import is_http_url
 from dpip.base.invitation import Invitation
 from dpip.base.quantities import OFF, parse_duration, parse_size
 from dpip.base.system.places import default_home
@@ -140,7 +141,7 @@ def _parse_services(text: str) -> tuple[str, ...]:
 
 
 def _parse_index_url(url: str) -> str:
-    if url and not url.lower().startswith(("http://", "https://")):
+    if url and not is_http_url(url.lower()):
         # The value is not repeated: there may be a password in it.
         hint = "use a URL such as https://index.example/simple/"
         raise UsageError("not an http or https URL", hint=hint)
@@ -150,7 +151,8 @@ def _parse_index_url(url: str) -> str:
 def _parse_kubo(text: str) -> str:
     # An unescaped "/" in a token would make the token a host name, which messages show.
     url, multiaddr = r"https?://([^/?#]*@)?[^/?#@]+(/[^@]*)?", r"/(ip[46]|dns[46]?)/[^@]+"
-    if text and not re.fullmatch(f"{url}|{multiaddr}", text):
+    is_url = re.fullmatch(url, text) and is_http_url(text)
+    if text and not (is_url or re.fullmatch(multiaddr, text)):
         hint = "use a URL such as http://127.0.0.1:5001; in credentials, write / ? # as %2F %3F %23"
         raise UsageError("not an http or https URL, nor a multiaddr", hint=hint)
     if re.search(r"(?i)[\r\n]|%0[ad]", text):

@@ -28,7 +28,7 @@ def said(capsys: pytest.CaptureFixture[str], *argv: str) -> str:
         ("page_max_age", "0"),
         ("store_size", "50GB"),
         ("max_file_size", "2GiB"),
-        ("tls_files", "chain.pem,key.pem"),
+        ("allowed_hosts", "a.example,b.example"),
     ],
 )
 def test_settings_take_effect(capsys: pytest.CaptureFixture[str], name: str, value: str) -> None:
@@ -38,6 +38,39 @@ def test_settings_take_effect(capsys: pytest.CaptureFixture[str], name: str, val
     assert "(file)" in said(capsys, "list")
     said(capsys, "unset", name)
     assert said(capsys, "get", name) == before
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("osv_feeds", "/no/such/feed.zip"),
+        ("osv_feeds", "https://[feed"),
+        ("tls_files", "/no/such/chain.pem,/no/such/key.pem"),
+        ("tls_files", "chain.pem,key.pem"),
+        ("index_url", "http://[x"),
+        ("index_url", "https://index.example:port/simple/"),
+        ("kubo", "http://127.0.0.1:99999"),
+        ("host", "http://0.0.0.0"),
+        ("host", "0.0.0.0:4747"),
+        ("allowed_hosts", "https://packages.example"),
+        ("archive_url", "bucket/prefix"),
+        ("cooldown_exceptions", "https://[index"),
+        ("dnslink_servers", "not an address"),
+    ],
+)
+def test_a_value_that_cannot_work_is_refused(
+    capsys: pytest.CaptureFixture[str], name: str, value: str
+) -> None:
+    before = said(capsys, "get", name)
+    assert main(["config", "set", name, value]) == 2
+    assert said(capsys, "get", name) == before
+
+
+@pytest.mark.parametrize("name", ["index_url", "osv_feeds"])
+def test_a_host_that_is_out_of_reach_is_accepted(
+    capsys: pytest.CaptureFixture[str], name: str
+) -> None:
+    said(capsys, "set", name, "https://nowhere.invalid/path/")
 
 
 def test_a_small_size_needs_a_unit(capsys: pytest.CaptureFixture[str]) -> None:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import configparser
 import json
 import os
+import random
 import re
 import shutil
 import socket
@@ -486,3 +488,72 @@ def test_doctor_shows_the_python_of_an_environment_without_pip() -> None:
 @pytest.mark.full
 def test_the_command_cache_says_whose_cache_it_is() -> None:
     assert "this is pip's cache" in dpip("cache", "dir").stderr
+
+
+# Files that others have rewritten
+
+
+def settings_of_pip() -> dict[str, str]:
+    parser = configparser.RawConfigParser()
+    parser.read(Path.home() / ".config/pip/pip.conf")
+    return {f"{name}.{key}": value for name in parser for key, value in parser[name].items()}
+
+
+@pytest.mark.usefixtures("user")
+def test_undoing_works_after_pip_has_rewritten_its_file(index: PublicIndex) -> None:
+    assert pip("config", "set", "global.index-url", index.url).returncode == 0
+    assert dpip("setup").returncode == 0
+    assert pip("config", "set", "global.timeout", "60").returncode == 0
+    assert dpip("setup", "--undo").returncode == 0
+    assert settings_of_pip() == {"global.index-url": index.url, "global.timeout": "60"}
+
+
+@pytest.mark.full
+def test_a_line_that_cannot_be_undone_is_named(user: Path) -> None:
+    assert dpip("setup").returncode == 0
+    address = pip("config", "get", "global.index-url").stdout.strip()
+    assert pip("config", "set", "install.extra-index-url", address).returncode == 0
+    refused = dpip("setup", "--undo")
+    assert refused.returncode == 1
+    [number] = re.findall(r"pip\.conf, line (\d+)", refused.stderr)
+    config = user / ".config/pip/pip.conf"
+    lines = config.read_text().splitlines(keepends=True)
+    assert address in lines.pop(int(number) - 1)
+    config.write_text("".join(lines))
+    assert dpip("setup", "--undo").returncode == 0
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("user")
+@pytest.mark.parametrize("seed", range(3))
+def test_undoing_leaves_the_settings_that_the_user_has_made(index: PublicIndex, seed: int) -> None:
+    choose = random.Random(seed).choice
+    values = {"global.timeout": "60", "global.index-url": index.url, "install.retries": "1"}
+    expected: dict[str, str] = {}
+    for _ in range(12):
+        step, key = choose(["setup", "setup", "undo", "set", "set", "unset"]), choose(list(values))
+        if step == "set":
+            assert pip("config", "set", key, values[key]).returncode == 0
+            expected[key] = values[key]
+        elif step == "unset" and key in expected:
+            assert pip("config", "unset", key).returncode == 0
+            del expected[key]
+        elif step != "unset":
+            done = dpip("setup", *(["--undo"] if step == "undo" else []))
+            assert done.returncode == 0, done.stderr
+    assert dpip("setup", "--undo").returncode == 0
+    assert settings_of_pip() == expected
+
+
+# Another network
+
+
+@pytest.mark.usefixtures("user")
+def test_after_a_restart_the_node_has_the_proxy_of_the_new_network() -> None:
+    """This shell's proxy leads to the index. That of the office is out of reach."""
+    office = f"http://127.0.0.1:{free_port()}"
+    assert dpip("setup", HTTPS_PROXY=office, https_proxy=office).returncode == 0
+    assert dpip("node", "restart").returncode == 0
+    assert pip("download", "demo").returncode == 0
+    # After a reboot, the node gets its variables from one of these files.
+    assert office not in "".join(files(Path.home() / ".config").values())

@@ -13,6 +13,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+from tests.features.guard.records import ask
 from tests.node.nodes import dpip, node, node_process
 from tests.node.test_server import self_signed
 from tests.ports import free_port
@@ -30,6 +31,19 @@ def listens(port: int | None, host: str = "127.0.0.1") -> bool:
 
 def with_tls(folder: Path, port: int) -> dict[str, str]:
     return {"DPIP_TLS_FILES": ",".join(self_signed(folder)), "DPIP_TLS_PORT": str(port)}
+
+
+def test_an_expired_certificate_is_a_problem_until_it_is_renewed(tmp_path: Path) -> None:
+    def status() -> str:
+        server.run_tasks("certificate")
+        return dpip("status", "--home", str(server.home)).stdout
+
+    with node(tmp_path / "home", "--offline", port=0, **with_tls(tmp_path, free_port())) as server:
+        self_signed(tmp_path, days=0)
+        assert "certificate for HTTPS has expired" in status()
+        assert ask(f"{server.url}/readyz")[0] == 503
+        self_signed(tmp_path, days=90)
+        assert "has expired" not in status()
 
 
 def test_a_renewed_certificate_is_loaded_and_a_broken_one_is_not(tmp_path: Path) -> None:

@@ -141,6 +141,8 @@ def test_a_feed_on_one_server_blocks_on_all_and_an_old_copy_lifts_nothing(team: 
         (team.folder / home / "feed.json").write_text(json.dumps(record))
         team.run(home, "rules", "osv", "update")
 
+    (team.folder / "first").mkdir(exist_ok=True)
+    (team.folder / "first/feed.json").write_text("[]")
     team.run("first", "config", "set", "osv_feeds", "feed.json")
     load_feed("first", "2.0")
     server = team.start("one")
@@ -156,8 +158,9 @@ def test_a_feed_is_as_old_as_its_last_fetch_by_any_server(team: Team) -> None:
         team.run(home, "rules", "osv", "update")
         return last_fetch(copy_of(team.folder / home, "feed.json"))
 
-    team.run("first", "config", "set", "osv_feeds", "feed.json")
+    (team.folder / "first").mkdir(exist_ok=True)
     (team.folder / "first/feed.json").write_text("[]")
+    team.run("first", "config", "set", "osv_feeds", "feed.json")
     fetched_at = fetch_on("first")
     (team.folder / "first/feed.json").unlink()
     assert fetch_on("first") == fetch_on("second") == fetched_at > 0

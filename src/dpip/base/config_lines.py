@@ -102,6 +102,28 @@ def restore(text: str) -> str:
     return "".join(kept)
 
 
+def added_lines(text: str) -> list[str]:
+    """Return the lines below the first mark, without their line ends."""
+    lines = text.split("\n")
+    for at, line in enumerate(lines, 1):
+        if line.startswith(ADDED):
+            return lines[at : at + len(line.removeprefix(ADDED).split())]
+    return []
+
+
+def without_marks(text: str) -> str:
+    """Return the text without dpip's comments, but with the settings that it has added."""
+    lines = re.findall(_LINE, text)
+    marks = (line.removeprefix(ADDED).split() for line in lines if line.startswith(ADDED))
+    ours = {digest for digests in marks for digest in digests}
+    kept = []
+    for line in lines:
+        is_our_comment = line.startswith("#") and _digest(line) in ours
+        if not (is_our_comment or line.lstrip().startswith((ADDED, REPLACED))):
+            kept.append(line)
+    return "".join(kept)
+
+
 def _marked(lines: list[str]) -> str:
     return "\n".join([ADDED + " ".join(map(_digest, lines)), *lines, ""])
 

@@ -558,18 +558,26 @@ def as_arguments(flags: Mapping[str, object]) -> list[str]:
     return arguments
 
 
-def stop_for_restart(home: Path, admin: Admin) -> Callable[[], RunningNode]:
+def stop_for_restart(
+    home: Path, admin: Admin, network: Mapping[str, str] | None = None
+) -> Callable[[], RunningNode]:
     """Stop a node, and return a function that starts one as this one was started.
 
-    Raises NotRestartable, and UsageError if the settings are invalid: then the node goes on. Also
-    raises the errors of `stop`.
+    `network` replaces its `NETWORK_VARIABLES`. Raises NotRestartable, and UsageError if the
+    settings are invalid: then the node goes on. Also raises the errors of `stop`.
     """
     if (launch := _launch_of(home, admin)) is None:
         raise NotRestartable(
             f"the node (process {admin.node.pid}) runs in a terminal or under a service manager"
         )
+    flags, environ = launch
+    if network is not None:
+        others = {name: value for name, value in environ.items() if name not in NETWORK_VARIABLES}
+        environ = {**others, **network}
+        if STARTED_WITH in others:
+            environ = {**environ, STARTED_WITH: json.dumps(_inherited(environ))}
     stop(home)
-    return partial(start, Settings(home=home), *launch)
+    return partial(start, Settings(home=home), flags, environ)
 
 
 def _launch_of(home: Path, admin: Admin) -> tuple[list[str], Mapping[str, str]] | None:

@@ -78,10 +78,9 @@ class Node:
     def start_background(self, url: str) -> None:
         """Start all background tasks; `url` is the node's address."""
         start, stored = self.supervisor.start, self.stored
-        if (certificate := self.core.certificate) is not None:
+        if self.core.certificate is not None:
             start("HTTPS", self._serve_https)
-            renew = partial(asyncio.to_thread, certificate.renew)
-            start("certificate", renew, every=RELOAD_INTERVAL)
+            start("certificate", self._renew_certificate, every=RELOAD_INTERVAL)
         for service in self._services:
             service.start(url)
         start("catalog repair", lambda: compute_missing_cids(stored.catalog, stored.contents.files))
@@ -155,6 +154,12 @@ class Node:
                 )
         finally:
             self.https_tried.set()
+
+    async def _renew_certificate(self) -> None:
+        certificate = self.core.certificate
+        assert certificate is not None
+        await asyncio.to_thread(certificate.renew)
+        self.core.problems.note("certificate", certificate.problem(time.time()))
 
     async def _find_private_blocks(self) -> None:
         """Find those that another process has added to the store, such as its maintenance."""

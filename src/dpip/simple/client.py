@@ -48,6 +48,7 @@ from dpip.simple.codecs.project_list import HtmlListReader, JsonListReader
 from dpip.simple.model import MEDIA_PREFIX
 from dpip.simple.page import HEADERS, PageResponse, PageStep, Validators
 from dpip.simple.repository import (
+    CERTIFICATE_HINT,
     AccessDenied,
     FileNotFound,
     ForbiddenAddress,
@@ -497,7 +498,9 @@ def _mapped_errors(
     except TimeoutError:
         raise unavailable(f"{shown} did not answer in time", retry_after=0) from None
     except aiohttp.ClientConnectorCertificateError as error:
-        raise unavailable(f"{shown} cannot be trusted: {error}") from None
+        untrusted = unavailable(f"{shown} cannot be trusted: {error}")
+        untrusted.hint = CERTIFICATE_HINT
+        raise untrusted from None
     except (aiohttp.InvalidURL, aiohttp.NonHttpUrlClientError, ValueError) as error:
         raise UpstreamInvalid(f"{shown} is not a URL that can be fetched: {error}") from None
     except aiohttp.ClientConnectorError as error:

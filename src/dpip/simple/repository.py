@@ -72,6 +72,14 @@ class FileUnreadable(DpipError):
     default_hint = "try again; if that does not help, check the system log for disk errors"
 
 
+CERTIFICATE_HINT = (
+    "if its certificate has expired, check your clock, and else ask its owner to renew it; if your"
+    " company has issued it, set SSL_CERT_FILE to the company's certificates, and run"
+    " `dpip node restart`"
+)
+"""For a host whose certificate is refused. To check the network would not help."""
+
+
 class UpstreamUnavailable(DpipError):
     """The upstream index is not reachable or reports an error, and nothing is stored."""
 

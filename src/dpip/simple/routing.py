@@ -19,7 +19,7 @@ from heapq import heapify, heappop, heapreplace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import origin, shown_location, without_credentials
+from dpip.base.http.urls import is_http_url, shown_location, without_credentials
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 
@@ -196,7 +196,7 @@ def normalize_route(pattern: str, source: str) -> tuple[str, str]:
     if _UPLOADS in pattern:
         raise _invalid(pattern)
     Routes.from_patterns({pattern: source})
-    if source not in {DEFAULT_SOURCE, PRIVATE} and not _is_http_url(source):
+    if source not in {DEFAULT_SOURCE, PRIVATE} and not is_http_url(source):
         raise UsageError(
             f"invalid source: {shown_location(source)!r}",
             hint="use upstream, private or an index URL",
@@ -205,15 +205,6 @@ def normalize_route(pattern: str, source: str) -> tuple[str, str]:
         stem = normalize(pattern.rstrip("*-_."))
         return (f"{stem}-*" if stem else "*"), source
     return normalize(pattern), source
-
-
-def _is_http_url(source: str) -> bool:
-    # Not `index_root`: it also refuses unusual host names, such as those with a final dot.
-    try:
-        _, host, _ = origin(source)
-    except ValueError:
-        return False
-    return bool(host) and source.startswith(("https://", "http://"))
 
 
 def shown_routes(table: Mapping[str, str]) -> dict[str, str]:

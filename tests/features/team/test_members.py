@@ -22,6 +22,7 @@ from dpip.compose import build
 from dpip.features.guard.rules import Action
 from dpip.features.private.packages import ImportedFile, PrivatePackages
 from dpip.features.team.members import Contact, Members
+from dpip.features.team.status import team_lines
 from dpip.features.team.stored_rules import Teams
 from dpip.settings import Settings
 from dpip.simple.routing import TEAM, Routes, add_team_routes
@@ -297,6 +298,23 @@ async def test_the_cooldown_of_the_team_holds_with_its_exceptions(office: Office
     assert await alice.versions("young") == ["1.0"]
     assert await alice.versions("exempt") == ["1.0", "2.0"]
     assert await alice.versions("allowed") == ["1.0", "2.0"]
+
+
+@in_office(osv_feeds=("feed.json",))
+async def test_a_member_is_told_while_the_server_lacks_its_feed(office: Office) -> None:
+    async def lines() -> str:
+        await office.server.core.rules.reload()
+        status = await alice.node.features.team.status()
+        assert status is not None
+        return "\n".join(team_lines(status))
+
+    office.server.features.guard.policy.feeds_tried.set()
+    alice, home = await office.member(), office.server.settings.home
+    assert "has not loaded its malware feed" in await lines()
+    (home / "feed.json").write_text(json.dumps(record("MAL-2026-1", "demo", "1.1")))
+    (home / "config.toml").write_text('osv_feeds = ["feed.json"]')
+    await asyncio.to_thread(command, home, "rules", "osv", "update")
+    assert "malware feed" not in await lines()
 
 
 @in_office(osv_feeds=("feed.json",))

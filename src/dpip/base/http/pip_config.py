@@ -288,6 +288,13 @@ def in_file(path: Path, *, before_setup: bool = False) -> dict[str, dict[str, st
     }
 
 
+def network_variables(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return those of `NETWORK_VARIABLES` that are set, with absolute paths."""
+    return with_absolute_paths(
+        {name: environ[name] for name in NETWORK_VARIABLES if name in environ}
+    )
+
+
 def in_variables(environ: Mapping[str, str]) -> dict[str, str]:
     """Return the settings in the variables that begin with `PIP_`."""
     own = (name for name in environ if name.startswith("PIP_"))

@@ -124,6 +124,16 @@ def index_root(url: str) -> str | None:
     return root if len(root) < 512 else None
 
 
+def is_http_url(text: str) -> bool:
+    """Return whether a text is an http or https URL with a host and a valid port."""
+    # Not `index_root`: it also refuses unusual host names, such as those with a final dot.
+    try:
+        _, host, _ = origin(text)
+    except ValueError:
+        return False
+    return bool(host) and not re.search(r"\s", host) and text.startswith(("https://", "http://"))
+
+
 def location_of(url: str) -> str:
     """Return a URL without its scheme, its query and its fragment."""
     return url.partition("://")[2].partition("#")[0].partition("?")[0]

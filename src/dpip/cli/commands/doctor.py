@@ -18,7 +18,7 @@ from dpip.cli.text import printable_lines
 from dpip.client import control
 from dpip.client.environments.target_environment import NoEnvironment, target_python
 from dpip.client.problems import known_problems
-from dpip.client.setup import service
+from dpip.client.setup import network, service
 from dpip.client.setup.setup import plain_tools
 from dpip.home import check_format
 from dpip.ipc.starting import started_node
@@ -99,7 +99,7 @@ def _examine(config: Settings, command_table: CommandTable) -> _Findings:
         default_index=list(settings.default_index()),
         tools=tools,
         tools_set_up=tools_set_up,
-        of_home=[known, *of_features],
+        of_home=[known, _saved_network(config.home), *of_features],
         of_folder=[examine(config) for examine in command_table.doctor_of_folder()],
     )
 
@@ -161,6 +161,18 @@ def _problems(home: Path, node_url: str | None) -> DoctorReport:
     }
     has_failed = any(problem["part"] not in _OF_THE_NETWORK for problem in problems)
     return DoctorReport(facts, lines, failed=has_failed)
+
+
+def _saved_network(home: Path) -> DoctorReport:
+    """Warn if new shells would start the node with the proxy of another network."""
+    outdated = network.outdated_variables(home, os.environ)
+    lines = []
+    if names := ", ".join(outdated):
+        lines = [
+            f"warning: new shells start the node with another {names} than this shell has",
+            "    hint: if your network has changed, run `dpip node restart`",
+        ]
+    return DoctorReport({"outdated_variables": outdated}, lines)
 
 
 def _node(home: Path) -> tuple[str | None, str]:

@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 from dpip import settings
 from dpip.base import output
 from dpip.base.config_lines import restore
-from dpip.base.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
+from dpip.base.errors import DpipError, NotRunning, OutputNotWritable, PortTaken, UsageError
 from dpip.base.http.addresses import is_reader_address
 from dpip.base.http.credentials import Credentials
 from dpip.base.http.pip_config import pip_index, public_index_url
@@ -35,6 +35,7 @@ from dpip.cli.output import print_result
 from dpip.client import control
 from dpip.client.command import uv_caches
 from dpip.client.setup import service, setup, shell_files, team_credentials
+from dpip.client.setup.changed_values import ChangedValue, changed_values, original_text
 from dpip.client.setup.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
 from dpip.client.setup.setup import FILE_STOPS, ConfigChange, UvWay, read, write
 from dpip.home import Home, prepare
@@ -56,6 +57,13 @@ _ABOUT_MALWARE_FEED = (
     " osv.dev, for its list every five minutes, and needs about 120 MB more memory for it"
 )
 NO_SERVICE_HELP = "Install no service; new shells start the node instead"
+
+
+class UndoIncomplete(DpipError):
+    """A configuration file still leads to the node, in a line that dpip cannot take back."""
+
+    slug = "undo-incomplete"
+    default_hint = "delete or correct that line, and run the command again"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -137,6 +145,8 @@ def set_up(
         raise PortTaken(problem, hint=control.SETUP_HINT)
     if uv_way is None:
         uv_way = _default_uv_way(scope, may_ask=not dry_run)
+    if not dry_run:
+        _repair_marks(record, scope)
     plan = _plan(config, scope, uv_way)
     answer = _summary(plan, own["index_url"])
     if dry_run:
@@ -227,7 +237,17 @@ def _write_files(plan: _SetupPlan, record: SetupRecord) -> None:
         if not path.exists():
             record.created.append(str(path))
         record.files[str(path)] = plan.scope
+        record.values[str(path)] = changed_values(path, each.text)
         setup.write(path, each.text, private=_has_secret(plan, path, each.text))
+
+
+def _repair_marks(record: SetupRecord, scope: str) -> None:
+    """Take dpip's values out of files that have lost its marks. They would pass for the user's."""
+    for name, of_scope in record.files.items():
+        if of_scope == scope and (path := Path(name)).is_file():
+            original = record.original_text(path)
+            if original != restore(read(path)):
+                write(path, original)
 
 
 def _has_secret(plan: _SetupPlan, path: Path, text: str) -> bool:
@@ -435,7 +455,8 @@ def _is_outdated(home: Path) -> bool:
 class SetupRecord:
     """All changes: files with their scope, new files and folders, and settings of the home.
 
-    A setting has its value before and after. `node` is the URL that tools use, and `port` its port.
+    A setting has its value before and after, and so do the `values` in each file.
+    `node` is the URL that tools use, and `port` its port.
     `is_for_team`: `dpip join` has set up the user account, so `dpip leave` undoes that.
     """
 
@@ -443,6 +464,7 @@ class SetupRecord:
     port: int = 0
     is_for_team: bool = False
     files: dict[str, str] = field(default_factory=dict)
+    values: dict[str, list[ChangedValue]] = field(default_factory=dict)
     created: list[str] = field(default_factory=list)
     settings: dict[str, list[Any]] = field(default_factory=dict)
     path: Path = Path()
@@ -455,6 +477,12 @@ class SetupRecord:
             return cls(**fields, path=Home(home).setup_record)
         except (OSError, TypeError, ValueError):
             return cls(path=Home(home).setup_record)
+
+    def original_text(self, path: Path) -> str:
+        """Return the text that a file would have now without `dpip setup`."""
+        # In JSON, each has become a plain list.
+        changed = [ChangedValue(*each) for each in self.values.get(str(path), ())]
+        return original_text(path, read(path), changed)
 
     @contextlib.contextmanager
     def saved(self) -> Iterator[None]:
@@ -494,25 +522,44 @@ def _create_folders(files: Iterable[Path], record: SetupRecord) -> None:
         output.check(path)
 
 
-def _restore(record: SetupRecord, name: str) -> None:
-    """Take back the changes of a file, and delete it if `dpip setup` has written all of it."""
-    path = Path(name)
+def _restore(record: SetupRecord, name: str) -> list[str]:
+    """Take back the changes of a file, and delete it if `dpip setup` has written all of it.
+
+    Returns the lines that still lead to the node, as in "pip.conf, line 3". The file then stays in
+    the record.
+    """
+    path, remaining = Path(name), []
     if path.is_file():
-        text = restore(read(path))
-        if text or name not in record.created:
+        text = record.original_text(path)
+        address = urlsplit(record.node).netloc + SETUP_PREFIX + "/"
+        for number, line in enumerate(text.splitlines(), 1):
+            if address in line and not line.lstrip().startswith(("#", ";")):
+                remaining.append(f"{path}, line {number}")
+        if text.strip() or name not in record.created:
             write(path, text)
         else:
             path.unlink()
-    record.files.pop(name, None)
+    if not remaining:
+        record.files.pop(name, None)
+        record.values.pop(name, None)
+    return remaining
 
 
 def undo(home: Path, record: SetupRecord, names: list[str]) -> None:
-    """Restore files, and in the end the settings of the home."""
+    """Restore files, and in the end the settings of the home.
+
+    Raises UndoIncomplete. The node then keeps its port, so that the tools go on working.
+    """
     with record.saved():
+        remaining = []
         for name in names:
-            _restore(record, name)
+            remaining += _restore(record, name)
             if Path(name).name == shell_files.CHECK_NAME:
                 Path(name).with_name(shell_files.LAST_SHELL_NAME).unlink(missing_ok=True)
+        if remaining:
+            raise UndoIncomplete(f"the node's address is still in {'; '.join(remaining)}")
+        if "user" not in record.files.values():
+            record.is_for_team = False
         if record.files:
             return
         service.uninstall(home)

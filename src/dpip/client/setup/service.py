@@ -110,11 +110,20 @@ def start(home: Path) -> bool:
     return True
 
 
-def stop_for_restart(home: Path, admin: Admin) -> Callable[[], RunningNode]:
-    """Like `control.stop_for_restart`, but the node may also be the home's service."""
-    path = _file(home)
-    if not services.is_process_of(path, admin.node.pid):
-        return control.stop_for_restart(home, admin)
+def runs(home: Path, admin: Admin) -> bool:
+    """Return whether a running node is the service of its home."""
+    return services.is_process_of(_file(home), admin.node.pid)
+
+
+def stop_for_restart(
+    home: Path, admin: Admin, network: Mapping[str, str] | None = None
+) -> Callable[[], RunningNode]:
+    """Like `control.stop_for_restart`, but the node may also be the home's service.
+
+    A service keeps the variables in its file, whatever `network` is.
+    """
+    if not runs(home, admin):
+        return control.stop_for_restart(home, admin, network)
 
     def start_again() -> RunningNode:
         if not start(home) or (node := control.wait_for(home)) is None:
@@ -122,7 +131,7 @@ def stop_for_restart(home: Path, admin: Admin) -> Callable[[], RunningNode]:
         return node
 
     with _manager_errors():
-        services.stop(path)
+        services.stop(_file(home))
     return start_again
 
 

@@ -19,12 +19,15 @@ from __future__ import annotations
 import shlex
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.base.http.pip_config import NETWORK_VARIABLES, network_variables
+
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
     from pathlib import Path
 
     from dpip.home import Home
 
+_EXPORT = "export "
 _SCRIPT = r"""
 say() { printf 'dpip: %s\n' "$@" >&2; }
 
@@ -97,7 +100,8 @@ else
     say "dpip was uninstalled. pip and uv fail without its node, rather than bypass your rules."
     result=1
 fi
-say "To undo the set-up, install dpip again and run \`$undo\`." \
+say "If you have only removed dpip's Python, install dpip again: nothing else is needed." \
+    "To undo the set-up, install dpip again and run \`$undo\`." \
     "Without the node, install it with \`UV_PROXY_INDEX= uv tool install --no-config .\`" \
     "in its clone. Or undo the set-up by hand:" \
     "  in $files, delete the lines that are marked as added by \`dpip setup\`," \
@@ -143,10 +147,25 @@ class ShellCheck(NamedTuple):
             "files": " and ".join(map(str, self.files)),
             "scripts": " and ".join(map(str, [*self.scripts, self.last_shell])),
             "last_shell": self.last_shell,
-            **{f"export {name}": text for name, text in self.variables.items() if _is_name(name)},
+            **{_EXPORT + name: text for name, text in self.variables.items() if _is_name(name)},
         }
         head = "".join(f"{name}={shlex.quote(str(value))}\n" for name, value in values.items())
         return (head + _SCRIPT).removesuffix("\n").split("\n")
+
+
+def exported_in(lines: Sequence[str]) -> dict[str, str]:
+    """Return the variables that the lines of a script give the node."""
+    assignments = (shlex.split(line)[1] for line in lines if line.startswith(_EXPORT))
+    return dict(text.split("=", 1) for text in assignments)
+
+
+def with_network_variables(lines: Sequence[str], variables: Mapping[str, str]) -> list[str]:
+    """Return the lines of a script with other values for the `NETWORK_VARIABLES`."""
+    if network_variables(exported_in(lines)) == variables:
+        return list(lines)
+    outdated = tuple(f"{_EXPORT}{name}=" for name in NETWORK_VARIABLES)
+    exports = [f"{_EXPORT}{name}={shlex.quote(value)}" for name, value in variables.items()]
+    return exports + [line for line in lines if not line.startswith(outdated)]
 
 
 def _is_name(text: str) -> bool:

@@ -36,6 +36,8 @@ class TeamRules(msgspec.Struct, frozen=True):
     """The CIDs of the snapshots of a node in a closed network. Members use them too."""
     are_snapshots_restricted: bool = False
     """Whether that node serves them to readers only. A member then does the same."""
+    unloaded_feeds: int = 0
+    """The number of the node's malware feeds that it has never loaded, and that block nothing."""
 
 
 encode_rules = msgspec.json.Encoder(order="deterministic").encode

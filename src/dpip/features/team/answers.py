@@ -31,6 +31,7 @@ class TeamStatus(TeamContact):
     name: NotRequired[str]
     overridden: list[str]
     signed_in: NotRequired[SignedInPerson | None]
+    unloaded_feeds: NotRequired[int]
 
 
 class RecoveryJson(TypedDict):

@@ -140,6 +140,7 @@ class MemberRole:
             "name": name,
             "overridden": overridden,
             "signed_in": signed_in,
+            "unloaded_feeds": self._guard.policy.team.unloaded_feeds,
         }
 
     def improve(self, refusal: Refusal) -> Refusal:

@@ -28,7 +28,7 @@ from dpip.features.identity.protocol import SignInUnavailable, connection_for, i
 from dpip.features.team import protocol
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.simple.client import IndexClient, ask, body
-from dpip.simple.repository import NodeRefused, UpstreamUnavailable
+from dpip.simple.repository import CERTIFICATE_HINT, NodeRefused, UpstreamUnavailable
 
 if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
@@ -249,7 +249,10 @@ class TeamClient:
         except (DpipError, TimeoutError) as error:
             reason = str(error).removeprefix(f"{url} ").removeprefix("cannot be fetched: ")
             message = f"the team server {base} cannot be reached: {reason or 'timed out'}"
-            raise TeamUnreachable(message) from None
+            is_untrusted = isinstance(error, DpipError) and error.hint == CERTIFICATE_HINT
+            raise TeamUnreachable(
+                message, hint=CERTIFICATE_HINT if is_untrusted else None
+            ) from None
         if response.status != 200:
             # The team server sends 421 for a host name that it does not know as its own.
             hint = "add this name to the setting allowed_hosts of the team server"

@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip import settings
-from dpip.base.config_lines import restore
 from dpip.base.errors import DpipError, HomeTooOld, PortTaken, UsageError
 from dpip.base.http.addresses import is_loopback
 from dpip.base.http.pip_config import PipMissing, public_index_url
@@ -35,7 +34,7 @@ from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
 from dpip.client import changes, control
 from dpip.client.servers import note_on_member, warn_if_mirror_seems_to_bind
-from dpip.client.setup.setup import SHELLS, UvWay, current_uv_way, plain_tools, read, write
+from dpip.client.setup.setup import SHELLS, UvWay, current_uv_way, plain_tools, write
 from dpip.features.guard.guarantees import GAPS_HINT
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.identity.client import sign_in
@@ -404,7 +403,7 @@ def _remove_credentials(record: setup.SetupRecord) -> list[str]:
     # A file that has nothing but the credentials would not be written again.
     for name, scope in record.files.items():
         if scope == "user" and Path(name).is_file():
-            write(Path(name), restore(read(Path(name))))
+            write(Path(name), record.original_text(Path(name)))
     done = setup.set_up(settings.load(), record, as_service=False, uv_way=way)
     lines = [
         "Your own `dpip setup` still applies, without the team's credentials",
@@ -445,7 +444,6 @@ def _leave(_: argparse.Namespace) -> Result:
     has_own_setup = bool(restored) and not record.is_for_team
     restored = restored if record.is_for_team else []
     if record.is_for_team:
-        record.is_for_team = False
         setup.undo(home, record, restored)
     try:
         config.apply(home, "team", config.change(home, "team", None))

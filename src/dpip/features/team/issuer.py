@@ -170,6 +170,7 @@ class RulesIssuer:
             cooldown=decisions.cooldown,
             cooldown_exceptions=policy.cooldown.exceptions_without_credentials(),
             malicious=policy.advisories.malicious(),
+            unloaded_feeds=len(policy.advisories.never_loaded),
             public_hosts=self._core.defaults.public_hosts.entries,
             quarantines=decisions.quarantines,
             snapshots=snapshots,

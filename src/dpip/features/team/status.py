@@ -115,7 +115,9 @@ def examine_team(settings: Settings) -> DoctorReport:
     if Home(settings.home).has_state():
         with Databases(settings.home) as databases:
             facts = {**facts, **attention(databases.state, settings)}
-    has_failed = bool(attention_lines(facts) or (team and team["problem"]))
+    has_failed = bool(attention_lines(facts))
+    if team and (team["problem"] or team.get("unloaded_feeds")):
+        has_failed = True
     return DoctorReport(dict(facts), status_lines(facts), failed=has_failed)
 
 
@@ -141,6 +143,11 @@ def team_lines(team: TeamStatus) -> list[str]:
         lines.append(f"  signed in as {person['name']}; without a renewal, until {until}")
     if problem:
         lines += [f"  {problem['message']}", f"    hint: {problem['hint']}"]
+    if team.get("unloaded_feeds"):
+        lines += [
+            "  the server has not loaded its malware feed, so that feed blocks nothing",
+            "    hint: ask its owner to run `dpip status` there",
+        ]
     return lines + [f"  {line}" for line in overridden_lines(team["overridden"])]
 
 

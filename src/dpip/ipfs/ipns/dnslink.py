@@ -54,6 +54,11 @@ class DnsLinks:
         self._resolver: Resolver | None = None
         self._slots = threading.Semaphore(MAX_LOOKUPS)
 
+    def check_servers(self) -> None:
+        """Raise InvalidArgument if one of the servers is not an address. None of them is asked."""
+        if self._servers:
+            _new_resolver(self._servers)
+
     def resolve(self, domain: str) -> DnsLink:
         """Return the CID or key that a domain points to, following links to other domains.
 

@@ -45,8 +45,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 PARTS = (
-    "background", "bucket", "database", "disk", "pins", "restored", "routes", "rules", "sign-in",
-    "store", "upstream", *DAMAGE,
+    "background", "bucket", "certificate", "database", "disk", "pins", "restored", "routes",
+    "rules", "sign-in", "store", "upstream", *DAMAGE,
 )  # fmt: skip
 """The values of `Problem.part`."""
 CHECK_INTERVAL = 5.0

@@ -7,6 +7,8 @@ import ssl
 from pathlib import Path
 
 from dpip.base.errors import UsageError
+from dpip.base.units import moment
+from dpip.store.checks.problems import Problem
 
 log = logging.getLogger(__name__)
 
@@ -47,6 +49,17 @@ class ServerCertificate:
         self.expires_at = expiry.timestamp()
         self._contents = contents
         log.info("loaded the certificate %s, which expires on %s", self._chain, expiry.date())
+
+    def problem(self, now: float) -> Problem | None:
+        """Return a problem if the certificate has expired. `now` is in seconds since the epoch."""
+        if self.expires_at is None or now < self.expires_at:
+            return None
+        return Problem(
+            "certificate",
+            "The certificate for HTTPS has expired, so clients refuse to connect.",
+            "Renew the files in the setting tls_files. The node needs no restart.",
+            f"{self._chain} expired on {moment(self.expires_at)}.",
+        )
 
     def renew(self) -> None:
         """Like `load`, but keep the earlier certificate if the files are not usable. Blocks."""

@@ -119,10 +119,11 @@ def test_one_record_cannot_fill_the_disk(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("value", ["enabled", "none", "on https://me:secret@feed.example/all.zip"])
 def test_a_mistyped_word_does_not_replace_the_feeds(value: str) -> None:
-    assert dpip("config", "set", "osv_feeds", "later.zip").returncode == 0
+    feed = "https://feed.example/all.zip"
+    assert dpip("config", "set", "osv_feeds", feed).returncode == 0
     refused = dpip("config", "set", "osv_feeds", value)
     assert (refused.returncode, "secret" in refused.stderr) == (2, False)
-    assert dpip("config", "get", "osv_feeds").stdout == "later.zip\n"
+    assert dpip("config", "get", "osv_feeds").stdout == f"{feed}\n"
 
 
 def test_the_error_about_a_mistyped_url_has_no_password(tmp_path: Path) -> None:
@@ -138,7 +139,7 @@ def test_a_route_to_pypi_does_not_lift_blocks_silently() -> None:
         return "malware feeds do not block" in routed.stderr
 
     assert not warns(public_index_url())
-    assert dpip("config", "set", "osv_feeds", "all.zip").returncode == 0
+    assert dpip("config", "set", "osv_feeds", "https://feed.example/all.zip").returncode == 0
     assert not warns("https://company.example/simple/")
     assert not warns("upstream")
     assert warns(public_index_url())
@@ -146,6 +147,7 @@ def test_a_route_to_pypi_does_not_lift_blocks_silently() -> None:
 
 def test_a_feed_protects_only_once_it_is_loaded(tmp_path: Path) -> None:
     feed = tmp_path / "all.zip"
+    feed.write_bytes(b"PK half a download")
     assert dpip("config", "set", "osv_feeds", str(feed)).returncode == 0
     assert dpip("rules", "osv", "update").returncode == 1
     assert "malware: 1 feed not loaded yet" in dpip("rules").stdout

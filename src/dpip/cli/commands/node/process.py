@@ -16,7 +16,7 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands.node.logs import print_log
 from dpip.cli.output import print_result
 from dpip.client import control
-from dpip.client.setup import service
+from dpip.client.setup import network, service
 from dpip.home import Home
 from dpip.ipc.admin import NODE_UPSTREAM, Admin, NodeUnreachable
 from dpip.ipc.process import RunningNode, is_locked, read_record
@@ -36,7 +36,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     run.add_argument("--background", action="store_true", help=argparse.SUPPRESS)
     start.add_argument("--for-shell", action="store_true", help=argparse.SUPPRESS)
     restart = commands.add_parser(
-        "restart", help="Restart the node with the same options, to apply changed settings"
+        "restart", help="Restart the node, with changed settings and this shell's proxy"
     )
     stop = commands.add_parser("stop", help="Stop the node; kill it if it hangs")
     logs = commands.add_parser("logs", help="Show the end of the node's log")
@@ -165,9 +165,12 @@ def _start_for_shell(home: Path) -> None:
 
 
 def _restart(config: settings.Settings) -> RunningNode:
+    if outdated := network.outdated_variables(config.home, os.environ):
+        sys.stderr.write(f"note: the node no longer uses the saved {', '.join(outdated)}\n")
+    network.save_for_new_shells(config.home, os.environ)
     if (admin := Admin.find(config.home)) is None:
         return _start(config, {})
-    node = service.stop_for_restart(config.home, admin)()
+    node = network.restart_in_callers_network(config.home, admin)
     if not config.index_url and is_of_one_command(config.url):
         upstream = Admin(config.home, node).get(NODE_UPSTREAM)
         if not is_upstream(config, node.url, upstream):

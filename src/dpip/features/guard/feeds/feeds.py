@@ -7,6 +7,7 @@ empty, truncated or unreachable never lifts a block.
 from __future__ import annotations
 
 import io
+import os
 import re
 import time
 import zipfile
@@ -22,7 +23,7 @@ from filelock import FileLock
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.transport import Request
-from dpip.base.http.urls import local_path, without_credentials
+from dpip.base.http.urls import is_http_url, local_path, shown_location, without_credentials
 from dpip.base.system.files import write_atomically
 from dpip.features.guard.feeds.advisories import (
     FeedCopy,
@@ -67,16 +68,24 @@ def local_place(home: Path, feed: str) -> Path | None:
 
 
 def check_feeds(settings: Settings) -> None:
-    """Raise UsageError for a word, such as "enabled", that would pass for the name of a file."""
-    for feed in settings.osv_feeds:
-        word = re.match(r"\w+(?= |$)", feed)
-        if word is None:
-            continue  # A path may get its file later, or exist only on another server of the team.
+    """Raise UsageError for a feed that can never be loaded: a missing file, or a malformed URL."""
+    for number, feed in enumerate(settings.osv_feeds, 1):
         place = local_place(settings.home, feed)
-        if place is not None and not place.exists():
+        if place is None:
+            if not is_http_url(feed):
+                # It is not shown: a password in it cannot be told from the rest.
+                raise UsageError(f"setting osv_feeds: entry {number} is not a valid URL")
+        elif word := re.match(r"\w+(?= |$)", feed):
+            if not place.exists():
+                raise UsageError(
+                    f"setting osv_feeds: the entry that begins with {word[0]!r} is no file and no"
+                    " URL",
+                    hint="use on, off, a path or a URL, and separate several of them with commas",
+                )
+        elif not os.access(place, os.R_OK):
             raise UsageError(
-                f"setting osv_feeds: the entry that begins with {word[0]!r} is no file and no URL",
-                hint="use on, off, a path or a URL, and separate several of them with commas",
+                f"setting osv_feeds: {shown_location(feed)} does not exist, or cannot be read",
+                hint="create the file first; a relative path begins at the data directory",
             )
 
 
