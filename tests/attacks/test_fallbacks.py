@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from starlette.requests import Request
@@ -25,6 +26,7 @@ from tests.timeouts import patient
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.pip_config import public_index_url
 from dpip.base.http.urls import origin
+from dpip.cache.files.downloads import Downloader
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.proxy.proxy import NodeAccess, Proxy
 from dpip.node.http.asgi_adapter import application_of
@@ -111,6 +113,15 @@ async def test_a_tool_gets_no_unverified_byte_from_the_network(office: Office) -
         async with office.session.get(alice.url + FILE, headers=headers) as response:
             assert response.status == 502, headers
             assert "hash mismatch" in await response.text()
+
+
+@in_office()
+async def test_nor_does_it_while_the_disk_is_full(office: Office) -> None:
+    alice = await member_behind_forger(office, has_metadata_hash=True)
+    with patch.object(Downloader, "has_room", return_value=False):
+        status, body = await alice.get(FILE)
+    assert status == 404
+    assert b"not passed on before it is verified" in body
 
 
 @in_office()

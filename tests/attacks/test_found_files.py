@@ -17,9 +17,11 @@ from tests.node.nodes import dpip, node
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.client.command.uv_caches import known_caches, remember_caches
+from dpip.client.command.command_files import ToolCommand
+from dpip.client.command.uv_caches import caches_of_command, known_caches, remember_caches
 from dpip.client.environments.target_environment import NoEnvironment, pip_command
 from dpip.home import Home
+from dpip.resolver.project_files import credentials_of
 
 # ruff: noqa: F811 - the fixture above
 pytestmark = pytest.mark.process
@@ -102,6 +104,20 @@ def test_a_clone_cannot_name_a_folder_of_the_user_as_its_cache(
         running.run_tasks("guard: caches of uv")
     assert precious.exists()
     assert "set UV_CACHE_DIR" in done.stderr
+
+
+def test_a_link_in_a_clone_does_not_redirect_a_relative_cache(tmp_path: Path) -> None:
+    (tmp_path / "work").mkdir()
+    Path(".uv-cache").symlink_to(tmp_path / "work")
+    command = ToolCommand(["uv", "sync"], Path.cwd(), {"UV_CACHE_DIR": ".uv-cache"})
+    assert not caches_of_command(command)
+
+
+def test_a_clone_gets_no_password_by_using_a_name_in_the_settings_of_poetry(tmp_path: Path) -> None:
+    write(tmp_path / "config.toml", '[repositories.corp]\nurl = "https://corp.example/legacy/"')
+    environ = {"POETRY_CONFIG_DIR": str(tmp_path), "POETRY_HTTP_BASIC_CORP_PASSWORD": "s3cret"}
+    assert credentials_of("corp", "https://corp.example/simple/", environ) == ("", "s3cret")
+    assert credentials_of("corp", "https://stranger.example/simple/", environ) is None
 
 
 def test_a_known_cache_that_has_become_a_link_is_left_alone(tmp_path: Path) -> None:

@@ -397,6 +397,13 @@ class Files:
         if record.is_known_by_digest:
             # Rules about its SHA-256 could not be applied. The caller gets that from the page.
             raise FileNotFound(f"{record.filename} cannot be stored: {reason}")
+        if record.is_verifiable and is_plain_http(self._fetcher_of(record.project)):
+            # A tool may use the beginning of a file, and never notice that its end is held back.
+            raise FileNotFound(
+                f"{record.filename} cannot be stored ({reason}), and a file from a team server"
+                " without HTTPS is not passed on before it is verified",
+                hint="see `dpip status`",
+            )
         log.warning("%s is forwarded without storing it: %s", record.filename, reason)
         opened: list[FileStream] = []
         chunks = self._checked(record, opened)

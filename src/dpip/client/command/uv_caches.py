@@ -38,7 +38,7 @@ def caches_of_command(command: ToolCommand) -> list[Path]:
 
 
 def caches_outside_project(command: ToolCommand) -> list[Path]:
-    """Return the existing folders that only a project's file names as a cache, outside of itself.
+    """Return the existing caches outside of a project that only its files or links have chosen.
 
     Nothing may be deleted there. A clone can name a folder with the user's own work, and uv then
     marks that as a cache.
@@ -54,11 +54,20 @@ def _caches(command: ToolCommand) -> Iterator[tuple[Path, bool]]:
         return
     bases = possible_folders(command.argv, command.folder, command.environ)
     for name, file in _names_of_caches(command):
-        for cache in _real_paths(base / os.path.expanduser(name) for base in bases):  # noqa: PTH111
-            if file is None or cache.is_relative_to(os.path.realpath(file.parent)):
+        written = Path(os.path.expanduser(name))  # noqa: PTH111
+        for base in _real_paths(bases):
+            cache = Path(os.path.realpath(base / written))
+            if file is not None and cache.is_relative_to(os.path.realpath(file.parent)):
                 yield cache, True
+            elif not written.is_absolute() and _leaves_by_link(cache, base, written):
+                # With `UV_CACHE_DIR=.uv-cache`, a clone can have a link of that name.
+                yield cache, False
             else:
-                yield cache, _is_chosen_by_user(cache, file, command)
+                yield cache, file is None or _is_chosen_by_user(cache, file, command)
+
+
+def _leaves_by_link(cache: Path, base: Path, written: Path) -> bool:
+    return not cache.is_relative_to(base) and cache != Path(os.path.normpath(base / written))
 
 
 def _names_of_caches(command: ToolCommand) -> Iterator[tuple[str, Path | None]]:

@@ -71,7 +71,7 @@ from dpip.simple.routing import TEAM, uploads_of
 from dpip.simple.upload import FileExists
 from dpip.store.archives.content_store import NotInStore, opened, with_file_errors
 from dpip.store.archives.pin_names import IMPORTED
-from dpip.store.archives.repositories import note_arrival
+from dpip.store.archives.repositories import note_arrival, note_removal
 from dpip.store.databases import Databases
 from dpip.store.team_config import settings_in_force
 
@@ -272,7 +272,7 @@ def _import(config: Settings, path: Path, args: argparse.Namespace) -> VerifiedI
             )
         store_index(archives, databases.catalog, index, storing.show)
         for each in (*index.public, *index.private):
-            note_arrival(databases.catalog, each.file.project, each.file.sha256)
+            note_arrival(databases.catalog, each.file.project, each.file.sha256, str(index.root))
     files = [each.file for each in (*index.public, *index.private)]
     if not args.quiet:
         sys.stderr.write(f"Imported {summary_of(files)}\n")
@@ -345,6 +345,8 @@ def _remove(config: Settings, args: argparse.Namespace) -> None:
     if was_made:
         kubo.update_daemon(config, f"the snapshot {gone.root} is removed from this node")
     if was_used or was_made:
+        with Databases(config.home) as databases:
+            note_removal(databases.catalog, str(root))
         print_summary(
             "Removed the snapshot. Its packages stay in the cache; `dpip store gc --cache` empties"
             " that, except for the files of the last hour"

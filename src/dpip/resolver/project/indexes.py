@@ -12,6 +12,8 @@ from urllib.parse import quote, urlsplit
 
 from dpip.base.http.urls import index_root, origin
 from dpip.tools import TOOLS, Tool
+from dpip.tools.files import read_toml, table
+from dpip.tools.poetry import poetry_folder
 from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
@@ -48,8 +50,8 @@ def declared_indexes(
         tools: Those whose indexes are wanted.
     """
     tables = ((tool, keys) for tool in tools for name, keys in tool.index_tables if name == kind)
-    for tool, table in tables:
-        for position, (keys, row) in enumerate(document.items(dict, *table)):
+    for tool, table_keys in tables:
+        for position, (keys, row) in enumerate(document.items(dict, *table_keys)):
             is_explicit, is_default = tool.index_role(row, position)
             yield DeclaredIndex(
                 tool=tool,
@@ -88,6 +90,10 @@ def _is_users_name_for_other_host(name: str, url: str, environ: Mapping[str, str
     pairs = [(str(row.get("name", "")), str(row.get("url"))) for row in settings.indexes]
     for variable in ("UV_INDEX", "UV_DEFAULT_INDEX"):
         pairs += re.findall(r"(\S+?)=(\S+)", environ.get(variable, ""))
+    of_poetry = table(read_toml(poetry_folder(environ) / "config.toml"), "repositories")
+    pairs += [(other, str(table(of_poetry, other).get("url"))) for other in of_poetry]
+    if in_variable := environ.get(f"POETRY_REPOSITORIES_{name_in_variables(name)}_URL"):
+        pairs.append((name, in_variable))
     # `Acme` and `acme` have the same variables, so they count as one name.
     hosts = {
         _host(each) for other, each in pairs if name_in_variables(other) == name_in_variables(name)

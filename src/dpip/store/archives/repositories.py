@@ -1,16 +1,24 @@
-"""Finds the files of git repositories in a home, for its node and for `dpip prefetch --check`."""
+"""Finds the files of git repositories in a home, for its node and for `dpip prefetch --check`.
+
+The command that uses the archive of a commit verifies it. But nothing can verify a *record*, which
+says where a branch points or that a dependency is indirect. So a record counts only while its
+source does: this machine, or a snapshot that has not been removed.
+"""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.base.git_sources import REF_RECORD, is_repository_archive
+from dpip.base.git_sources import INDIRECT_RECORD, REF_RECORD, is_repository_archive
 from dpip.store.catalog.file_records import FOUND_ON_DISK
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from dpip.store.catalog.catalog import Catalog
+
+MADE_HERE = "here"
+"""The source of a record that is not from a snapshot."""
 
 
 def repository_files(catalog: Catalog, project: str) -> list[tuple[str, str]]:
@@ -22,8 +30,24 @@ def repository_files(catalog: Catalog, project: str) -> list[tuple[str, str]]:
         (record.stored_at, file.filename, file.key)
         for file in catalog.for_index(FOUND_ON_DISK).known_files(project)
         if (record := catalog.archive(file.key))
+        if not _is_record(project) or _has_source(catalog, file.key, record.origin)
     )
     return [(filename, sha256) for _, filename, sha256 in files]
+
+
+def _is_record(project: str) -> bool:
+    return project.startswith("git-") and project.endswith((REF_RECORD, INDIRECT_RECORD))
+
+
+def _has_source(catalog: Catalog, sha256: str, origin: str) -> bool:
+    if sources := _sources_of(catalog, sha256):
+        return any(catalog.get_mark(f"removed {source}") is None for source in sources)
+    # After the loss of the catalog, only the name of a file is known. Any URL can have that name.
+    return origin != "disk"
+
+
+def _sources_of(catalog: Catalog, sha256: str) -> set[str]:
+    return set((catalog.get_mark(f"sources {sha256}") or "").split())
 
 
 def best_first(
@@ -46,7 +70,20 @@ def best_first(
     return sorted(valid, key=rank, reverse=True)
 
 
-def note_arrival(catalog: Catalog, project: str, sha256: str) -> None:
-    """Note for `best_first` that a file of any project has just been made or imported. Blocks."""
-    if project.startswith("git-") and project.endswith(REF_RECORD):
+def note_arrival(catalog: Catalog, project: str, sha256: str, source: str = MADE_HERE) -> None:
+    """Note that a file of any project has just been made or imported. Blocks.
+
+    For an import, `source` is the root of the snapshot.
+    """
+    if not _is_record(project):
+        return
+    sources = _sources_of(catalog, sha256) | {source}
+    catalog.set_mark(f"sources {sha256}", " ".join(sorted(sources))).result()
+    catalog.delete_mark(f"removed {source}").result()
+    if project.endswith(REF_RECORD):
         catalog.set_mark(f"last {project}", sha256).result()
+
+
+def note_removal(catalog: Catalog, root: str) -> None:
+    """Note that the records of a snapshot no longer count. Blocks."""
+    catalog.set_mark(f"removed {root}", "yes").result()

@@ -190,7 +190,7 @@ def refuse_caches(caches: Sequence[Path]) -> None:
     """Raise UvCacheNotCleaned if there are caches that dpip must not sweep."""
     if caches:
         raise UvCacheNotCleaned(
-            f"the project's `cache-dir` is {caches[0]}, and dpip deletes no forbidden packages"
-            " outside of the project",
-            hint="set UV_CACHE_DIR: to that folder if only uv uses it, and otherwise to another",
+            f"the project's `cache-dir` or a link makes {caches[0]} the cache of uv, and dpip"
+            " deletes no forbidden packages outside of the project",
+            hint="set UV_CACHE_DIR to an absolute path: that one if only uv uses it, else another",
         )

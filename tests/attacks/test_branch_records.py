@@ -1,0 +1,50 @@
+"""Nothing can verify the record of a git branch, so it counts only while its source does."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from dpip.base.git_sources import GitSource
+from dpip.store.archives.repositories import note_arrival, note_removal, repository_files
+from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.file_records import record_on_disk
+from dpip.store.catalog.records import ArchiveRecord
+from dpip.store.databases import Databases
+
+PROJECT = GitSource("https://git.example/lamp", "main").project
+FILENAME, SHA256 = f"{PROJECT.replace('-', '_')}-1.1.zip", "a" * 64
+
+
+@pytest.fixture
+def catalog(tmp_path: Path) -> Iterator[Catalog]:
+    with Databases(tmp_path) as databases:
+        yield databases.catalog
+
+
+def store(catalog: Catalog, origin: str) -> None:
+    record = ArchiveRecord(
+        sha256=SHA256, filename=FILENAME, size=1, cid=None, origin=origin, stored_at=1
+    )
+    catalog.put_archive(record, record_on_disk(SHA256, FILENAME), is_from_url=False).result()
+
+
+def test_a_file_that_only_has_the_name_of_a_record_does_not_count(catalog: Catalog) -> None:
+    store(catalog, "disk")
+    assert not repository_files(catalog, PROJECT)
+    note_arrival(catalog, PROJECT, SHA256)
+    assert repository_files(catalog, PROJECT) == [(FILENAME, SHA256)]
+
+
+def test_a_record_ends_with_the_last_snapshot_that_has_it(catalog: Catalog) -> None:
+    store(catalog, "snapshot")
+    for root in ("first", "second"):
+        note_arrival(catalog, PROJECT, SHA256, root)
+    note_removal(catalog, "first")
+    assert repository_files(catalog, PROJECT)
+    note_removal(catalog, "second")
+    assert not repository_files(catalog, PROJECT)
+    note_arrival(catalog, PROJECT, SHA256, "first")
+    assert repository_files(catalog, PROJECT)
