@@ -238,7 +238,8 @@ def start_server(stack: contextlib.ExitStack) -> Target:
         "DPIP_PUBLIC_SERVICES": ",".join(PUBLIC_SERVICES),
         "DPIP_PUBLIC_HOSTS": listed_host.origin,
         "DPIP_PUBLIC_URL": "https://pypi.example",
-        "DPIP_PRIVATE_READERS": "",
+        # No client is in this network. An empty value would mean the default, which is loopback.
+        "DPIP_PRIVATE_READERS": "192.0.2.0/24",
     }
     server = stack.enter_context(node_process(home, "--index-url", upstream.url, **settings))
     # Its log must not fill the pipe.
@@ -253,6 +254,9 @@ def measure(name: str, seconds: float) -> tuple[str, bool]:
         target = start_server(stack)
         server, secret = target.server, token(target.server)
         assert upload(server, secret, PRIVATE)[0] == 200
+        with contextlib.closing(target.connect(timeout=10)) as stranger:
+            stranger.request("GET", "/simple/acme-tool/")
+            assert stranger.getresponse().status == 404, "the attacker must not be a reader"
         quiet = statistics.median(install(target, secret) for _ in range(3))
         disk_before, times, growth = disk_usage(server.home), [], 0
         with ThreadPoolExecutor(1) as attacker:
