@@ -82,6 +82,13 @@ def test_refuses(data: str) -> None:
         dagcbor.decode(bytes.fromhex(data))
 
 
+def test_the_items_of_all_lists_and_maps_are_limited_together() -> None:
+    half: Value = [{}] * 60_000
+    assert dagcbor.decode(dagcbor.encode(half)) == half
+    with pytest.raises(LimitExceeded, match="items"):
+        dagcbor.decode(dagcbor.encode({"a": half, "b": half}))
+
+
 def test_depth_is_limited_both_ways() -> None:
     with pytest.raises(LimitExceeded):
         dagcbor.decode(b"\x81" * 100_000 + b"\x00")

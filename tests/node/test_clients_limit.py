@@ -14,7 +14,8 @@ import pytest
 from tests.node.test_server import body_of, connected, get, hello, loop_factory, running, talk
 from tests.systems import needs_limits
 
-from dpip.node.http.connection import GRACE_PERIOD, ClientConnections, client_network
+from dpip.base.system.sockets import client_network
+from dpip.node.http.connection import GRACE_PERIOD, ClientConnections
 from dpip.node.http.limits import FILES_PER_CONNECTION, RESERVED_FILES, Limits, raise_file_limit
 
 if sys.platform != "win32":

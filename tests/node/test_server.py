@@ -187,6 +187,42 @@ def test_a_request_that_is_too_large_is_refused(request_bytes: bytes) -> None:
     assert exchange(hello, request_bytes, Limits(line=1000)).split()[1] == b"400"
 
 
+LONG_HEADERS = [b"x%d: " % number + b"y" * 7000 for number in range(12)]
+
+
+def test_a_head_is_refused_for_its_size_before_it_ends() -> None:
+    unfinished = get(b"/", *LONG_HEADERS[:5]).removesuffix(b"\r\n")
+    assert exchange(hello, unfinished).split()[1] == b"400"
+
+
+def test_each_request_of_a_connection_may_have_long_tokens_and_cookies() -> None:
+    async def main() -> None:
+        async with running(hello) as port, connected(port) as (reader, writer):
+            for _ in range(3):
+                writer.write(get(b"/", *LONG_HEADERS[:4], close=False))
+                assert (await reader.readuntil(b"hello/")).startswith(b"HTTP/1.1 200 ")
+
+    asyncio.run(main())
+
+
+def test_pipelined_requests_share_the_limit_of_a_head() -> None:
+    requests = get(b"/", *LONG_HEADERS[:2], close=False) * 3 + get()
+    assert exchange(hello, requests).count(b"HTTP/1.1 200 ") == 1
+
+
+def test_trailers_have_the_limit_of_a_head() -> None:
+    async def never_answers(scope: Any, receive: Any, send: Any) -> None:
+        while (await receive())["type"] != "http.disconnect":
+            pass
+
+    async def main() -> None:
+        chunks = get(b"/", b"transfer-encoding: chunked") + b"1\r\nx\r\n0\r\n"
+        async with running(never_answers) as port:
+            assert await is_cut_off(talk(port, chunks + b"\r\n".join(LONG_HEADERS)))
+
+    asyncio.run(main())
+
+
 def test_proxy_headers_do_not_change_the_client() -> None:
     async def who(scope: Any, receive: Any, send: Any) -> None:
         await whole(send, f"{scope['scheme']} {scope['client'][0]}".encode())

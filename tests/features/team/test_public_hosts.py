@@ -211,6 +211,21 @@ async def test_a_made_up_hash_keeps_no_file_from_others(office: Office) -> None:
 
 
 @in_office()
+async def test_a_member_does_not_wait_behind_a_made_up_hash(office: Office) -> None:
+    index, token = listed_index(office), (await office.invite()).token
+    index.switches.gate = threading.Event()
+    office.callback(index.switches.gate.set)
+    stranger = asyncio.create_task(ask(office, f"{file_at(index)}?sha256={'0' * 64}"))
+    await until_async(lambda: downloads(index) == 1)
+    url = f"{file_at(index)}?sha256={CPU.sha256}"
+    member = asyncio.create_task(ask(office, url, authorization=f"Bearer {token}"))
+    await until_async(lambda: downloads(index) == 2)
+    index.switches.gate.set()
+    assert await member == CPU.content
+    await stranger
+
+
+@in_office()
 async def test_builds_with_one_file_name_are_relayed_side_by_side(office: Office) -> None:
     builds = {archive: listed_index(office, archive) for archive in (CPU, CUDA)}
     for archive, index in [*builds.items()] * 2:

@@ -1,4 +1,4 @@
-"""Who is at the other end of a TCP connection within this machine."""
+"""Who is at the other end of a TCP connection: which network, or which user of this machine."""
 
 from __future__ import annotations
 
@@ -124,3 +124,11 @@ def _format_address(host: str, port: int, *, wide: bool) -> str:
     packed = address.packed
     words = (packed[at : at + 4] for at in range(0, len(packed), 4))
     return "".join(f"{int.from_bytes(word, sys.byteorder):08X}" for word in words) + f":{port:04X}"
+
+
+def client_network(address: str) -> bytes:
+    """Return the network of a client: with IPv6, it has 2**64 addresses."""
+    with contextlib.suppress(OSError, ValueError):
+        packed = socket.inet_pton(socket.AF_INET6, address.partition("%")[0])
+        return packed[:8] if any(packed[:8]) else packed
+    return address.encode()

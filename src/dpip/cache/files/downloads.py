@@ -162,13 +162,14 @@ class Downloader:
         shareable: bool = True,
         waiter: Waiter = Waiter.NOBODY,
         reason: str = "",
+        is_for_stranger: bool = False,
     ) -> PartialDownload:
         """Return the download of a file, starting it if none is running.
 
         It continues if all clients disconnect, so that the next one finds the whole file. `origin`
         is asked in place of upstream. Unless `shareable`, peers and the bucket are neither asked
         for the file nor offered it. The `reason` for that is logged with the result. The call that
-        starts a download decides all of this, and the `waiter`.
+        starts a download decides all of this, the `waiter`, and whether it `is_for_stranger`.
         """
         if self._has_bucket:
             # To read a file again would be another download, and no command waits for uploads.
@@ -190,7 +191,7 @@ class Downloader:
             may_hash_later=waiter is not Waiter.NOBODY,
             reason=reason,
         )
-        return self._start(request, waiter)
+        return self._start(request, waiter, is_for_stranger=is_for_stranger)
 
     async def wait_for_follow_ups(self) -> None:
         """Wait for the follow-ups and hashes of the files stored by now, not for later ones."""
@@ -224,7 +225,9 @@ class Downloader:
 
     # Downloading
 
-    def _start(self, request: FileRequest, waiter: Waiter) -> PartialDownload:
+    def _start(
+        self, request: FileRequest, waiter: Waiter, *, is_for_stranger: bool
+    ) -> PartialDownload:
         """Register a download, and run it in a task. `_run` removes it again."""
         record = request.record
         download = PartialDownload(record.key)
@@ -232,7 +235,8 @@ class Downloader:
         if waiter is Waiter.COMMAND:
             self._for_commands.add(download)
         self._traffic.start_download(record.key)
-        task = asyncio.create_task(self._run(request, download), name=f"fetch {record.filename}")
+        running = self._run(request, download, is_for_stranger=is_for_stranger)
+        task = asyncio.create_task(running, name=f"fetch {record.filename}")
         self._run_in_background(task)
         return download
 
@@ -241,11 +245,13 @@ class Downloader:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _run(self, request: FileRequest, download: PartialDownload) -> None:
+    async def _run(
+        self, request: FileRequest, download: PartialDownload, *, is_for_stranger: bool
+    ) -> None:
         record = request.record
         try:
             with self._until_none_runs.busy(), self._until_quiet.busy():
-                async with self._backoff.turn(record) as refusal:
+                async with self._backoff.turn(record, is_for_stranger=is_for_stranger) as refusal:
                     stored = await self._download(replace(request, origin_error=refusal), download)
                 self.catalog.failures.note("file", None)
                 download.finish(stored)

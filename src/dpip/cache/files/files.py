@@ -123,9 +123,10 @@ class Files:
         self._fetcher_of = fetcher_of
         self._offline = offline
         self._requested: FileRecord | None = None
-        """Set by `for_file`, as are the next five."""
+        """Set by `for_file`, as are the next six."""
         self._reason = "the node's own index lists it"
         self._asks_peers = True
+        self._is_for_stranger = False
         self._waiter = Waiter.CLIENT
         self._must_download = self._relays_metadata = False
         self._store_backoff_until = 0.0
@@ -156,18 +157,21 @@ class Files:
         relays_metadata: bool = False,
         waiter: Waiter = Waiter.CLIENT,
         reason: str = "",
+        is_for_stranger: bool = False,
     ) -> Files:
         """Return these files for one request: `record` comes from `origin`.
 
         Unless `uses_store`, a stored copy is not used. Unless `asks_peers`, only the origin is
         asked. With `relays_metadata`, the client has the page of the index itself, so it gets that
         index's metadata file, even if the wheel differs. The `reason` for all this is for the log.
+        A download that `is_for_stranger` never holds up one with another hash for a reader.
         """
         files = copy.copy(self)
         files._requested = record
         files._must_download = not uses_store
         files._asks_peers = asks_peers
         files._reason = reason
+        files._is_for_stranger = is_for_stranger
         files._fetcher_of = lambda _: origin
         files._relays_metadata, files._waiter = relays_metadata, waiter
         return files
@@ -573,6 +577,7 @@ class Files:
             shareable=self._asks_peers,
             waiter=self._waiter,
             reason=self._reason,
+            is_for_stranger=self._is_for_stranger,
         )
 
     def _find(self, key: str, filename: str) -> FileRecord | None:

@@ -1,4 +1,4 @@
-"""When the origin of a file is asked: by one download at a time, and rarely after wrong hashes.
+"""When the origin of a file is asked: by downloads in turn, and rarely after wrong hashes.
 
 Without this, each request for a file that is wrong at its host would download all of it again.
 Other sources, such as peers, are asked all the same.
@@ -65,18 +65,22 @@ class OriginBackoff:
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
         self._invalid: LRUCache[str, _InvalidFile] = LRUCache(MAX_INVALID_FILES)
-        """By `_origin_id`, as is `_turns`."""
-        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        """By `_origin_id`."""
+        self._turns: WeakValueDictionary[tuple[str, bool], asyncio.Lock] = WeakValueDictionary()
         """An entry lasts only as long as a download holds it or waits for it."""
 
     @contextlib.asynccontextmanager
-    async def turn(self, record: FileRecord) -> AsyncIterator[DpipError | None]:
+    async def turn(
+        self, record: FileRecord, *, is_for_stranger: bool = False
+    ) -> AsyncIterator[DpipError | None]:
         """Wait for the downloads of the same URL with other hashes; yield a refusal, or None.
 
         A second download is not refused, because the running one may be a stranger's with a
-        made-up hash. Its result shows which of the waiting ones have the right hash.
+        made-up hash. Its result shows which of the waiting ones have the right hash. If
+        the host is slow or fails, it shows nothing. So readers have a queue apart from strangers.
         """
-        async with self._turns.setdefault(_origin_id(record), asyncio.Lock()):
+        queue = _origin_id(record), is_for_stranger
+        async with self._turns.setdefault(queue, asyncio.Lock()):
             refusal = self._refusal(record)
             if refusal is None:
                 yield None

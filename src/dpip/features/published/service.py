@@ -78,7 +78,9 @@ class PublishedService(Service):
         """The heads that this node tells its peers about, and takes from them."""
         self._renewed_at = 0.0
         self._provider: RoutingPeer | None = None
-        self._workers = GatewayWorkers()
+        # Readers have threads and turns of their own, so that they never wait behind strangers.
+        self._reader_workers = GatewayWorkers()
+        self._stranger_workers = GatewayWorkers()
         self.routes = [
             Route(f"/ipfs{AND_BELOW}", None, Access.BLOCKS, self._gateway, service=_service_of),
             Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, self._gateway, service=_service_of),
@@ -162,7 +164,8 @@ class PublishedService(Service):
 
     async def aclose(self) -> None:
         """Stop keeping indexes, and close all connections."""
-        self._workers.close()
+        self._reader_workers.close()
+        self._stranger_workers.close()
         await asyncio.to_thread(self._keeping.close)
         await self.followed.aclose()
         if self.kubo is not None:
@@ -197,6 +200,9 @@ class PublishedService(Service):
             await asyncio.to_thread(renew, core.settings, core.stored.blocks, time.time_ns())
             self._renewed_at = began
 
+    def _workers_for(self, view: View) -> GatewayWorkers:
+        return self._reader_workers if view.is_reader else self._stranger_workers
+
     def _router(self, view: View) -> Handler:
         access, records = self._core.access, ipfs_content.records(self._core.settings)
 
@@ -206,7 +212,7 @@ class PublishedService(Service):
 
         blocks = access.reader_blocks if view.is_reader else access.public_blocks
         router = DelegatedRouter(
-            blocks, records, lambda: self._provider, keep, workers=self._workers
+            blocks, records, lambda: self._provider, keep, workers=self._workers_for(view)
         )
         return router.answer
 
@@ -222,7 +228,7 @@ class PublishedService(Service):
             ipfs_content.records(settings),
             dns=None if settings.offline else DnsLinks(settings.dnslink_servers),
             other_url=file_url,
-            workers=self._workers,
+            workers=self._workers_for(view),
         )
         return partial(serve, source)
 

@@ -21,6 +21,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 MAX_DEPTH = 128
+MAX_ITEMS = 100_000
+"""Items of all lists and maps in a block. One byte can be an item that takes 70 bytes of memory.
+A block of 2 MiB, the most that IPFS nodes exchange, has room for about 51,000 links."""
 
 Value = None | bool | int | float | str | bytes | CID | list[Any] | dict[str, Any]
 
@@ -33,7 +36,10 @@ def encode(value: Value) -> bytes:
 
 
 def decode(data: bytes) -> Value:
-    """Decode a value. `data` must not contain anything else. Raises InvalidBlock."""
+    """Decode a value. `data` must not contain anything else.
+
+    Raises InvalidBlock, and LimitExceeded beyond `MAX_DEPTH` or `MAX_ITEMS`.
+    """
     reader = _Reader(data)
     value = reader.value(0)
     if reader.at != len(data):
@@ -121,6 +127,7 @@ class _Reader:
     def __init__(self, data: bytes) -> None:
         self.data = data
         self.at = 0
+        self.items = 0
 
     def value(self, depth: int) -> Value:
         if depth > MAX_DEPTH:
@@ -175,10 +182,14 @@ class _Reader:
     def countable(self, number: int) -> int:
         """Return the number of items.
 
-        Raises InvalidBlock if the remaining data is too short for it.
+        Raises InvalidBlock if the remaining data is too short for it, and LimitExceeded if the
+        block has too many.
         """
         if number > len(self.data) - self.at:
             raise InvalidBlock("DAG-CBOR is truncated")
+        self.items += number
+        if self.items > MAX_ITEMS:
+            raise LimitExceeded(f"DAG-CBOR has more than {MAX_ITEMS:,} items")
         return number
 
     def text(self, length: int) -> str:

@@ -1,4 +1,4 @@
-"""The threads of a gateway, and how its clients share them.
+"""The threads of a gateway, and how its clients share them and its memory.
 
 A client of an open gateway may ask for any block. So the gateway never uses the default thread pool
 of the event loop, which the rest of a server needs.
@@ -12,54 +12,97 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, TypeVar
 from weakref import WeakValueDictionary
 
+from dpip.base.system.sockets import client_network
+
 from ..unixfs.tasks import run_walk
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import AsyncIterator, Callable, Sequence
 
     from starlette.requests import Request
 
 T = TypeVar("T")
 THREADS, THREADS_PER_CLIENT = 4, 2
+RESPONSES, RESPONSES_PER_CLIENT = 32, 16
+"""Responses in progress. Each holds a block, or two pieces of a file, until its client has read."""
 LONG_WALKS, LONG_WALKS_PER_CLIENT = 16, 4
-"""CAR responses in progress. Each holds decoded nodes for as long as its client reads."""
+"""CAR responses among them. Each also holds decoded nodes."""
+PATIENCE = 5.0
+"""Seconds for which a client may read nothing while another client waits for its turn."""
 
 
 class Turns:
-    """Limits how many requests do something at once, in total and for each client address."""
+    """Limits how many requests do something at once, in total and for each client's network."""
 
     def __init__(self, total: int, per_client: int) -> None:
         self._total = asyncio.Semaphore(total)
         self._per_client = per_client
-        self._clients: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
+        self._clients: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
         """An entry lasts only as long as a request holds it or waits for it."""
+        self.waiting = 0
+        """Requests that wait for other clients, and not just behind their own client's."""
 
-    @contextlib.asynccontextmanager
-    async def take(self, request: Request) -> AsyncIterator[None]:
-        """Wait for a turn, and hold it. A client's further requests wait behind its own."""
-        address = request.client.host if request.client else ""
-        of_client = self._clients.setdefault(address, asyncio.Semaphore(self._per_client))
-        async with of_client, self._total:
+    async def take(self, request: Request) -> contextlib.ExitStack:
+        """Wait for a turn, and return it. Closing it gives it back, and may be repeated."""
+        network = client_network(request.client.host if request.client else "")
+        of_client = self._clients.setdefault(network, asyncio.Semaphore(self._per_client))
+        with contextlib.ExitStack() as turn:
+            await of_client.acquire()
+            turn.callback(of_client.release)
+            self.waiting += 1
+            try:
+                await self._total.acquire()
+            finally:
+                self.waiting -= 1
+            turn.callback(self._total.release)
+            return turn.pop_all()
+
+
+@contextlib.asynccontextmanager
+async def giving_way(held: Sequence[Turns]) -> AsyncIterator[None]:
+    """End a `with` block that waits for a client, with TimeoutError, if others need its turns.
+
+    That is checked every `PATIENCE` seconds, so a slow client is left alone while there is room.
+    """
+    loop = asyncio.get_running_loop()
+
+    def check() -> None:
+        nonlocal timer
+        if any(turns.waiting for turns in held):
+            deadline.reschedule(loop.time())
+        else:
+            timer = loop.call_later(PATIENCE, check)
+
+    async with asyncio.timeout(None) as deadline:
+        timer = loop.call_later(PATIENCE, check)
+        try:
             yield
+        finally:
+            timer.cancel()
 
 
 class GatewayWorkers:
-    """The threads of a gateway or a router. They start when they are needed."""
+    """The threads and the turns of a gateway or a router. Threads start when they are needed.
+
+    Clients that must never wait for each other, such as members and strangers, get one each.
+    """
 
     def __init__(self) -> None:
         self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="ipfs-gateway")
         self._running = Turns(THREADS, THREADS_PER_CLIENT)
+        self.responses = Turns(RESPONSES, RESPONSES_PER_CLIENT)
         self.long_walks = Turns(LONG_WALKS, LONG_WALKS_PER_CLIENT)
 
     async def run(self, request: Request, work: Callable[[], T]) -> T:
         """Return the result of a function that blocks. If this is cancelled, its walks end.
 
         Args:
-            request: The work counts for the address of its client.
+            request: The work counts for the network of its client, until the thread is free again.
+                Otherwise a client could take all threads by hanging up.
             work: Its exceptions are raised here.
         """
-        async with self._running.take(request):
-            return await run_walk(self._threads, work)
+        turn = await self._running.take(request)
+        return await run_walk(self._threads, work, after_work=turn.close)
 
     def close(self) -> None:
         """Start nothing new, and let the threads end."""

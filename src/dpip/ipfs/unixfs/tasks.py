@@ -14,12 +14,16 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-async def run_walk(threads: Executor | None, work: Callable[[], T]) -> T:
+async def run_walk(
+    threads: Executor | None, work: Callable[[], T], after_work: Callable[[], object] | None = None
+) -> T:
     """Return the result of a function that reads blocks. If this is cancelled, its walks end.
 
     Args:
         threads: Runs the function. None is the default pool of the event loop.
         work: Its exceptions are raised here.
+        after_work: Called in the event loop once the thread is free again. After a cancellation
+            that is later than this function ends, because a walk stops only between two blocks.
     """
     import asyncio  # noqa: PLC0415 - slow, and most commands that read blocks need no event loop
 
@@ -30,7 +34,14 @@ async def run_walk(threads: Executor | None, work: Callable[[], T]) -> T:
             return work()
 
     loop, context = asyncio.get_running_loop(), contextvars.copy_context()
+    running = loop.run_in_executor(threads, context.run, work_while_awaited)
     try:
-        return await loop.run_in_executor(threads, context.run, work_while_awaited)
+        if after_work is not None:
+            running.add_done_callback(lambda _: after_work())
+            # asyncio would log the error of a stopped walk, for which nobody waits any more.
+            running.add_done_callback(lambda _: running.cancelled() or running.exception())
+            # Unlike `await`, this does not cancel the future, which would then count as done.
+            await asyncio.wait([running])
+        return await running
     finally:
         has_gone = True

@@ -8,18 +8,19 @@ can the connection be closed to make room for another.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
-import socket
 from collections import Counter
 from itertools import chain
 from math import inf
 from typing import TYPE_CHECKING, Any, cast
 
-from aiohttp import web
+from aiohttp import EMPTY_PAYLOAD, StreamReader, web
 from aiohttp.http import RawRequestMessage
 
+from dpip.base.system.sockets import client_network
+
 if TYPE_CHECKING:
+    import socket
     import ssl
     from collections.abc import Iterator
 
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 GRACE_PERIOD = 1.0
 """Seconds for which a client that does not read its response is not evicted."""
+PARSE_SIZE = 2**13
+"""Bytes that the parser gets at once. The size of a request's head is checked in between."""
 
 
 class Connection(web.RequestHandler):
@@ -56,6 +59,9 @@ class Connection(web.RequestHandler):
         self.request_ended.set()
         self.first_bytes = b""
         """The beginning of the next request, unless it was sent before the last one had ended."""
+        self._head_size = 0
+        """Bytes of heads and trailers that aiohttp holds, and that no application has got yet."""
+        self._last_body: StreamReader = EMPTY_PAYLOAD
         self._clients = clients
         self._now = asyncio.get_running_loop().time
         self._is_stopping = False
@@ -92,9 +98,9 @@ class Connection(web.RequestHandler):
             # behind "Connection: close" are one. So it gets the head alone.
             head, blank_line, rest = data.partition(b"\r\n\r\n")
             if rest:
-                self._parse(head + blank_line)
+                self._parse_within_limit(head + blank_line)
                 data = rest
-        self._parse(data)
+        self._parse_within_limit(data)
         if self._messages and not isinstance(self._messages[-1][0], RawRequestMessage):
             # aiohttp queues an error behind the request whose chunk it is about, which would wait
             # for the rest of its body for ever. Nothing public shows that error, so these two
@@ -103,6 +109,45 @@ class Connection(web.RequestHandler):
             for body in (*current, *(body for _, body in self._messages)):
                 if not body.is_eof():
                     body.set_exception(web.RequestPayloadError("invalid chunk"))
+
+    def _parse_within_limit(self, data: bytes) -> None:
+        """Parse up to `Limits.head`. aiohttp limits each header and their number, not the sum."""
+        start = 0
+        while (room := self.limits.head - self._head_size) > 0:
+            # Empty data is parsed too: that is how aiohttp resumes a parser that it has paused.
+            piece = data[start : start + min(room, PARSE_SIZE)]
+            self._parse_and_count(piece)
+            start += len(piece)
+            if self._head_size >= self.limits.head:
+                self._refuse_head()
+            if start == len(data):
+                return
+
+    def _parse_and_count(self, piece: bytes) -> None:
+        body = self._last_body
+        was_in_body, size_before = not body.is_eof(), body.total_bytes
+        self._parse(piece)
+        if self._messages:
+            self._last_body = self._messages[-1][1]
+        body_bytes = body.total_bytes - size_before
+        # While aiohttp waits for the application to read a body, it only keeps what it is given.
+        if was_in_body and not body.is_eof() and (body_bytes or self._reading_paused):
+            if not self._messages:
+                # What was counted since the request began were the sizes of chunks.
+                self._head_size = 0
+        else:
+            self._head_size += max(0, len(piece) - body_bytes)
+
+    def _refuse_head(self) -> None:
+        if not self._last_body.is_eof():
+            # The application would wait for the rest of this body, which is never parsed.
+            self.abort()
+        elif self._messages or not self.request_ended.is_set():
+            # The client has sent requests ahead. It gets one response, and can repeat the others.
+            self._is_stopping = True
+        else:
+            # No head has a null byte, so this makes aiohttp answer 400 and close.
+            self._parse(b"\0")
 
     def _parse(self, data: bytes) -> None:
         try:
@@ -141,6 +186,8 @@ class Connection(web.RequestHandler):
     def begin_request(self) -> None:
         """Record that the headers of a request have arrived."""
         self.first_bytes = b""
+        if not self._messages:
+            self._head_size = 0
         if not self.is_lost:
             self.request_ended = asyncio.Event()
             self.wait_for_response()
@@ -253,11 +300,3 @@ class ClientConnections:
                 connection.abort()
                 return True
         return False
-
-
-def client_network(address: str) -> bytes:
-    """Return the network of a client: with IPv6, it has 2**64 addresses."""
-    with contextlib.suppress(OSError, ValueError):
-        packed = socket.inet_pton(socket.AF_INET6, address.partition("%")[0])
-        return packed[:8] if any(packed[:8]) else packed
-    return address.encode()

@@ -20,6 +20,8 @@ class Limits:
     """The request line, and each header."""
     headers: int = 64
     """Number of headers of a request."""
+    head: int = 2**15
+    """The request line and all headers together. Pipelined requests that wait share this limit."""
     head_time: float = 20.0
     """From connecting to the end of the first request's headers."""
     body_time: float = 60.0

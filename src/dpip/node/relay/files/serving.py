@@ -196,6 +196,7 @@ class RelayedFiles:
             relays_metadata=download.relays_metadata,
             waiter=Waiter.COMMAND if download.may_store_later else Waiter.CLIENT,
             reason=str(job.plan),
+            is_for_stranger=not job.own.is_reader,
         )
         server = FileServer(
             get_page=partial(self.pages.get, index_url=download.index_url),
