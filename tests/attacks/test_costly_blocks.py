@@ -139,7 +139,8 @@ def test_the_gateway_leaves_threads_for_pages_and_stops_for_clients_that_have_go
             assert await Member(office, office.server, office.url).versions("demo")
             assert await get(office, f"/files/{GOOD.sha256}/{GOOD.filename}") == (200, GOOD.content)
             member = (await office.invite()).token
-            assert await get(office, f"/ipfs/{costly.EMPTY}", member) == (200, b"")
+            status, _ = await get(office, f"/ipfs/{CID.of(b'absent')}?format=raw", member)
+            assert status == 404, "a member has threads that strangers cannot take"
             for request in requests:
                 request.cancel()
             await until_async(lambda: not unanswered)

@@ -200,8 +200,11 @@ class PublishedService(Service):
             await asyncio.to_thread(renew, core.settings, core.stored.blocks, time.time_ns())
             self._renewed_at = began
 
-    def _workers_for(self, view: View) -> GatewayWorkers:
-        return self._reader_workers if view.is_reader else self._stranger_workers
+    def _workers_for(self, request: Request) -> GatewayWorkers:
+        # The view does not tell: without private files, strangers get that of readers.
+        if self._core.access.readers.is_allowed(request):
+            return self._reader_workers
+        return self._stranger_workers
 
     def _router(self, view: View) -> Handler:
         access, records = self._core.access, ipfs_content.records(self._core.settings)
@@ -211,10 +214,8 @@ class PublishedService(Service):
             records.put(name, raw, now, guest=not self.heads.is_followed(name.encode("k")))
 
         blocks = access.reader_blocks if view.is_reader else access.public_blocks
-        router = DelegatedRouter(
-            blocks, records, lambda: self._provider, keep, workers=self._workers_for(view)
-        )
-        return router.answer
+        router = partial(DelegatedRouter, blocks, records, lambda: self._provider, keep)
+        return lambda request: router(workers=self._workers_for(request)).answer(request)
 
     def _gateway(self, view: View) -> Handler:
         settings = self._core.settings
@@ -223,14 +224,14 @@ class PublishedService(Service):
             archive = self._core.stored.contents.published_as(root)
             return None if archive is None else f"/files/{archive.sha256}/{archive.filename}"
 
-        source = ContentSource(
+        source = partial(
+            ContentSource,
             view.blocks,
             ipfs_content.records(settings),
             dns=None if settings.offline else DnsLinks(settings.dnslink_servers),
             other_url=file_url,
-            workers=self._workers_for(view),
         )
-        return partial(serve, source)
+        return lambda request: serve(source(workers=self._workers_for(request)), request)
 
 
 def _service_of(request: Request) -> PublicService:
