@@ -65,6 +65,7 @@ async def giving_way(held: Sequence[Turns]) -> AsyncIterator[None]:
     That is checked every `PATIENCE` seconds, so a slow client is left alone while there is room.
     """
     loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
 
     def check() -> None:
         nonlocal timer
