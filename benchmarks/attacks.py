@@ -73,6 +73,8 @@ class Target:
     listed_host: FixtureIndex
     bomb: str
     rid: str
+    secret: str
+    """The token of a member."""
     has_ended: threading.Event = field(default_factory=threading.Event)
     seen: Counter[str] = field(default_factory=Counter)
     failures: set[str] = field(default_factory=set)
@@ -81,11 +83,12 @@ class Target:
         """Return a connection to the server."""
         return http.client.HTTPConnection(urlsplit(self.server.url).netloc, timeout=timeout)
 
-    def get(self, path: str, timeout: float) -> bytes:
-        """Return a body, or nothing after hanging up."""
+    def get(self, path: str, timeout: float, secret: str = "") -> bytes:
+        """Return a body, or nothing after hanging up. `secret` is the token of a member."""
+        headers = {"authorization": f"Bearer {secret}"} if secret else {}
         try:
             with contextlib.closing(self.connect(timeout)) as connection:
-                connection.request("GET", path)
+                connection.request("GET", path, headers=headers)
                 response = connection.getresponse()
                 body = response.read()
         except (OSError, http.client.HTTPException):
@@ -176,7 +179,7 @@ def made_up_hashes(target: Target) -> None:
     path = f"/upstream/{host}/packages/{PUBLIC.filename}?sha256="
 
     def as_member() -> None:
-        if target.get(path + PUBLIC.sha256, timeout=60) != PUBLIC.content:
+        if target.get(path + PUBLIC.sha256, timeout=60, secret=target.secret) != PUBLIC.content:
             target.failures.add("a member has not got the file")
 
     member = threading.Timer(0.5, as_member)
@@ -245,14 +248,14 @@ def start_server(stack: contextlib.ExitStack) -> Target:
     # Its log must not fill the pipe.
     threading.Thread(target=list, args=[server.process.stderr], daemon=True).start()
     status = dpip("peers", "status", "--json", "--home", str(home))
-    return Target(server, listed_host, str(bomb), json.loads(status.stdout)["rid"])
+    return Target(server, listed_host, str(bomb), json.loads(status.stdout)["rid"], token(server))
 
 
 def measure(name: str, seconds: float) -> tuple[str, bool]:
     """Return one row of the table, and whether the targets are met."""
     with contextlib.ExitStack() as stack:
         target = start_server(stack)
-        server, secret = target.server, token(target.server)
+        server, secret = target.server, target.secret
         assert upload(server, secret, PRIVATE)[0] == 200
         with contextlib.closing(target.connect(timeout=10)) as stranger:
             stranger.request("GET", "/simple/acme-tool/")
