@@ -232,6 +232,8 @@ class App:
                 # a node serve its own objects of any size, though only one at a time.
                 resize(min(2 * len(piece), MAX_DECODED))
                 await _send_piece(send, piece)
+                # None of these steps need have waited, and `disconnect` runs only when this does.
+                await asyncio.sleep(0)
         finally:
             disconnect.cancel()
 
