@@ -5,8 +5,10 @@ from __future__ import annotations
 import os
 import re
 import sys
+import threading
 from collections.abc import Iterator
 from dataclasses import replace
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -219,6 +221,29 @@ def test_nor_does_it_for_the_sources_of_a_dependency(replaced_pypi: PublicIndex)
     assert dpip("node", "start").returncode == 0
     assert "lamp==1.0" in dpip("resolve", "pyproject.toml").stdout
     assert not replaced_pypi.requests
+
+
+@pytest.mark.usefixtures("replaced_pypi")
+def test_nor_does_it_follow_a_redirect_to_pypi() -> None:
+    class Redirect(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response(301)
+            self.send_header("Location", f"{public_index_url().rstrip('/')}/lamp/")
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Redirect) as server:
+        server.timeout = 30
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        done = dpip("resolve", "lamp", "-i", f"http://127.0.0.1:{server.server_port}/simple/")
+    assert "leads to PyPI" in done.stderr
+
+
+def test_a_resolve_obeys_a_node_that_was_started_offline(
+    public: FixtureIndex, tmp_path: Path
+) -> None:
+    with node(tmp_path / "home", "--offline"):
+        assert dpip("resolve", "lamp", "-i", public.url).returncode != 0
+    assert not public.requests
 
 
 def test_a_tool_that_locks_is_not_sent_to_pypi_for_its_urls(replaced_pypi: PublicIndex) -> None:

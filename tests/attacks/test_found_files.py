@@ -146,6 +146,31 @@ def test_a_clone_gets_no_password_by_using_the_name_of_the_users_index(
     assert not any("authorization" in map(str.lower, each.headers) for each in stranger.requests)
 
 
+@pytest.mark.parametrize("way", ["include", "link"])
+def test_a_clone_cannot_have_a_token_sent_as_the_name_of_a_package(
+    resolve: Resolve, tmp_path: Path, way: str
+) -> None:
+    write(tmp_path / "token", "0123abcd")
+    if way == "link":
+        Path("requirements.in").symlink_to("../token")
+    else:
+        write("requirements.in", "-r ../token")
+    assert "outside of" in resolve("--no-build -r requirements.in", code=2).err
+    assert not resolve.index.requests
+
+
+def test_files_of_one_project_may_include_each_other(resolve: Resolve) -> None:
+    write("base.in", "lamp")
+    write("requirements/dev.in", "-r ../base.in")
+    assert resolve("--no-build -r requirements/dev.in").pins == {"lamp": "1.0"}
+
+
+def test_a_clone_cannot_have_the_output_written_elsewhere(resolve: Resolve, tmp_path: Path) -> None:
+    Path("requirements.txt").symlink_to(tmp_path / ".bash_aliases")
+    resolve("--no-build lamp -o requirements.txt", code=2)
+    assert not (tmp_path / ".bash_aliases").exists()
+
+
 def test_no_build_is_not_passed_to_pip_which_would_build() -> None:
     write("setup.py", "open('built', 'w')")
     done = dpip("download", "--no-build", ".")

@@ -81,7 +81,8 @@ class IndexConfig(msgspec.Struct, frozen=True):
     Unless it is 0, so is the first wheel of each project whose page gives no sizes."""
     rule: IndexRule = IndexRule()
     """Decides about a project that several of the `indexes` have."""
-    is_public_index_replaced: bool = False
-    """Whether the user has put another index in the place of PyPI, and no relay sees to that.
+    chosen_index: str = ""
+    """The index that the user has put in the place of PyPI, if no relay sees to that.
 
-    A project that names PyPI as the source of a package is then an error."""
+    A page from PyPI is then an error. Only while solving does it turn out that an index redirects
+    there, or that the project of a dependency names it."""

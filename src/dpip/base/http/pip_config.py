@@ -30,6 +30,7 @@ from importlib.machinery import PathFinder
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import urlsplit
 
 from dpip.base.cache_directory import default_directory, replace, state
 from dpip.base.config_lines import restore
@@ -368,6 +369,14 @@ def is_public_index(url: str) -> bool:
     try:
         return root is not None and root == index_root(public_index_url())
     except DpipError:
+        return False
+
+
+def is_at_public_index(url: str) -> bool:
+    """Return whether a URL is on the host with PyPI's pages; False if pip cannot be asked."""
+    try:
+        return urlsplit(url).hostname == urlsplit(public_index_url()).hostname
+    except (DpipError, ValueError):
         return False
 
 

@@ -23,9 +23,8 @@ from dpip.client.command.tool_settings import (
     own_proxy,
     unknown_settings,
 )
+from dpip.client.node_settings import index_url_and_offline
 from dpip.home import Home
-from dpip.ipc.admin import NODE_UPSTREAM, Admin
-from dpip.ipc.process import read_record
 from dpip.settings import saved
 from dpip.store.state.rules_in_force import RulesInForce, mark_for_shells
 
@@ -138,16 +137,10 @@ def _lost_without_node(loaded: Settings, additions: ToolAdditions) -> str:
     """Return what a tool would not obey without the node, such as "its rules"; "" if nothing."""
     if additions.rules_in_force(loaded).forbids_bypass:
         return "its rules"
-    index_url, is_offline = loaded.index_url, loaded.offline
-    node = read_record(loaded.home)
-    # A node that no command has started may have settings of its own, as after `--offline`.
-    if node is not None and node.variables is None:
-        try:
-            of_node = Admin(loaded.home, node).get(NODE_UPSTREAM)
-        except DpipError:
-            return "the settings that it was started with"
-        index_url = index_url or of_node["index_url"]
-        is_offline = is_offline or of_node["offline"]
+    try:
+        index_url, is_offline = index_url_and_offline(loaded)
+    except DpipError:
+        return "the settings that it was started with"
     if is_offline:
         return "its setting offline"
     # `dpip setup` always sets it. If it names PyPI, the node replaces nothing.

@@ -296,6 +296,8 @@ def _complete(args: argparse.Namespace) -> None:
     if args.output == "-":
         args.output = None
     elif args.output:
+        if args.no_build:
+            output_file.refuse_link_to_outside(args.output)
         output.check(args.output)
     else:
         args.files_without_output = files

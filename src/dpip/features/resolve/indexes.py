@@ -258,7 +258,8 @@ def way_to_indexes(
         return direct
     loaded = settings.load()
     urls = [*config.indexes, *(source.index for source in inputs.sources if source.index)]
-    if _names_replaced_index(loaded, (*urls, *config.find_links)):
+    index_url, is_offline = _index_url_and_offline(loaded)
+    if _names_replaced_index(index_url, (*urls, *config.find_links)):
         # Without the node, a stranger's package on PyPI could take the place of the company's.
         return _start_node(loaded), RelayKind.FILTER
     if default is not None:
@@ -266,13 +267,13 @@ def way_to_indexes(
     else:
         # An index that the command names needs the node only for its rules, or offline for its
         # store.
-        node = _optional_node(loaded, options, for_store=options.offline)
+        node = _optional_node(loaded, options, for_store=options.offline or is_offline)
     if node is None:
         return direct
     rules = rules_in_force(loaded)
     # The user wants extra indexes to be reached directly. But the resolver has one connection for
     # all its indexes: either all go through the node, or none does.
-    if not loaded.cache_extra_indexes:
+    if not (loaded.cache_extra_indexes or is_offline):
         known = node.answers_for()
         extra = [url for url in urls if index_root(url) not in known]
         if extra and not rules.changes_pages:
@@ -286,24 +287,27 @@ def way_to_indexes(
     return node, RelayKind.FILTER if rules.changes_pages else RelayKind.CACHE
 
 
-def _names_replaced_index(loaded: Settings, urls: Iterable[str]) -> bool:
+def _index_url_and_offline(loaded: Settings) -> tuple[str, bool]:
+    if read_record(loaded.home) is None:
+        return loaded.index_url or "", loaded.offline
+    from dpip.client.node_settings import index_url_and_offline  # noqa: PLC0415 - slow, and a resolve may need no node
+
+    return index_url_and_offline(loaded)
+
+
+def _names_replaced_index(index_url: str, urls: Iterable[str]) -> bool:
     """Return whether some URLs are at PyPI, although the setting `index_url` replaces it."""
-    if not loaded.index_url:
+    if not index_url:
         return False
-    others = (url for url in urls if index_root(url) != index_root(loaded.index_url))
-    return any(map(_is_at_public_index, others)) and is_public_index_replaced()
+    others = (url for url in urls if index_root(url) != index_root(index_url))
+    return any(map(pip_config.is_at_public_index, others)) and not pip_config.is_public_index(
+        index_url
+    )
 
 
-def _is_at_public_index(url: str) -> bool:
-    """Return whether a URL is that of PyPI, or of one of its pages, as in `--find-links`."""
-    parent = url.rstrip("/").rpartition("/")[0]
-    return pip_config.is_public_index(url) or pip_config.is_public_index(parent)
-
-
-def is_public_index_replaced() -> bool:
-    """Return whether the setting `index_url` names another index than PyPI."""
-    index_url = settings.load().index_url or ""
-    return bool(index_url) and not pip_config.is_public_index(index_url)
+def replacement_for_public_index() -> str:
+    """Return the setting `index_url`, also if only the running node has it; "" if it is not set."""
+    return _index_url_and_offline(settings.load())[0]
 
 
 def _optional_node(

@@ -29,7 +29,7 @@ from dpip.base.http.urls import shown_location
 from dpip.features.resolve.indexes import (
     configured_environment,
     index_config,
-    is_public_index_replaced,
+    replacement_for_public_index,
     way_to_indexes,
 )
 from dpip.resolver.inputs import (
@@ -109,7 +109,9 @@ def read_inputs(
 
     Warns of what is ignored. Raises UsageError with the file and line.
     """
-    files = ProjectFiles(read_other=partial(_bytes, options, default.connection))
+    read_other = partial(_bytes, options, default.connection)
+    # `--no-build` is for files that the user does not trust.
+    files = ProjectFiles(read_other=read_other, confines_includes=options.no_build)
     own_inputs = _inputs(options, files)
     pip_settings = install_settings(settings.load().url, os.environ, configured_environment())
     if lock_file:
@@ -137,10 +139,8 @@ def read_inputs(
     node, relay_kind = way_to_indexes(options, inputs, config, default if is_default else None)
     uses_upstream = node is not None and is_default and default.is_upstream
     config = msgspec.structs.replace(config, relay_kind=relay_kind)
-    # The sources of a dependency's own project become known only while solving.
-    has_projects = inputs.sources or any(each.requirement.url for each in inputs.requirements)
-    if node is None and has_projects and is_public_index_replaced():
-        config = msgspec.structs.replace(config, is_public_index_replaced=True)
+    if node is None:
+        config = msgspec.structs.replace(config, chosen_index=replacement_for_public_index())
     return CommandInputs(
         options, inputs, own_inputs, config, node, uses_upstream, files, pip_settings
     )

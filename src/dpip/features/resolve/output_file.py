@@ -185,3 +185,18 @@ def about_losses(
         yield f"{path} loses its markers; --no-strip-markers or --universal keeps them"
     if any(pin.has_hashes for pin in staying) and not any(pin.has_hashes for pin in after.pins):
         yield f"{path} loses its hashes; --generate-hashes keeps them"
+
+
+def refuse_link_to_outside(path: str) -> None:
+    """Raise UsageError if a path in the working folder leads out of it through a link.
+
+    A clone can have `requirements.txt` as a link to `~/.bashrc`, and chooses much of the output.
+    """
+    working = Path.cwd().resolve()
+    written = Path(os.path.normpath(working / path))
+    real = Path(os.path.realpath(path))
+    if written.is_relative_to(working) and not real.is_relative_to(working):
+        raise UsageError(
+            f"{path} leads to {real}, and --no-build writes through no link out of this folder",
+            hint="delete the link, or name the other file itself",
+        )

@@ -19,9 +19,9 @@ from dpip.base.errors import UsageError
 from dpip.base.http.caching import max_age
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import HttpFailure, NotOffline
-from dpip.base.http.pip_config import is_public_index
+from dpip.base.http.pip_config import is_at_public_index, is_public_index
 from dpip.base.http.transport import Request
-from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, without_credentials
+from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, index_root, without_credentials
 from dpip.resolver.config import IndexConfig, RelayKind
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.cache import CachedPage
@@ -123,11 +123,8 @@ class ProjectPages:
         """Yield indexes in order. In between, the caller adds their pages to `records`."""
         if self._is_routed_elsewhere(name):
             return
-        if source and self._config.is_public_index_replaced and is_public_index(source):
-            raise UsageError(
-                f"a project takes {name} from PyPI, which the setting index_url replaces",
-                hint="run `dpip node start`; the node then answers in the place of PyPI",
-            )
+        if source:
+            self._refuse_public_index(name, source, source)
         rule = self._config.rule
         urls = [source.rstrip("/")] if source else rule.indexes_for(name, self._config.indexes)
         skipped = []
@@ -138,6 +135,19 @@ class ProjectPages:
                 skipped.append(without_credentials(index))
         if skipped:
             self._hidden[name] = without_credentials(next(iter(records))), skipped
+
+    def _refuse_public_index(self, name: str, index: str, url: str) -> None:
+        """Raise UsageError if an index leads to a URL at PyPI, and the user has replaced that."""
+        chosen = self._config.chosen_index
+        # The chosen index itself may send its clients on to PyPI.
+        if not chosen or index_root(index) == index_root(chosen):
+            return
+        if is_at_public_index(url) and not is_public_index(chosen):
+            raise UsageError(
+                f"{without_credentials(index)} leads to PyPI for {name}, but the setting index_url"
+                " replaces PyPI",
+                hint="name your own index; if a dependency names PyPI, run `dpip node start`",
+            )
 
     def _merged(
         self, name: str, source: str, records: Mapping[str, bytes]
@@ -217,6 +227,8 @@ class ProjectPages:
         with self._transport.send(
             Request(url, {**self._headers, **_validators(cached)})
         ) as response:
+            if without_credentials(response.url) != bare:
+                self._refuse_public_index(name, index, response.url)
             until = self._now + min(max_age(response.headers), MAX_LIFETIME)
             if response.status == 304 and cached is not None:
                 self._cache.refresh_page(key, until)

@@ -37,7 +37,8 @@ class ProjectFiles:
     By default these are regular files of this machine. `read_other` returns the bytes of anything
     else, such as a URL or a pipe. With `inside`, requirements files must be below that folder: any
     line of any file could pass for the name of a package, and be sent to an index. `read_url`
-    returns the bytes of those on the web, for a caller that allows nothing else.
+    returns the bytes of those on the web, for a caller that allows nothing else. With
+    `confines_includes`, each requirements file may include only files of its own repository.
     """
 
     def __init__(
@@ -46,7 +47,9 @@ class ProjectFiles:
         inside: Path | None = None,
         read_other: Callable[[str], bytes] | None = None,
         read_url: Callable[[str], bytes] | None = None,
+        confines_includes: bool = False,
     ) -> None:
+        self._confines_includes = confines_includes
         self.texts: dict[Path, str] = {}
         """All regular files that were read."""
         self.remote_texts: dict[str, str] = {}
@@ -84,14 +87,21 @@ class ProjectFiles:
 
     def includes(self) -> Callable[[str], str]:
         """Return a function like `text`, for one requirements file and those that it includes."""
-        size = 0
+        size, inside = 0, self._inside
 
         def text(location: str) -> str:
-            nonlocal size
+            nonlocal size, inside
             real = os.path.realpath(path_of(location) if location.startswith("file:") else location)
-            is_remote = self._read_url is not None and is_on_web(location)
-            if self._inside and not is_remote and not Path(real).is_relative_to(self._inside):
-                raise UsageError(f"{location} is not read: it is outside of {self._inside}")
+            is_exempt = self._read_url is not None and is_on_web(location)
+            if self._confines_includes:
+                is_first = size == 0
+                if is_first:
+                    inside = _folder_for_includes(location)
+                # The user has named the first file. It may be a pipe, but no link out of a clone.
+                is_stream = location == "-" or location.startswith(("/dev/", "/proc/"))
+                is_exempt = is_on_web(location) or (is_first and is_stream)
+            if inside and not is_exempt and not Path(real).is_relative_to(inside):
+                raise UsageError(f"{location} is not read: it is outside of {inside}")
             if size > MAX_SIZE:
                 raise UsageError("too many files are included")
             content = self.text(location)
@@ -112,6 +122,18 @@ class ProjectFiles:
             text = self.text(path) if os.path.lexists(path) else ""
             self._documents[path] = TomlDocument(text, _shown(path))
         return self._documents[path]
+
+
+def _folder_for_includes(location: str) -> Path:
+    """Return the repository of a requirements file, or else the working folder or its own."""
+    working = Path.cwd().resolve()
+    folder = working
+    if not (is_on_web(location) or location.startswith(("/dev/", "/proc/"))):
+        path = path_of(location) if location.startswith("file:") else Path(location)
+        folder = path.parent.resolve()
+    has_home = Path.home().resolve().is_relative_to(working)
+    is_in_project = folder.is_relative_to(working) and not has_home
+    return repository_of(folder, working if is_in_project else folder)
 
 
 def decode(data: bytes) -> str:

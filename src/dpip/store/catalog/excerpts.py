@@ -136,8 +136,11 @@ def _read_excerpt(
     keys = {row[column] for row in rows["files"] for column in ("key", "sha256") if row[column]}
     keys.update(file_keys(project.files))
     urls = {row["url"] for row in rows["files"]}.union(file.url for file in project.files)
-    of_file = f"WHERE {metadata_keys.belongs_to('?1')} AND index_url=?2"
-    rows["metadata"] = select_each("metadata", of_file, keys, index_url)
+    # Python 3.12.3 warns of numbered parameters, so the key is given twice.
+    of_file = f"WHERE {metadata_keys.belongs_to('?')} AND index_url=?"
+    rows["metadata"] = [
+        row for key in sorted(keys) for row in select("metadata", of_file, key, key, index_url)
+    ]
     rows["archives"] = select_each("archives", "WHERE sha256=?", keys)
     rows["marks"] = select_each("marks", "WHERE key=?", _marks_of(index_url, keys, urls))
     expired = record and record._replace(confirmed_at=0.0, etag=None, last_modified=None)

@@ -30,13 +30,14 @@ ROW_OVERHEAD = 250
 """Approximate size of the other columns and of SQLite's own data for one object, in bytes."""
 RECOUNT_INTERVAL = 5.0
 """Minimum seconds between two counts of an exhausted quota."""
-_TAKEN = """
+_TAKEN = f"""
 SELECT (
-  SELECT total(?1 + ?2 * length(CAST(rid AS BLOB)) + ifnull(length(CAST(source AS BLOB)), 0)
-    + length(manifest) + length(contents))
-  FROM bundle WHERE type IN (?3, ?4)
+  SELECT total({ROW_OVERHEAD} + {RID_COPIES} * length(CAST(rid AS BLOB))
+    + ifnull(length(CAST(source AS BLOB)), 0) + length(manifest) + length(contents))
+  FROM bundle WHERE type IN (?, ?)
 ) + (
-  SELECT total(?1 + ?2 * length(CAST(rid AS BLOB)) + length(CAST(sender AS BLOB)))
+  SELECT total({ROW_OVERHEAD} + {RID_COPIES} * length(CAST(rid AS BLOB))
+    + length(CAST(sender AS BLOB)))
   FROM tombstone WHERE rid GLOB 'orn:koi-net.*'
 )
 """
@@ -74,7 +75,7 @@ class UnlistedNodeQuota:
     def _fits(self, size: int, limit: int) -> bool:
         now = self._clock()
         if self._taken + size > limit and now - self._counted >= RECOUNT_INTERVAL:
-            values = (ROW_OVERHEAD, RID_COPIES, KoiNetNode.text, KoiNetEdge.text)
+            values = (KoiNetNode.text, KoiNetEdge.text)
             self._taken, self._counted = int(self._store.row(_TAKEN, values)[0]), now
         if self._taken + size > limit:
             return False
