@@ -232,7 +232,7 @@ class App:
                 # a node serve its own objects of any size, though only one at a time.
                 resize(min(2 * len(piece), MAX_DECODED))
                 await _send_piece(send, piece)
-                # None of these steps need have waited, and `disconnect` runs only when this does.
+                # The awaits above may return at once. Let the task `disconnect` run.
                 await asyncio.sleep(0)
         finally:
             disconnect.cancel()
