@@ -16,6 +16,7 @@ with the stored rules and packages.
 
 from __future__ import annotations
 
+import re
 import shlex
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
     from dpip.home import Home
 
 _EXPORT = "export "
+_ASSIGNMENT = re.compile(r"""^export (\w+)=((?:'[^']*'|"'"|[^\s'"])*)\n""", re.MULTILINE)
+"""A variable as `shlex.quote` writes it. A value in quotes may span several lines."""
 _SCRIPT = r"""
 say() { printf 'dpip: %s\n' "$@" >&2; }
 
@@ -155,17 +158,18 @@ class ShellCheck(NamedTuple):
 
 def exported_in(lines: Sequence[str]) -> dict[str, str]:
     """Return the variables that the lines of a script give the node."""
-    assignments = (shlex.split(line)[1] for line in lines if line.startswith(_EXPORT))
-    return dict(text.split("=", 1) for text in assignments)
+    assignments = _ASSIGNMENT.findall("\n".join(lines) + "\n")
+    return {name: "".join(shlex.split(quoted)) for name, quoted in assignments}
 
 
 def with_network_variables(lines: Sequence[str], variables: Mapping[str, str]) -> list[str]:
     """Return the lines of a script with other values for the `NETWORK_VARIABLES`."""
     if network_variables(exported_in(lines)) == variables:
         return list(lines)
-    outdated = tuple(f"{_EXPORT}{name}=" for name in NETWORK_VARIABLES)
-    exports = [f"{_EXPORT}{name}={shlex.quote(value)}" for name, value in variables.items()]
-    return exports + [line for line in lines if not line.startswith(outdated)]
+    script = "\n".join(lines) + "\n"
+    rest = _ASSIGNMENT.sub(lambda match: "" if match[1] in NETWORK_VARIABLES else match[0], script)
+    exports = [f"{_EXPORT}{name}={shlex.quote(value)}\n" for name, value in variables.items()]
+    return "".join([*exports, rest]).removesuffix("\n").split("\n")
 
 
 def _is_name(text: str) -> bool:
