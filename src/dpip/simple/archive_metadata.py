@@ -41,6 +41,10 @@ if TYPE_CHECKING:
 
 
 MAX_METADATA = 16 * 2**20
+MAX_FIELD_LINES = 20_000
+"""Lines before the description. Real packages have up to a few thousand, with a whole license."""
+MAX_REQUIRES_PYTHON = 2**10
+"""Characters in an upload's Requires-Python, which is repeated on the project's page."""
 MAX_UNPACKED, ALWAYS_UNPACKED, MAX_RATIO = 4 * 2**30, 256 * 2**20, 50
 """Source distributions expand about ten times, archive bombs a thousand times."""
 
@@ -54,6 +58,8 @@ def parse_metadata(body: bytes) -> RawMetadata:
     Args:
         body: The contents of the file, which may be malformed or empty.
     """
+    if _has_too_many_fields(body):
+        return {}
     keys = {key.replace("_", "-") for key in RawMetadata.__annotations__}
     # The keys of some repeated fields are plurals.
     known = keys | {key.removesuffix("s") for key in keys}
@@ -61,6 +67,13 @@ def parse_metadata(body: bytes) -> RawMetadata:
     message = HeaderParser().parsestr(body.decode("latin-1"))
     head = "".join(f"{name}: {text}\n" for name, text in message.items() if name.lower() in known)
     return parse_email(f"{head}\n{message.get_payload()}".encode("latin-1"))[0]
+
+
+def _has_too_many_fields(body: bytes) -> bool:
+    """Return whether parsing would be costly: three bytes make a field, and zip shrinks them."""
+    end = re.search(rb"\n\r?\n|\r\r", body)
+    head = body[: end.start()] if end else body
+    return max(head.count(b"\n"), head.count(b"\r")) > MAX_FIELD_LINES
 
 
 def wheel_metadata(filename: str, size: int, *, whole: bool = False) -> Steps[bytes]:
@@ -279,7 +292,13 @@ def read_distribution(path: Path, filename: str) -> Distribution:
         raise DistributionInvalid(f"{filename} has no PKG-INFO") from None
     except (InvalidArchive, OSError) as why:
         raise DistributionInvalid(f"{filename} cannot be accepted: {why}") from None
+    if _has_too_many_fields(metadata):
+        raise DistributionInvalid(
+            f"{filename} has over {MAX_FIELD_LINES:,} lines of metadata fields"
+        )
     headers = HeaderParser().parsestr(metadata.decode("utf-8", "replace"))
+    if len(str(headers.get("Requires-Python", ""))) > MAX_REQUIRES_PYTHON:
+        raise DistributionInvalid(f"{filename} has a Requires-Python that is too long")
     inside = canonicalize_name(str(headers.get("Name", "")))
     if inside != name or parse_version(str(headers.get("Version", ""))) != Version(version):
         raise DistributionInvalid(

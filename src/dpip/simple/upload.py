@@ -38,6 +38,8 @@ MAX_FIELDS = 2_000
 MAX_FIELD_BYTES = 4 * 2**20
 MAX_FORM_BYTES = 16 * 2**20
 """The limit for all that is kept in memory: the text fields, and the headers of all parts."""
+MAX_HEADER_BYTES, MAX_PARAMETERS = 2**10, 8
+"""For one header. The parser of parameters takes quadratic time in their number."""
 FILE_FIELD = "content"
 
 
@@ -86,11 +88,17 @@ def boundary_of(content_type: str) -> bytes:
         content_type: The value of the header, such as "multipart/form-data; boundary=abc".
     """
     message = Message()
-    message["Content-Type"] = content_type
+    message["Content-Type"] = _checked_header(content_type)
     boundary = message.get_boundary()
     if message.get_content_type() != "multipart/form-data" or not boundary:
         raise UploadInvalid("uploads must be multipart/form-data", hint="use twine")
     return boundary.encode("latin-1", "replace")
+
+
+def _checked_header(value: str) -> str:
+    if len(value) > MAX_HEADER_BYTES or value.count(";") > MAX_PARAMETERS:
+        raise UploadInvalid("a header of the form is too long, or has too many parameters")
+    return value
 
 
 async def read_form(
@@ -174,7 +182,8 @@ class _Reader:
         self._value += data[start:end]
 
     def _on_header_end(self) -> None:
-        self._headers[self._header.decode("latin-1")] = self._value.decode("utf-8", "replace")
+        value = _checked_header(self._value.decode("utf-8", "replace"))
+        self._headers[self._header.decode("latin-1")] = value
         self._header.clear()
         self._value.clear()
 
