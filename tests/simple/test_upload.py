@@ -14,7 +14,8 @@ from tests.simple.test_archive_metadata import METADATA, write_wheel
 
 from dpip.simple.server.upload_server import UploadServer
 from dpip.simple.upload import (
-    MAX_FIELD_BYTES,
+    MAX_FORM_BYTES,
+    MAX_KEPT_BYTES,
     FileExists,
     TokenPermissions,
     Upload,
@@ -58,8 +59,12 @@ def test_form_can_be_split_anywhere(content: bytes, size: int, text: str) -> Non
 
     with tempfile.TemporaryDirectory() as folder:
         into = Path(folder) / "f"
-        form = parse(encode([("x", text), ("x", "2")], content=content), into, size=size)
-        assert form.fields == {"x": [text, "2"]}
+        form = parse(
+            encode([("name", text), ("summary", "not kept"), ("name", "2")], content=content),
+            into,
+            size=size,
+        )
+        assert form.fields == {"name": [text, "2"]}
         assert into.read_bytes() == content
         assert (form.size, form.sha256) == (len(content), hashlib.sha256(content).hexdigest())
 
@@ -74,9 +79,9 @@ def test_form_limits(tmp_path: Path) -> None:
     with pytest.raises(UploadTooLarge):
         parse(encode([], content=b"x" * 101), tmp_path / "f", limit=100)
     with pytest.raises(UploadTooLarge):
-        parse(encode([("a", "b" * (MAX_FIELD_BYTES + 1))]), tmp_path / "f", size=2**16)
+        parse(encode([("name", "b" * (MAX_KEPT_BYTES // 2))] * 3), tmp_path / "f", size=2**16)
     with pytest.raises(UploadTooLarge, match="without its file"):
-        parse(encode([("a", "b" * MAX_FIELD_BYTES)] * 5), tmp_path / "f", size=2**20)
+        parse(encode([("a", "b" * (MAX_FORM_BYTES // 4))] * 5), tmp_path / "f", size=2**20)
 
 
 @pytest.mark.parametrize(

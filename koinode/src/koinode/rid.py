@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 NAMESPACE_SCHEMES = frozenset({"orn", "urn"})
 MAX_DYNAMIC_TYPES = 4096
 MAX_CACHED_LENGTH = 1000
-"""The longest RID that is cached, and the longest undeclared type. Both can come from strangers."""
+"""The longest RID or undeclared type that is cached. Both can come from strangers."""
 _HEX = frozenset("0123456789abcdef")
 
 _declared: dict[str, RIDType] = {}
@@ -126,16 +126,20 @@ def type_string(scheme: str | None, namespace: str | None) -> str:
     return f"{scheme}:{namespace}" if namespace else scheme
 
 
-@lru_cache(maxsize=MAX_DYNAMIC_TYPES)
 def _dynamic(text: str) -> RIDType:
-    if len(text) > MAX_CACHED_LENGTH:
-        raise InvalidRid(f"the RID type is too long: {text[:100]!r}")
+    return _make_type_cached(text) if len(text) <= MAX_CACHED_LENGTH else _make_type(text)
+
+
+def _make_type(text: str) -> RIDType:
     scheme, colon, namespace = text.partition(":")
     spaced = scheme in NAMESPACE_SCHEMES
     if not scheme or ":" in namespace or bool(colon) != spaced or bool(namespace) != spaced:
-        raise InvalidRid(f"not a RID type: {text!r}")
+        raise InvalidRid(f"not a RID type: {text[:100]!r}")
     body = {"scheme": scheme, "namespace": namespace or None}
     return RIDType("UndeclaredRID", (RID,), body, declare=False)
+
+
+_make_type_cached = lru_cache(maxsize=MAX_DYNAMIC_TYPES)(_make_type)
 
 
 def _is_rid_lib(metaclass: type) -> bool:

@@ -6,6 +6,7 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.base.handlers.fair_shares import ResponseBudget
 from dpip.base.handlers.requests import GET
 from dpip.ipc.admin import (
     CATCH_UP,
@@ -208,12 +209,14 @@ class NodeApplication:
         """Return the routes as one application, with what holds for all requests around each."""
         policy = self._policy
         access_control = AccessControl(self._core.settings)
+        budget = ResponseBudget()
         segments = frozenset(route.first_segment for route in self.routes)
 
         def serve(handler: Handler) -> ASGIApp:
             handler = policy.with_valid_credentials(handler, self.routes)
             if self.follower is not None:
                 handler = self.follower.around(handler)
+            handler = partial(budget.answer, handler)
             checked = partial(access_control.answer, handler)
             return RequestMonitor(checked, self._stats, policy.is_owner, segments)
 

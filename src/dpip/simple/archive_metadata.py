@@ -41,6 +41,8 @@ if TYPE_CHECKING:
 
 
 MAX_METADATA = 16 * 2**20
+MAX_UPLOADED_METADATA = 2 * 2**20
+"""Bytes of an upload's metadata, which is kept in the database. Zip shrinks it a thousandfold."""
 MAX_FIELD_LINES = 20_000
 """Lines before the description. Real packages have up to a few thousand, with a whole license."""
 MAX_REQUIRES_PYTHON = 2**10
@@ -69,11 +71,26 @@ def parse_metadata(body: bytes) -> RawMetadata:
     return parse_email(f"{head}\n{message.get_payload()}".encode("latin-1"))[0]
 
 
+def parse_fields(body: bytes) -> RawMetadata:
+    """Like `parse_metadata`, but skip the description after the fields, which may be very long.
+
+    Args:
+        body: The contents of the file, which may be malformed or empty.
+    """
+    return parse_metadata(_fields_in(body))
+
+
+def _fields_in(body: bytes) -> bytes:
+    """Return the part of METADATA before its first empty line."""
+    end = re.search(rb"\n[\r\n]|\r\r", body)
+    return body[: end.start() + 1] if end else body
+
+
 def _has_too_many_fields(body: bytes) -> bool:
     """Return whether parsing would be costly: three bytes make a field, and zip shrinks them."""
-    end = re.search(rb"\n\r?\n|\r\r", body)
-    head = body[: end.start()] if end else body
-    return max(head.count(b"\n"), head.count(b"\r")) > MAX_FIELD_LINES
+    fields = _fields_in(body)
+    line_ends = fields.count(b"\n") + fields.count(b"\r") - fields.count(b"\r\n")
+    return line_ends > MAX_FIELD_LINES
 
 
 def wheel_metadata(filename: str, size: int, *, whole: bool = False) -> Steps[bytes]:
@@ -209,7 +226,7 @@ def requires_python(metadata: bytes) -> str | None:
     Args:
         metadata: The contents of the file, which may be malformed or empty.
     """
-    return parse_metadata(metadata).get("requires_python", "").strip() or None
+    return parse_fields(metadata).get("requires_python", "").strip() or None
 
 
 def _zip_source(size: int, names: Collection[str], limit: int) -> Steps[dict[str, bytes]]:
@@ -292,11 +309,16 @@ def read_distribution(path: Path, filename: str) -> Distribution:
         raise DistributionInvalid(f"{filename} has no PKG-INFO") from None
     except (InvalidArchive, OSError) as why:
         raise DistributionInvalid(f"{filename} cannot be accepted: {why}") from None
+    if len(metadata) > MAX_UPLOADED_METADATA:
+        raise DistributionInvalid(
+            f"{filename} has over {MAX_UPLOADED_METADATA // 2**20} MiB of metadata",
+            hint="shorten the project's description, for example by linking to its images",
+        )
     if _has_too_many_fields(metadata):
         raise DistributionInvalid(
             f"{filename} has over {MAX_FIELD_LINES:,} lines of metadata fields"
         )
-    headers = HeaderParser().parsestr(metadata.decode("utf-8", "replace"))
+    headers = HeaderParser().parsestr(_fields_in(metadata).decode("utf-8", "replace"))
     if len(str(headers.get("Requires-Python", ""))) > MAX_REQUIRES_PYTHON:
         raise DistributionInvalid(f"{filename} has a Requires-Python that is too long")
     inside = canonicalize_name(str(headers.get("Name", "")))

@@ -20,7 +20,7 @@ from python_multipart.exceptions import ParseError
 from python_multipart.multipart import MultipartParser
 
 from dpip.base.errors import DpipError
-from dpip.simple.archive_metadata import Distribution, read_distribution
+from dpip.simple.archive_metadata import Distribution, parse_filename, read_distribution
 from dpip.simple.names import normalize
 from dpip.simple.routing import PRIVATE, Routes
 
@@ -31,13 +31,18 @@ if TYPE_CHECKING:
 
 # Form parser. The upload API is not standardized; twine, `uv publish` and flit send text fields,
 # some of them repeated, and one file field named `content`. The file is written to disk and hashed.
-# The number and size of the other fields are limited.
+# Most text fields repeat the file's metadata. Only those that `check` reads are kept, so that a
+# form which is never finished holds little memory.
 
 
 MAX_FIELDS = 2_000
-MAX_FIELD_BYTES = 4 * 2**20
 MAX_FORM_BYTES = 16 * 2**20
-"""The limit for all that is kept in memory: the text fields, and the headers of all parts."""
+"""The limit for all but the file: the text fields, and the headers of all parts."""
+KEPT_FIELDS = frozenset(
+    {":action", "name", "attestations", "sha256_digest", "md5_digest", "blake2_256_digest"}
+)
+MAX_KEPT_BYTES = 2**18
+"""For all kept fields together. An attestation has about ten kilobytes."""
 MAX_HEADER_BYTES, MAX_PARAMETERS = 2**10, 8
 """For one header. The parser of parameters takes quadratic time in their number."""
 FILE_FIELD = "content"
@@ -64,7 +69,7 @@ class UploadForm:
     """A parsed form: text fields, and name, size and SHA-256 of the file."""
 
     fields: dict[str, list[str]] = field(default_factory=dict)
-    """The values of each text field, in order, because a field may be repeated."""
+    """The values of each of `KEPT_FIELDS`, in order, because a field may be repeated."""
     filename: str = ""
     """The name that the client has given the file."""
     size: int = 0
@@ -76,7 +81,7 @@ class UploadForm:
         """Return the first value of a field, or an empty string.
 
         Args:
-            name: The name of a text field, such as "version" or ":action".
+            name: The name of a text field, such as "name" or ":action".
         """
         return self.fields.get(name, [""])[0]
 
@@ -139,7 +144,8 @@ class _Reader:
         self._headers = Message()
         self._value = bytearray()
         self._count = 0
-        self._in_memory = 0
+        self._form_bytes = 0
+        self._kept_bytes = 0
         self._name = ""
         self._text = bytearray()
         self._complete = False
@@ -203,13 +209,15 @@ class _Reader:
             self._write(part)
             return
         self._spend(len(part))
-        self._text += part
-        if len(self._text) > MAX_FIELD_BYTES:
-            raise UploadTooLarge(f"field {self._name!r} is larger than {MAX_FIELD_BYTES} bytes")
+        if self._name in KEPT_FIELDS:
+            self._kept_bytes += len(part)
+            if self._kept_bytes > MAX_KEPT_BYTES:
+                raise UploadTooLarge(f"the field {self._name!r} is too large")
+            self._text += part
 
     def _spend(self, size: int) -> None:
-        self._in_memory += size
-        if self._in_memory > MAX_FORM_BYTES:
+        self._form_bytes += size
+        if self._form_bytes > MAX_FORM_BYTES:
             raise UploadTooLarge(f"the form is larger than {MAX_FORM_BYTES} bytes without its file")
 
     def _write(self, part: memoryview) -> None:
@@ -220,7 +228,7 @@ class _Reader:
         self._out.write(part)
 
     def _end(self) -> None:
-        if self._name != FILE_FIELD:
+        if self._name in KEPT_FIELDS:
             text = self._text.decode("utf-8", "replace")
             self._form.fields.setdefault(self._name, []).append(text)
 
@@ -363,18 +371,18 @@ def check(form: UploadForm, path: Path, grant: TokenPermissions) -> Upload:
     """
     if form.first(":action") not in {"", "file_upload"}:
         raise UploadInvalid(f"unknown action {form.first(':action')!r}")
-    _check_digests(form, path)
-    distribution = read_distribution(path, form.filename)
-    if normalize(form.first("name") or distribution.name) != distribution.name:
-        raise UploadInvalid(
-            f"the file belongs to {distribution.name!r}, not to {form.first('name')!r}"
-        )
-    if not grant.covers(distribution.name):
+    # The name comes first, because reading the archive is costly.
+    project = parse_filename(form.filename)[0]
+    if normalize(form.first("name") or project) != project:
+        raise UploadInvalid(f"the file belongs to {project!r}, not to {form.first('name')!r}")
+    if not grant.covers(project):
         raise UploadForbidden(
-            f"this token is not valid for {distribution.name!r}",
+            f"this token is not valid for {project!r}",
             hint="on the server, create one with `dpip private token add NAME --project PROJECT`,"
             " or add a trust rule for this project",
         )
+    _check_digests(form, path)
+    distribution = read_distribution(path, form.filename)
     attestations = _attestations(form.first("attestations"))
     return Upload(
         distribution, path, form.size, form.sha256, grant.owner, attestations,

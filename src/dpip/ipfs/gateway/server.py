@@ -6,10 +6,12 @@ import asyncio
 import contextlib
 import logging
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING
 
 from starlette.requests import ClientDisconnect
 from starlette.responses import Response
+
+from dpip.base.handlers.fair_shares import while_connected
 
 from ..errors import IpfsError
 from .answer import SHARED_HEADERS
@@ -18,7 +20,7 @@ from .request import GatewayRequest
 from .workers import giving_way
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Coroutine, Iterator
+    from collections.abc import AsyncGenerator, Iterator
 
     from starlette.requests import Request
     from starlette.types import Receive, Scope, Send
@@ -28,7 +30,6 @@ if TYPE_CHECKING:
     from .workers import GatewayWorkers
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 SEND_SIZE = 2**16
 """Bytes that are sent at once. So a slow client is seen to read, and a connection whose response
 has ended keeps little in its buffer."""
@@ -59,7 +60,7 @@ async def serve(source: ContentSource, request: Request) -> Response:
         return await source.workers.run(request, work)
 
     try:
-        answered = await _while_connected(request.receive, answer_in_turn())
+        answered = await while_connected(request.receive, answer_in_turn())
     except ClientDisconnect:
         # Nobody reads this response. Its status is the one that nginx logs for such a request.
         return Response(None, 499)
@@ -108,7 +109,7 @@ class _ContentStream(Response):
         # tell the client that the response is incomplete.
         try:
             with self._turns:
-                await _while_connected(receive, self._stream(send))
+                await while_connected(receive, self._stream(send))
         except ClientDisconnect:
             log.debug("%s: the client has gone", scope["path"])
         except TimeoutError:
@@ -152,23 +153,3 @@ async def _made_ahead(
     finally:
         coming.cancel()
         await asyncio.gather(coming, return_exceptions=True)
-
-
-async def _while_connected(receive: Receive, work: Coroutine[Any, Any, T]) -> T:
-    """Return the result of a coroutine; cancel it and raise ClientDisconnect if the client goes."""
-
-    async def wait_for_disconnect() -> None:
-        while (await receive())["type"] != "http.disconnect":
-            pass  # a part of the request's body, which means nothing here
-
-    working = asyncio.create_task(work)
-    watching = asyncio.create_task(wait_for_disconnect())
-    try:
-        await asyncio.wait([working, watching], return_when=asyncio.FIRST_COMPLETED)
-        if not working.done():
-            raise ClientDisconnect
-        return working.result()
-    finally:
-        working.cancel()
-        watching.cancel()
-        await asyncio.gather(working, watching, return_exceptions=True)

@@ -10,9 +10,8 @@ import asyncio
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, TypeVar
-from weakref import WeakValueDictionary
 
-from dpip.base.system.sockets import client_network
+from dpip.base.handlers.fair_shares import Turns
 
 from ..unixfs.tasks import run_walk
 
@@ -29,33 +28,6 @@ LONG_WALKS, LONG_WALKS_PER_CLIENT = 16, 4
 """CAR responses among them. Each also holds decoded nodes."""
 PATIENCE = 5.0
 """Seconds for which a client may read nothing while another client waits for its turn."""
-
-
-class Turns:
-    """Limits how many requests do something at once, in total and for each client's network."""
-
-    def __init__(self, total: int, per_client: int) -> None:
-        self._total = asyncio.Semaphore(total)
-        self._per_client = per_client
-        self._clients: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
-        """An entry lasts only as long as a request holds it or waits for it."""
-        self.waiting = 0
-        """Requests that wait for other clients, and not just behind their own client's."""
-
-    async def take(self, request: Request) -> contextlib.ExitStack:
-        """Wait for a turn, and return it. Closing it gives it back, and may be repeated."""
-        network = client_network(request.client.host if request.client else "")
-        of_client = self._clients.setdefault(network, asyncio.Semaphore(self._per_client))
-        with contextlib.ExitStack() as turn:
-            await of_client.acquire()
-            turn.callback(of_client.release)
-            self.waiting += 1
-            try:
-                await self._total.acquire()
-            finally:
-                self.waiting -= 1
-            turn.callback(self._total.release)
-            return turn.pop_all()
 
 
 @contextlib.asynccontextmanager

@@ -13,8 +13,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote
 
 import msgspec
@@ -22,8 +23,9 @@ from packaging.version import Version
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.fair_shares import Turns
 from dpip.base.handlers.requests import CROSS_SITE, PUBLIC_URL, header
-from dpip.simple.archive_metadata import parse_metadata
+from dpip.simple.archive_metadata import parse_fields
 from dpip.simple.codecs.rendering import file_key, served_urls
 from dpip.simple.filenames import parse_version
 from dpip.simple.model import is_valid_name
@@ -40,9 +42,12 @@ if TYPE_CHECKING:
     from dpip.simple.model import File, Project
     from dpip.simple.page import Page, PageSource
 
+T = TypeVar("T")
 ReadMetadata = Callable[[str, str], Awaitable[bytes]]
 """Returns the metadata file of the archive that has a key and a name."""
 
+ANSWERS, ANSWERS_PER_CLIENT = 8, 4
+"""Answers that are made at once. Each holds a page and a metadata file in memory."""
 MAX_SDIST_FOR_LINKS = 1_000_000
 """Bytes of the largest source distribution that is downloaded only for its project's URLs."""
 UNKNOWN_TIME = "1970-01-01T00:00:00Z"
@@ -72,6 +77,10 @@ class JsonResponses:
     def __init__(self, pages: PageSource, read_metadata: ReadMetadata | None = None) -> None:
         self._pages = pages
         self._read_metadata = read_metadata
+        # An answer is made anew each time, which takes a tenth of a second for a large project.
+        # That must not occupy the event loop, or the threads that project pages and files need.
+        self._turns = Turns(ANSWERS, ANSWERS_PER_CLIENT)
+        self._thread = ThreadPoolExecutor(1, "json-api")
 
     async def answer(self, request: Request, name: str, version: str = "") -> Response:
         """Describe a project with its links, or one version. Raises as `PageSource.get` does.
@@ -82,26 +91,31 @@ class JsonResponses:
             version: The version to describe; empty for the whole project.
         """
         page = await self.read(request, name, version)
-        files = (await page.decode()).files
         # A mirror asks about all projects, and would make the node read metadata for each.
         is_mirror = agent_of(request).is_mirror
         # Reading metadata may start a download, which a page of another web site must not do.
         wants_links = not (version or is_mirror or request.get(CROSS_SITE))
-        links = await self._project_links(files) if wants_links else {}
-        return await self.respond(request, page, served_urls(files), version, links)
+        with await self._turns.take_while_connected(request):
+            files = (await page.decode()).files
+            links = await self._project_links(files) if wants_links else {}
+            urls = await self._in_thread(served_urls, files)
+            return await self._describe(request, page, urls, version, links)
+
+    async def _in_thread(self, function: Callable[..., T], *arguments: Any) -> T:
+        return await asyncio.wrap_future(self._thread.submit(function, *arguments))
 
     async def _project_links(self, files: Sequence[File]) -> dict[str, Any]:
         """Return the URLs in the newest release's metadata, where Renovate finds release notes."""
         if self._read_metadata is None or not files:
             return {}
-        file = await asyncio.to_thread(_newest_file, files)
+        file = await self._in_thread(_newest_file, files)
         if not _has_cheap_metadata(file):
             return {}
         try:
             body = await self._read_metadata(file_key(file), file.filename)
         except DpipError:
             return {}  # The versions matter more.
-        raw = await asyncio.to_thread(parse_metadata, body)
+        raw = await self._in_thread(parse_fields, body)
         return {"home_page": raw.get("home_page"), "project_urls": raw.get("project_urls")}
 
     async def read(self, request: Request, name: str, version: str) -> Page:
@@ -133,7 +147,6 @@ class JsonResponses:
         page: Page,
         urls: Sequence[str],
         version: str,
-        info: Mapping[str, Any] | None = None,
     ) -> Response:
         """Describe a page with a URL for each of its files, or one version on it.
 
@@ -142,21 +155,29 @@ class JsonResponses:
             page: The result of `read`.
             urls: One URL for each file of the page, in order.
             version: The version to describe; empty for the whole project.
-            info: More fields for the key "info".
         """
+        with await self._turns.take_while_connected(request):
+            return await self._describe(request, page, urls, version, {})
+
+    async def _describe(
+        self,
+        request: Request,
+        page: Page,
+        urls: Sequence[str],
+        version: str,
+        info: Mapping[str, Any],
+    ) -> Response:
         project = await page.decode()
         if project.status == "quarantined":
             raise ProjectNotFound(f"{page.name!r} is quarantined")
-        pairs = zip(project.files, urls, strict=True)
-        files = tuple(msgspec.structs.replace(file, url=url) for file, url in pairs)
-        content = legacy(replace(project, files=files), _origin(request))
-        content["info"] |= info or {}
+        content = await self._in_thread(_legacy_with_urls, project, urls, _origin(request))
+        content["info"] |= info
         if version:
             content = await self._release(content, version, project, await self._available(page))
         headers = {"content-type": "application/json", "cache-control": "max-age=10"}
         if project.last_serial is not None:
             headers["x-pypi-last-serial"] = str(project.last_serial)
-        return Response(msgspec.json.encode(content), 200, headers)
+        return Response(await self._in_thread(msgspec.json.encode, content), 200, headers)
 
     async def _available(self, page: Page) -> set[str]:
         """Return the names of the files on a page that can be downloaded now."""
@@ -186,7 +207,7 @@ class JsonResponses:
         assert self._read_metadata is not None, "otherwise the request was refused"
         try:
             body = await self._read_metadata(file_key(chosen), chosen.filename)
-            raw = await asyncio.to_thread(parse_metadata, body)
+            raw = await self._in_thread(parse_fields, body)
         except (FileNotFound, UpstreamInvalid):
             raw = {}
         yanked = all(row["yanked"] for row in files)
@@ -201,6 +222,12 @@ class JsonResponses:
             "yanked_reason": files[0]["yanked_reason"] if yanked else None,
         }
         return {**content, "urls": files}
+
+
+def _legacy_with_urls(project: Project, urls: Sequence[str], origin: str) -> dict[str, Any]:
+    pairs = zip(project.files, urls, strict=True)
+    files = tuple(msgspec.structs.replace(file, url=url) for file, url in pairs)
+    return legacy(replace(project, files=files), origin)
 
 
 def legacy(project: Project, origin: str) -> dict[str, Any]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -12,6 +13,7 @@ from starlette.requests import ClientDisconnect
 from starlette.responses import PlainTextResponse
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.fair_shares import Turns
 from dpip.base.handlers.requests import POST, header, require_method
 from dpip.simple.upload import (
     UploadForbidden,
@@ -28,6 +30,8 @@ if TYPE_CHECKING:
     from dpip.simple.upload import TokenPermissions, TokenStore, UploadReceiver
 
 log = logging.getLogger(__name__)
+CHECKS, CHECKS_PER_CLIENT = 2, 1
+"""Uploads whose archives are checked at once."""
 
 
 class UploadServer:
@@ -48,6 +52,9 @@ class UploadServer:
         self._uploads = uploads
         self._scratch = scratch
         self._max_file_size = max_file_size
+        # A small archive can take seconds to check. Pages and files must not wait for that.
+        self._turns = Turns(CHECKS, CHECKS_PER_CLIENT)
+        self._threads = ThreadPoolExecutor(CHECKS, "upload-check")
 
     async def answer(self, request: Request) -> Response:
         """Answer one request.
@@ -82,9 +89,11 @@ class UploadServer:
                 )
             except ClientDisconnect:
                 raise UploadInvalid("the upload is incomplete", hint="try again") from None
-            # A client can send its file as slowly as it likes, and lose its token in that time.
-            grant = self._require_token(request)
-            return await self._uploads.accept(await asyncio.to_thread(check, form, path, grant))
+            with await self._turns.take_while_connected(request):
+                # A client can send its file as slowly as it likes, and lose its token in that time.
+                grant = self._require_token(request)
+                upload = await asyncio.wrap_future(self._threads.submit(check, form, path, grant))
+            return await self._uploads.accept(upload)
 
     def _require_token(self, request: Request) -> TokenPermissions:
         """Return the present permissions of a request's token. Raises UploadForbidden."""
