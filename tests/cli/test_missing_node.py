@@ -14,6 +14,7 @@ import pytest
 from tests.cli.test_setup import DPIP, in_new_shell, index, pip, run, user
 from tests.node.nodes import dpip, node
 from tests.node.uploading import token, upload
+from tests.ports import free_port
 from tests.simple.fixture_index import wheel
 from tests.timeouts import expiring
 from tests.waiting import until
@@ -203,6 +204,42 @@ def test_a_changed_setting_restarts_the_service(
     url = "https://repo.invalid/simple/"
     assert "Restarted the node" in dpip("config", "set", "index_url", url).stderr
     assert f"upstream: {url}" in dpip("status").stdout
+
+
+@pytest.mark.full
+def test_a_restart_gives_the_service_the_proxy_of_the_new_network(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Like systemd, this service manager gives the node only the variables in the unit."""
+    unit = tmp_path / "dpip.service"
+    monkeypatch.setattr(services, "file_of", lambda _: unit)
+    (tmp_path / "bin" / "systemctl").write_text(f"""#!/bin/sh
+        case "$*" in
+            *MainPID*) cat {tmp_path}/pid;;
+            *stop*|*disable*) {" ".join(DPIP)} node stop;;
+            *enable*|*start*)
+                unset HTTPS_PROXY https_proxy
+                eval "$(sed -n 's/^Environment=/export /p' {unit})"
+                {" ".join(DPIP)} node run > /dev/null 2>&1 & echo $! > {tmp_path}/pid;;
+        esac""")
+    office = f"http://127.0.0.1:{free_port()}"
+    assert dpip("setup", HTTPS_PROXY=office, https_proxy=office).returncode == 0
+    assert office in unit.read_text()
+    assert pip("download", "demo").returncode != 0
+    assert dpip("node", "restart").returncode == 0
+    assert pip("download", "demo").returncode == 0
+    assert office not in unit.read_text()
+
+
+@pytest.mark.full
+def test_installing_dpip_again_is_enough_after_its_python_was_removed(installation: Path) -> None:
+    installed(installation, "setup")
+    kill_node()
+    installation.unlink()
+    assert "install dpip again: nothing else is needed" in in_new_shell("true").stderr
+    installation.symlink_to(sys.prefix)
+    done = in_new_shell(sys.executable, "-m", "pip", "download", "demo")
+    assert done.returncode == 0, done.stderr
 
 
 @pytest.mark.full

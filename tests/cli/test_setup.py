@@ -12,8 +12,9 @@ import socket
 import subprocess
 import sys
 import sysconfig
+import tomllib
 import venv
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -523,26 +524,68 @@ def test_a_line_that_cannot_be_undone_is_named(user: Path) -> None:
     assert dpip("setup", "--undo").returncode == 0
 
 
+def without_comments(text: str) -> str:
+    return "".join(line for line in text.splitlines(True) if not line.lstrip().startswith("#"))
+
+
+EDITORS: list[Callable[[str], str]] = [
+    without_comments,
+    lambda text: text.replace("\r\n", "\n").replace("\n", "\r\n"),
+    lambda text: text.rstrip(),
+    lambda text: text.replace(" = ", "="),
+    lambda text: f"# my own note\n{text}",
+]
+"""What editors and formatters do to a file, without changing its settings."""
+
+
 @pytest.mark.full
-@pytest.mark.usefixtures("user")
-@pytest.mark.parametrize("seed", range(3))
-def test_undoing_leaves_the_settings_that_the_user_has_made(index: PublicIndex, seed: int) -> None:
+@pytest.mark.parametrize("seed", range(4))
+def test_undoing_leaves_the_settings_that_the_user_has_made(
+    user: Path, index: PublicIndex, tmp_path: Path, seed: int
+) -> None:
+    def succeed(*argv: str) -> None:
+        done = dpip(*argv)
+        assert done.returncode == 0, done.stderr
+
     choose = random.Random(seed).choice
     values = {"global.timeout": "60", "global.index-url": index.url, "install.retries": "1"}
-    expected: dict[str, str] = {}
-    for _ in range(12):
-        step, key = choose(["setup", "setup", "undo", "set", "set", "unset"]), choose(list(values))
-        if step == "set":
-            assert pip("config", "set", key, values[key]).returncode == 0
-            expected[key] = values[key]
-        elif step == "unset" and key in expected:
-            assert pip("config", "unset", key).returncode == 0
-            del expected[key]
-        elif step != "unset":
-            done = dpip("setup", *(["--undo"] if step == "undo" else []))
-            assert done.returncode == 0, done.stderr
-    assert dpip("setup", "--undo").returncode == 0
-    assert settings_of_pip() == expected
+    pip_file, uv_file = user / ".config/pip/pip.conf", user / ".config/uv/uv.toml"
+    steps = ["setup", "setup", "undo", "join", "leave", "set", "set", "unset", "edit", "edit", "uv"]
+    of_pip: dict[str, str] = {}
+    of_uv: dict[str, bool] = {}
+    is_member = False
+    with node(tmp_path / "server", "--index-url", index.url, port=0) as server:
+        for _ in range(20):
+            step, key = choose(steps), choose(list(values))
+            print(step, key)
+            if step == "set":
+                assert pip("config", "set", key, values[key]).returncode == 0
+                of_pip[key] = values[key]
+            elif step == "unset" and key in of_pip:
+                assert pip("config", "unset", key).returncode == 0
+                del of_pip[key]
+            elif step == "edit" and (path := choose([pip_file, uv_file])).exists():
+                path.write_bytes(choose(EDITORS)(path.read_bytes().decode()).encode())
+            elif step == "uv" and not of_uv:
+                uv_file.parent.mkdir(parents=True, exist_ok=True)
+                before = uv_file.read_bytes() if uv_file.exists() else b""
+                uv_file.write_bytes(b"no-progress = true\n" + before)
+                of_uv["no-progress"] = True
+            elif step == "setup":
+                succeed("setup", "--uv", choose(["file", "variables"]))
+            elif step == "undo" and not is_member:
+                succeed("setup", "--undo")
+            elif step == "join" and not is_member:
+                succeed("join", dpip("invite", "--home", str(server.home)).stdout.strip())
+                is_member = True
+            elif step == "leave" and is_member:
+                succeed("leave")
+                is_member = False
+        if is_member:
+            succeed("leave")
+    succeed("setup", "--undo")
+    assert settings_of_pip() == of_pip
+    assert tomllib.loads(uv_file.read_text() if uv_file.exists() else "") == of_uv
 
 
 # Another network
@@ -557,3 +600,15 @@ def test_after_a_restart_the_node_has_the_proxy_of_the_new_network() -> None:
     assert pip("download", "demo").returncode == 0
     # After a reboot, the node gets its variables from one of these files.
     assert office not in "".join(files(Path.home() / ".config").values())
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("user")
+def test_the_advice_about_an_unknown_certificate_works(index: PublicIndex) -> None:
+    others = dict.fromkeys(["SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"], "")
+    failed = dpip("download", "demo", **others)
+    assert "set SSL_CERT_FILE" in failed.stderr
+    advised = {"SSL_CERT_FILE": index.variables["SSL_CERT_FILE"], "REQUESTS_CA_BUNDLE": ""}
+    assert dpip("node", "restart", **advised).returncode == 0
+    done = dpip("download", "demo", **advised)
+    assert done.returncode == 0, done.stderr

@@ -26,6 +26,7 @@ from dpip.simple.routing import PRIVATE, Routes
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
+    from concurrent.futures import Executor
     from pathlib import Path
 
 
@@ -107,7 +108,12 @@ def _checked_header(value: str) -> str:
 
 
 async def read_form(
-    body: AsyncIterator[bytes], content_type: str, into: Path, *, max_file_size: int
+    body: AsyncIterator[bytes],
+    content_type: str,
+    into: Path,
+    *,
+    max_file_size: int,
+    threads: Executor | None = None,
 ) -> UploadForm:
     """Parse `body`, write the file to the path `into`, and return the form.
 
@@ -119,13 +125,18 @@ async def read_form(
         content_type: The value of the header, which has the boundary.
         into: The file to create or overwrite. The caller deletes it, also after an error.
         max_file_size: The limit for the file, in bytes.
+        threads: Where the body is parsed; None is the event loop's default pool. A body that is
+            full of near matches of its boundary takes a second for every few megabytes.
     """
+    import asyncio  # noqa: PLC0415 - slow, and commands that add files read no forms
+
+    loop = asyncio.get_running_loop()
     with into.open("wb") as out:
         reader = _Reader(out, max_file_size)
         parser = MultipartParser(boundary_of(content_type), reader.callbacks())  # type: ignore[arg-type]
         try:
             async for chunk in body:
-                parser.write(chunk)
+                await loop.run_in_executor(threads, parser.write, chunk)
             parser.finalize()
         except ParseError as error:
             raise UploadInvalid(f"malformed form: {error}") from None

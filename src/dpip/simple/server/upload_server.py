@@ -54,7 +54,8 @@ class UploadServer:
         self._max_file_size = max_file_size
         # A small archive can take seconds to check. Pages and files must not wait for that.
         self._turns = Turns(CHECKS, CHECKS_PER_CLIENT)
-        self._threads = ThreadPoolExecutor(CHECKS, "upload-check")
+        self._check_threads = ThreadPoolExecutor(CHECKS, "upload-check")
+        self._form_thread = ThreadPoolExecutor(1, "upload-form")
 
     async def answer(self, request: Request) -> Response:
         """Answer one request.
@@ -85,14 +86,20 @@ class UploadServer:
             path = Path(folder) / "content"
             try:
                 form = await read_form(
-                    request.stream(), content_type, path, max_file_size=self._max_file_size
+                    request.stream(),
+                    content_type,
+                    path,
+                    max_file_size=self._max_file_size,
+                    threads=self._form_thread,
                 )
             except ClientDisconnect:
                 raise UploadInvalid("the upload is incomplete", hint="try again") from None
             with await self._turns.take_while_connected(request):
                 # A client can send its file as slowly as it likes, and lose its token in that time.
                 grant = self._require_token(request)
-                upload = await asyncio.wrap_future(self._threads.submit(check, form, path, grant))
+                upload = await asyncio.wrap_future(
+                    self._check_threads.submit(check, form, path, grant)
+                )
             return await self._uploads.accept(upload)
 
     def _require_token(self, request: Request) -> TokenPermissions:

@@ -29,7 +29,7 @@ from starlette.responses import Response
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import client_address, header, resources
 from dpip.base.handlers.responses import StreamedResponse
-from dpip.features.peers.client import HELLO, ROOT, Hello
+from dpip.features.peers.client import HELLO, MAX_METADATA, ROOT, Hello
 from dpip.features.peers.peer import PeerLocation
 from dpip.features.peers.protocol import PREFIX_LENGTH, ContentKind, Stage, proof
 from dpip.features.peers.table import MAX_PEERS
@@ -147,6 +147,9 @@ class PeerServer:
                 body = (await self._access.name_on(index_url, stored[0])).encode()
         elif kind == ContentKind.METADATA:
             body = await self._access.metadata(prefix, knows)
+            if len(body) > MAX_METADATA:
+                # A peer would refuse it, and a client that never reads would keep it in memory.
+                body = b""
         elif kind == ContentKind.BLOCKS:
             body = await self._blocks(prefix, knows, header(request, b"dpip-blocks") or "")
         elif kind == ContentKind.FILE:
