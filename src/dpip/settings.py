@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, cast, get_args
 
 from dpip.base import toml
-from dpip.base.errors import UsageError
+from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import is_http_url
 from dpip.base.invitation import Invitation
@@ -272,7 +272,8 @@ class Settings(NamedTuple):
     name: Text = "dpip"
     """Name of the node, shown to its peers."""
     log_level: LogLevel = "info"
-    """Log level of the node: "debug", "info", "warning" or "error"."""
+    """Log level of the node: "debug", "info", "warning" or "error". With "debug", commands also
+    write their debug log, as with `-vv`, unless they get `-q` or `--json`."""
     team: Team = ""
     """Invitation to the team whose rules and packages this node uses. `dpip join` sets it."""
     lan: Flag = False
@@ -421,6 +422,19 @@ def has_database(home: Path) -> bool:
         return bool(toml.parse(Home(home).config.read_text("utf-8")).get("database_url"))
     except (OSError, ValueError):
         return False
+
+
+def has_debug_level() -> bool:
+    """Return whether `log_level` is "debug". Unlike `load`, this works with invalid settings."""
+    level = os.environ.get(f"{ENVIRONMENT_PREFIX}LOG_LEVEL")
+    try:
+        if not level:
+            text = Home(find_home()).config.read_text("utf-8")
+            # Every command asks, so the file is parsed only if it can have that level.
+            level = toml.parse(text).get("log_level") if "debug" in text.lower() else None
+    except (OSError, ValueError, DpipError):
+        return False
+    return str(level).strip().lower() == "debug"
 
 
 def comparable(settings: Settings) -> dict[str, str]:

@@ -194,6 +194,7 @@ def test_run_does_without_the_slow_libraries(tmp_path: Path) -> None:
             command = [sys.executable, "-c", LIST_MODULES, "run", str(uv), "sync"]
             loaded = subprocess.check_output(command, env=environ, cwd=tmp_path, text=True).split()
     assert "urllib3" not in loaded
+    assert "logging" not in loaded
     assert "dpip.client.proxy.proxy" in loaded
     assert set(loaded) & SLOW_MODULES == set()
 

@@ -166,7 +166,7 @@ def test_progress_and_details(index: FixtureIndex, capsys: pytest.CaptureFixture
     with index:
         assert errors() == ""
         details = f"index: {index.url}\ndemo: {index.origin}/packages/demo-1.0-py3-none-any.whl\n"
-        assert errors("-vv") == errors("-vv") == details
+        assert errors("-v") == errors("-v") == details
         assert errors("--no-cache", "-d", "off", "--progress-bar", "off") == ""
         assert "Downloading" in errors("--no-cache", "-d", "on", "--progress-bar", "on")
         raw = errors("--no-cache", "-d", "raw", "--progress-bar", "raw")

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.full
 
 LEAN = ["test_cid.py", "test_dagpb.py", "test_car.py", "test_ipns.py", "gateway/test_trustless.py"]
 NAME = "lifted"
-BASE = r"\bdpip\.base\.(system|backoff|errors|hashes|http\.pool)\b"
+BASE = r"\bdpip\.base\.(system|backoff|debug_log|errors|hashes|http\.pool)\b"
 
 
 def lift(into: Path) -> None:
@@ -26,7 +26,7 @@ def lift(into: Path) -> None:
     copy(ROOT / "src/dpip/ipfs", into / NAME)
     copy(ROOT / "src/dpip/base/system", into / f"{NAME}_base/system")
     (into / f"{NAME}_base/http").mkdir()
-    for name in ("backoff.py", "errors.py", "hashes.py", "http/pool.py"):
+    for name in ("backoff.py", "debug_log.py", "errors.py", "hashes.py", "http/pool.py"):
         shutil.copy(ROOT / "src/dpip/base" / name, into / f"{NAME}_base" / name)
     copy(ROOT / "tests/ipfs", into / "tests/ipfs")
     for name in ("ports.py", "programs.py", "systems.py", "waiting.py", "conftest.py"):

@@ -38,8 +38,12 @@ def parser_of(name: str, table: CommandTable, argv: Sequence[str] | None = None)
             added = actions.add_parser(subcommand, help=summary)
             if argv is None or subcommand in argv:
                 _declare(added, child, table)
-    for _, each in _walk(name, parser):
+    for command, each in _walk(name, parser):
         each.set_defaults(command_table=table)
+        # `dpip resolve` declares the option itself, and a node has `--log-level` instead.
+        if each.get_default("verbose") is None and command != "node run":
+            text = "Give it twice, as -vv, for a debug log"
+            each.add_argument("-v", "--verbose", action="count", default=0, help=text)
         if name not in table.WITHOUT_HOME:
             # The settings take it from the environment, where `main.py` puts it.
             text = "Directory with dpip's data (default: $DPIP_HOME)"

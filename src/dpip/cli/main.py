@@ -15,6 +15,7 @@ import os
 import sys
 
 from dpip import __version__
+from dpip.base import debug_log
 from dpip.base.system.streams import use_utf8
 from dpip.cli.streams import guarded
 
@@ -92,7 +93,8 @@ def run_command_line(argv: Sequence[str], table: CommandTable) -> int:
         _drop_relative_path()
     try:
         return _dispatch(list(argv), table)
-    except KeyboardInterrupt:
+    except KeyboardInterrupt as interrupt:
+        debug_log.debug("the command was interrupted", error=interrupt)
         return 130
     except BrokenPipeError:
         # The reader has ended, as in `dpip … | head`.
@@ -101,8 +103,11 @@ def run_command_line(argv: Sequence[str], table: CommandTable) -> int:
     except Exception as error:
         if (known := _as_known_error(error, argv)) is None:
             raise
+        debug_log.debug("the command has failed", error=error)
         _report(known, as_json="--json" in argv)
         return known.exit_code
+    finally:
+        debug_log.stop()
 
 
 def _as_known_error(error: Exception, argv: Sequence[str]) -> DpipError | None:
@@ -224,6 +229,7 @@ def _run(name: str, argv: list[str], table: CommandTable) -> int:
     from dpip.base.once import start_command
     from dpip.cli.arguments import subcommands
     from dpip.cli.command_tree import parser_of
+    from dpip.cli.verbosity import start_debug_log
 
     start_command()
     parser = parser_of(name, table, argv)
@@ -242,6 +248,10 @@ def _run(name: str, argv: list[str], table: CommandTable) -> int:
         os.environ["DPIP_HOME"] = str(home)
     names = {name, f"{name} {getattr(args, 'action', '')}"}
     try:
+        # A node has a log of its own, with the same setting for its level.
+        if "node run" not in names:
+            is_for_program = name == "completion" or "--json" in argv or "--for-shell" in argv
+            start_debug_log(args.verbose - getattr(args, "quiet", 0), is_for_program=is_for_program)
         for command in table.NEED_PRIMARY & names:
             from dpip.home import Home
             from dpip.settings import find_home
@@ -282,6 +292,7 @@ def usage(table: CommandTable) -> str:
         "All commands of pip work too: download, list, freeze, uninstall, …",
         "",
         "`dpip help COMMAND` lists the options of a command.",
+        "With -vv after its name, a command writes a debug log.",
         "Guides and reference: README.md and docs/ in the source code of dpip.",
     ]
     return "\n".join(lines) + "\n"

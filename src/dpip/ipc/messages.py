@@ -14,6 +14,8 @@ from http.client import HTTPConnection, HTTPException, HTTPResponse, IncompleteR
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from dpip.base import debug_log
+
 if TYPE_CHECKING:
     import socket
     from collections.abc import Iterator, Mapping
@@ -60,11 +62,12 @@ def request(
         with connection:
             client = HTTPConnection(urlsplit(url).netloc)
             client.sock = connection
-            if body is None:
-                client.request("GET", path, headers=headers)
-            else:
-                client.request("POST", path, body.encode(), headers)
-            with client.getresponse() as response:
+            method = "GET" if body is None else "POST"
+            with debug_log.TimedRequest(method, url + path, debug_log.TO_NODE) as logged:
+                client.request(method, path, None if body is None else body.encode(), headers)
+                response = client.getresponse()
+                logged.status = response.status
+            with response:
                 yield response
     except HTTPException as error:
         raise ValueError("the response is incomplete, or not HTTP") from error

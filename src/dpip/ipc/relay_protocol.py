@@ -32,6 +32,9 @@ OLDER_RELEASE = "dpip-older-release"
 """Header with the quoted `Page.older_release`, if an outage hides the newest release on a page."""
 PUBLIC_ONLY = "dpip-public-only"
 """Header of a node that will pass a file on to others. It gets no private one, even as a reader."""
+ASKED_SERVERS = "dpip-asked"
+"""Header of a request of a command that writes a debug log. In the response, it has the servers
+that the node has asked for that request, separated by commas."""
 PASS_THROUGH = 421
 """The status with which the node tells the proxy to ask the host itself."""
 SETUP_PREFIX = "/dpip"

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
+from dpip.base import debug_log
 from dpip.base.errors import DpipError
 from dpip.base.http.transport import Transport
 from dpip.base.timeouts import Timeouts
@@ -145,6 +146,8 @@ class Resolver:
             explanation = self._naming_hiding_indexes(outcome.explanation)
             hints = (*self._about_dropped_files(request, (), facts), *explanation.hints)
             return Impossible(replace(explanation, hints=hints))
+        for pin in outcome.pins:
+            debug_log.debug("chose %s from %s", pin.file.filename or pin.name, pin.file.url)
         warnings = (*outcome.warnings, *self._about_dropped_files(request, outcome.pins, facts))
         outcome = replace(outcome, warnings=warnings)
         if self.config.find_links:

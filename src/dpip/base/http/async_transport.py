@@ -30,6 +30,7 @@ from weakref import WeakValueDictionary
 import aiohttp
 from yarl import URL
 
+from dpip.base import debug_log
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
 from dpip.base.http.credentials import Credentials
 from dpip.base.http.errors import BadAnswer, PrivateAddress, Unreachable
@@ -44,7 +45,7 @@ from dpip.base.http.urls import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Mapping
+    from collections.abc import AsyncIterator, Iterator, Mapping
 
     from aiohttp import AddrInfoType
 
@@ -66,6 +67,8 @@ _refusals: ContextVar[list[str] | None] = ContextVar("refused", default=None)
 
 A context variable, because aiohttp does not tell its socket factory which request it is for.
 """
+_asked_servers: ContextVar[set[str] | None] = ContextVar("asked", default=None)
+"""See `noting_asked_servers`."""
 MAX_HEADER = 2**16
 """Bytes in a header of a response, as in pip."""
 _SAFE = "!$%&'()*+,/:;=?@[]~"
@@ -237,6 +240,10 @@ class AsyncTransport:
             # The connection goes to the proxy, which may well be on this machine, so its address
             # says nothing. What is left to check is a URL that names a private address itself.
             await self._require_private_index(url, host)
+        route = debug_log.route_by(proxy)
+        if (asked := _asked_servers.get()) is not None:
+            scheme, _, port = origin(url)
+            asked.add(f"{scheme}://{host}:{port} {route}")
         sent = {**headers, **self._headers}
         if authorization:
             sent["Authorization"] = authorization
@@ -266,9 +273,12 @@ class AsyncTransport:
             may_use_any_address = bool(proxy) or self._is_index_private
             _refusals.set(None if may_use_any_address else refused)
             try:
-                return await self.pool.session.request(
-                    method, _as_written(url), headers=sent, **options
-                )
+                with debug_log.TimedRequest(method, url, route) as logged:
+                    response = await self.pool.session.request(
+                        method, _as_written(url), headers=sent, **options
+                    )
+                    logged.status = response.status
+                    return response
             except aiohttp.ClientConnectorError:
                 # aiohttp reports our own refusal like any other failure to connect.
                 if not refused:
@@ -290,6 +300,20 @@ class AsyncTransport:
                 f"{without_credentials(url)} leads to {address}, a private address, but the index"
                 " is at a public one"
             )
+
+
+@contextlib.contextmanager
+def noting_asked_servers() -> Iterator[set[str]]:
+    """Yield a set that gets the servers which the block, and the tasks that it starts, ask.
+
+    An item is an origin and its route, such as "https://index.example:443 directly".
+    """
+    asked: set[str] = set()
+    token = _asked_servers.set(asked)
+    try:
+        yield asked
+    finally:
+        _asked_servers.reset(token)
 
 
 async def accepts_connections(url: str, settings: ConnectionSettings, seconds: float) -> bool:

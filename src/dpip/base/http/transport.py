@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec.structs import replace
 
+from dpip.base import debug_log
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
 from dpip.base.http.credentials import Credentials
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline, Unreachable
@@ -85,6 +86,9 @@ class HttpRelay(Protocol):
 
     def accepts(self, method: str, headers: Mapping[str, str], response: Response) -> bool:
         """Return whether a response of the relay is the answer. If not, the host is asked."""
+
+    def describe(self, response: Response) -> str:
+        """Return where the relay has got a response from, for the debug log; "" if unknown."""
 
     def note_answer_of_host(self, method: str, response: Response) -> None:
         """Take note of a response that has not come from the relay."""
@@ -209,7 +213,10 @@ class Transport:
         # The relay knows its own address, and names it in the header Host.
         pool = self._pool(None, lambda: Endpoint("relay", 80, dial=lambda *_: relay.connect()))
         try:
-            response = Response(url, pool.send(method, *relayed, timeout=self._timeout))
+            with debug_log.TimedRequest(method, url, debug_log.THROUGH_NODE) as logged:
+                response = Response(url, pool.send(method, *relayed, timeout=self._timeout))
+                logged.status = response.status
+                logged.note = relay.describe(response)
         except RelayGone:
             return None
         if relay.accepts(method, headers, response):
@@ -230,7 +237,10 @@ class Transport:
             (origin(url), proxy, owner_token),
             partial(self._endpoint, url, proxy, proxy_headers, owner_token),
         )
-        return Response(url, pool.send(method, target, headers, timeout=self._timeout))
+        with debug_log.TimedRequest(method, url, debug_log.route_by(proxy)) as logged:
+            response = Response(url, pool.send(method, target, headers, timeout=self._timeout))
+            logged.status = response.status
+        return response
 
     def _pool(self, key: tuple[Origin, str, str] | None, endpoint: Callable[[], Endpoint]) -> Pool:
         with self._lock:

@@ -26,7 +26,7 @@ DENIES_UNKNOWN_NAMES = ("https://download.pytorch.org/",)
 MAX_REDIRECTS = 10
 _URL_IN_TEXT = r"""\b\w+://(?:[^\s/]*@)?(?P<host>[\w.-]*)\S*(?<![.,:;'")])"""
 _LONGEST_MESSAGE = 1000
-_USUAL_FOLDERS = frozenset(
+USUAL_FOLDERS = frozenset(
     {"", "simple", "+simple", "pypi", "packages", "web", "whl", "root", "api", "repository"}
 )
 """Parts of a path that mirrors and index servers have in common, and so are no token."""
@@ -90,7 +90,7 @@ def may_hold_token(url: str, index_url: str) -> bool:
 
     A token cannot be told from the name of a folder, so only the usual names count as harmless.
     """
-    folders = set(urlsplit(index_url).path.split("/")) - _USUAL_FOLDERS
+    folders = set(urlsplit(index_url).path.split("/")) - USUAL_FOLDERS
     return not folders.isdisjoint(re.split("[/?&=]", url))
 
 

@@ -20,6 +20,7 @@ from dpip.client.environments.target_environment import NoEnvironment, target_py
 from dpip.client.problems import known_problems
 from dpip.client.setup import network, service
 from dpip.client.setup.setup import plain_tools
+from dpip.client.setup.versions import Versions, find_versions
 from dpip.home import check_format
 from dpip.ipc.starting import started_node
 from dpip.tools import TOOLS
@@ -53,6 +54,7 @@ class _Findings:
     """The names of the tools that are meant to use the node."""
     of_home: list[DoctorReport]
     of_folder: list[DoctorReport]
+    versions: Versions
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -101,6 +103,7 @@ def _examine(config: Settings, command_table: CommandTable) -> _Findings:
         tools_set_up=tools_set_up,
         of_home=[known, _saved_network(config.home), *of_features],
         of_folder=[examine(config) for examine in command_table.doctor_of_folder()],
+        versions=find_versions(Path(python) if python else None, os.environ),
     )
 
 
@@ -214,6 +217,7 @@ def _as_json(findings: _Findings) -> dict[str, Any]:
     for report in findings.of_home:
         facts.update(report.facts)
     facts["python"] = findings.python
+    facts["versions"] = findings.versions._asdict()
     facts["home"] = str(findings.home)
     facts["default_index"] = findings.default_index
     facts["tools"] = [tool._asdict() for tool in findings.tools]
@@ -226,6 +230,7 @@ def _describe(findings: _Findings) -> Iterator[str]:
     yield f"node:    {_describe_node(findings)}"
     yield f"python:  {findings.python or findings.why_no_python}"
     yield f"home:    {findings.home}"
+    yield from _describe_versions(findings.versions)
     if findings.node_url and findings.node_problem:
         yield f"warning: {findings.node_problem}"
     if findings.service_advice:
@@ -239,6 +244,14 @@ def _describe(findings: _Findings) -> Iterator[str]:
         yield _describe_tool(tool)
     for report in findings.of_folder:
         yield from report.lines
+
+
+def _describe_versions(versions: Versions) -> Iterator[str]:
+    yield f"dpip:    {versions.dpip}, on {versions.dpip_python}"
+    yield f"system:  {versions.system}"
+    tools = {"Python": versions.python} if versions.python else {}
+    named = [f"{name} {each or '(unknown)'}" for name, each in {**tools, **versions.tools}.items()]
+    yield f"tools:   {', '.join(named) or 'none found'}"
 
 
 def _describe_node(findings: _Findings) -> str:

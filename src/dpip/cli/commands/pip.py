@@ -13,6 +13,7 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.cli.verbosity import start_debug_log, verbosity_in
 from dpip.client.command.pip_commands import INSTALLS, LOCAL, command_name
 from dpip.client.environments.target_environment import pip_command, pip_process
 from dpip.client.proxy.environment import run
@@ -39,6 +40,7 @@ options of dpip:
   --use-pip   Always use pip; DPIP_USE_PIP=1 does the same
   --no-node   Run plain pip, without the node, its cache, rules and settings
   -v          Also say whether pip is used, and why
+  -vv         Write a debug log, with requests, chosen files and caches
 
 example:
   dpip {name} -r requirements.txt
@@ -51,6 +53,7 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     """Run pip with these arguments; returns its exit code. Raises NoEnvironment, PipMissing."""
     arguments = [arg for arg in argv if arg not in {NO_NODE, USE_PIP}]
     name = command_name(argv)
+    start_debug_log(verbosity_in(argv))
     if "--no-build" in argv:
         raise UsageError(
             "only `dpip resolve` has --no-build; pip would take it for --no-build-isolation, and"

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
+from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.cli.verbosity import start_debug_log, verbosity_in
 from dpip.client.environments.target_environment import users_path
 from dpip.client.proxy.environment import run
 from dpip.client.run.tool_run import run_through_node
@@ -17,9 +20,9 @@ if TYPE_CHECKING:
 
     from dpip.cli.additions import CommandTable
 
-
+_OPTION = re.compile(f"{NO_NODE}|--verbose|-v+")
 HELP = """\
-usage: dpip run [--no-node] [--] COMMAND [ARGS]
+usage: dpip run [--no-node] [-vv] [--] COMMAND [ARGS]
 
 Run uv, pdm or another tool through the node
 
@@ -27,6 +30,7 @@ The tool keeps its index, so lock files do not change. Pages and files come from
 
 options:
   --no-node  Run the command with your own settings, without the node
+  -vv        Write a debug log, with each request of the command
 
 examples:
   dpip run -- uv sync
@@ -39,12 +43,13 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     if argv[:1] in (["-h"], ["--help"]):
         sys.stdout.write(HELP)
         return 0
-    without_node = argv[:1] == [NO_NODE]
-    arguments = list(argv[1:] if without_node else argv)
+    options = list(takewhile(_OPTION.fullmatch, argv))
+    start_debug_log(verbosity_in(options))
+    arguments = list(argv[len(options) :])
     arguments = arguments[1:] if arguments[:1] == ["--"] else arguments
     if not arguments or arguments[0].startswith("-"):
         raise UsageError("no command given", hint="use it as in `dpip run -- uv sync`")
     os.environ["PATH"] = users_path(os.environ.get("PATH", os.defpath))
-    if without_node:
+    if NO_NODE in options:
         return run(arguments, os.environ)
     return run_through_node(arguments, f"{arguments[0]} runs with its own settings", command_table)

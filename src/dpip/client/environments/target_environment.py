@@ -95,14 +95,14 @@ def pip_command(
             ".venv is tracked by git, so it may have come with the repository",
             hint="activate it if you trust it, or create another one",
         )
-    _require_python_3(python, _known_version(python))
+    _require_python_3(python, known_version(python))
     if name == "lock" and _cannot_lock(python):
         # Debian 12 puts pip 23.0 into a new environment. dpip's own pip then works on it.
         if _cannot_lock(environment_python({})):
             raise PipMissing("`pip lock` needs pip 25.1 or later", hint="run `dpip install -U pip`")
     elif has_pip(python):
         return [str(python), "-m", "pip", *arguments]
-    own, version = environment_python({}), _known_version(python)
+    own, version = environment_python({}), known_version(python)
     if version and version < _oldest_supported(own):
         raise _no_usable_pip(python, version)
     return [str(own), "-m", "pip", "--python", str(python), *arguments]
@@ -118,7 +118,7 @@ def _for_named_python(name: str, arguments: Sequence[str], environ: Mapping[str,
     python = (environment_program(named) if Path(named).is_dir() else Path(named)).absolute()
     if not named or not python.is_file():
         return as_given  # pip says what is wrong
-    version = _known_version(python) or _asked_version(python)
+    version = known_version(python) or _asked_version(python)
     _require_python_3(python, version)
     if not version or version >= _oldest_supported(starter):
         return as_given
@@ -193,7 +193,7 @@ def _oldest_supported(python: Path) -> tuple[int, ...]:
     return ()
 
 
-def _known_version(python: Path) -> tuple[int, ...]:
+def known_version(python: Path) -> tuple[int, ...]:
     """Return a version such as (3, 8) without running the Python; () if its files do not say."""
     try:
         return _first_two_numbers(_recorded_version(environment_of(python)))
@@ -202,7 +202,7 @@ def _known_version(python: Path) -> tuple[int, ...]:
 
 
 def _asked_version(python: Path) -> tuple[int, ...]:
-    """Return the version that a Python reports, as `_known_version` does."""
+    """Return the version that a Python reports, as `known_version` does."""
     command = [str(python), "-Ec", "import sys; print(sys.version)"]
     with suppress(OSError, subprocess.SubprocessError):
         done = subprocess.run(command, capture_output=True, timeout=60, check=False)

@@ -16,12 +16,14 @@ import threading
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from dpip.base import debug_log
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import origin
 from dpip.base.system.sockets import client_commands, send_together
 from dpip.client.proxy.messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
 from dpip.client.proxy.node_requests import (
     NodeAnswer,
+    describe_source,
     is_content,
     note_answer_of_host,
     note_answer_of_node,
@@ -92,7 +94,11 @@ def serve_tunnel(
 ) -> None:
     """Copy the bytes between a client and a host, in both directions."""
     try:
-        host = _through_tunnel(proxy.settings.common, place)
+        route = _route(proxy.settings.common, place)
+        with debug_log.TimedRequest("CONNECT", url_of(place), route) as logged:
+            host = _through_tunnel(proxy.settings.common, place)
+            logged.status = "connected"
+            logged.note = "a tunnel, whose requests dpip does not see"
     except _FAILURES as error:
         client.sendall(own_response(502, f"cannot connect to {place[1]}: {error}"))
         return
@@ -142,13 +148,17 @@ class _Requests:
         agent = request.header(b"user-agent").decode("latin-1")
         settings = proxy.settings.of(agent)
 
+        url = url_of(place) + path
         is_for_node = self._is_for_node(place, request)
         # The node only reads. An upload, as by `uv publish`, goes to the host itself.
         if is_for_node and request.only_reads:
-            response = self._ask(None, _for_node(proxy, place, path, request, settings))
-            if not (response.status or response.data):
-                # The node was killed before it could answer. Connecting again starts a new one.
+            with debug_log.TimedRequest(request.method, url, debug_log.THROUGH_NODE) as logged:
                 response = self._ask(None, _for_node(proxy, place, path, request, settings))
+                if not (response.status or response.data):
+                    # The node was killed before it could answer. Connecting again starts a new one.
+                    response = self._ask(None, _for_node(proxy, place, path, request, settings))
+                logged.status = response.status
+                logged.note = describe_source(response.status, response.headers)
             if response.status != PASS_THROUGH:
                 answer = NodeAnswer(request.method, agent, response.status, response.headers)
                 note_answer_of_node(proxy, place, path, answer)
@@ -158,15 +168,16 @@ class _Requests:
 
         sent = _for_host(place, path, request, settings)
         try:
-            response = self._ask((place, settings), sent, only_reads=request.only_reads)
+            with debug_log.TimedRequest(request.method, url, _route(settings, place)) as logged:
+                response = self._ask((place, settings), sent, only_reads=request.only_reads)
+                # The response to an upload is passed on without being read.
+                logged.status = response.status if request.only_reads else "passed on"
         except ssl.SSLCertVerificationError:
             # The tool may trust the host by a setting that dpip has not found. A redirect to the
             # same URL makes it connect again, and this time it gets a tunnel.
             if not proxy.leave_to_tools(place):
                 raise
-            self._client.sendall(
-                own_response(307, "connect again", f"Location: {url_of(place)}{path}")
-            )
+            self._client.sendall(own_response(307, "connect again", f"Location: {url}"))
             return False
         if is_content(request.method, response.status):
             if request.is_from_git:
@@ -304,6 +315,14 @@ def _for_host(
     proxy, added = settings.proxy_for(url_of(place)) if place[0] == "http" else ("", {})
     target = url_of(place) + path if proxy else path
     return request.encode(target, lambda name: name.startswith(b"proxy-"), added.items())
+
+
+def _route(settings: ConnectionSettings, place: Origin) -> str:
+    """Return how a host is reached, for the debug log."""
+    # To find the proxy may mean asking the system, so it is not done in vain.
+    if not debug_log.is_on():
+        return ""
+    return debug_log.route_by(settings.proxy_for(url_of(place))[0])
 
 
 def _connect(place: Origin, settings: ConnectionSettings) -> socket.socket:

@@ -15,6 +15,7 @@ from dpip.base.http.transport import RelayGone
 from dpip.base.http.urls import origin
 from dpip.client.proxy.node_requests import (
     NodeAnswer,
+    describe_source,
     is_content,
     note_answer_of_host,
     note_answer_of_node,
@@ -67,6 +68,10 @@ class NodeRelay:
         answer = NodeAnswer(method, headers["User-Agent"], response.status, response.headers)
         note_answer_of_node(self._proxy, origin(response.url), path, answer)
         return True
+
+    def describe(self, response: Response) -> str:
+        """Return where the node has got a response from, for the debug log."""
+        return describe_source(response.status, response.headers)
 
     def note_answer_of_host(self, method: str, response: Response) -> None:
         """Note content that is not cached."""

@@ -11,16 +11,19 @@ import json
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit
 
+from dpip.base import debug_log
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.http.urls import REDIRECTS, origin
 from dpip.client.proxy.report import OWN_NODE
 from dpip.ipc.relay_protocol import (
+    ASKED_SERVERS,
     FOLLOWED_PROJECT,
     INDEX_AUTHORIZATION,
     LOCKED_HASHES,
     OLDER_PAGE,
     OLDER_RELEASE,
     OWN_SOURCE,
+    PASS_THROUGH,
     RELAY,
     ROUTED,
     WITHHELD_RELEASES,
@@ -82,6 +85,8 @@ def request_for_node(
         extra_indexes=proxy.indexes_for_all_names(),
     )
     headers.append((RELAY, json.dumps(context)))
+    if debug_log.is_on():
+        headers.append((ASKED_SERVERS, "1"))
     if credentials:
         headers.append((INDEX_AUTHORIZATION, credentials))
     locked = proxy.locked_for(path, named.sha256)
@@ -123,6 +128,19 @@ def _note_warnings(report: ProxyReport, host: str, headers: Mapping[str, str]) -
     }
     for name, noted in notes.items():
         noted.update(map(unquote, headers.get(name, "").split()))
+
+
+def describe_source(status: int, headers: Mapping[str, str]) -> str:
+    """Return where the node has got a response from, for the debug log; "" if it does not say."""
+    if status == PASS_THROUGH:
+        return "the node leaves this request to the host"
+    if _STALE in headers:
+        return "node cache: a stale page, because its index has not answered"
+    if ASKED_SERVERS not in headers:
+        return ""
+    if servers := headers[ASKED_SERVERS]:
+        return f"the node has asked {servers}"
+    return "the node has asked no index"
 
 
 def is_content(method: str, status: int) -> bool:

@@ -24,6 +24,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base import debug_log
 from dpip.base.system.processes import HAS_PROC, started_with
 
 if sys.platform == "linux":
@@ -70,9 +71,11 @@ def serving(
                 try:
                     channel.close()
                     os.close(held)
+                    debug_log.use_copy_of_stderr()
                     _detach()
                     with in_threads(proxy, certificates):
                         stays = _report_at_end(proxy, far_end)
+                        debug_log.stop()
                         if stays:
                             _wait_for_programs(proxy, watched)
                     if stays:

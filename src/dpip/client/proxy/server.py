@@ -8,6 +8,7 @@ import socket
 import threading
 from typing import TYPE_CHECKING
 
+from dpip.base import debug_log
 from dpip.base.http.credentials import basic
 from dpip.base.http.urls import origin
 from dpip.base.system.processes import allow_open_files
@@ -53,7 +54,9 @@ class ProxyServer:
                     unserved.callback(self._unauthenticated.pop, client, None)
                     threading.Thread(target=self._serve, args=(client,), daemon=True).start()
                     unserved.pop_all()
-            except (OSError, RuntimeError):
+            except (OSError, RuntimeError) as error:
+                if not self._proxy.closed.is_set():
+                    debug_log.debug("the proxy cannot accept a connection: %s", error)
                 # No descriptor or no thread is left. That may pass, so the proxy goes on.
                 self._free_slots.release()
                 self._proxy.closed.wait(ACCEPT_RETRY_DELAY)

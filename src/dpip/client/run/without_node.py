@@ -14,6 +14,7 @@ import contextlib
 import sys
 from typing import TYPE_CHECKING
 
+from dpip.base import debug_log
 from dpip.base.errors import DpipError, PortTaken, UsageError
 from dpip.base.http.pip_config import is_public_index
 from dpip.client import control
@@ -101,6 +102,7 @@ def go_without_node_or_raise(
 ) -> None:
     """Warn that the command runs without the node because of an error, or raise that error."""
     if may_go_without_node(loaded, additions, error):
+        debug_log.debug("going on without the node: %s", error, error=error)
         state = "not cached" if isinstance(error, BypassesNode) else "no node"
         sys.stderr.write(f"dpip: {state} ({error.message}): {fallback}\n")
         if isinstance(error, control.StartFailed):

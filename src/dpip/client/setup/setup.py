@@ -21,7 +21,6 @@ import hashlib
 import json
 import os
 import re
-import subprocess
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -64,6 +63,7 @@ from dpip.client.setup.plain_tools import (
 )
 from dpip.client.setup.service import node_variables
 from dpip.client.setup.shell_check import ShellCheck
+from dpip.client.setup.versions import printed_version
 from dpip.home import Home
 from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.settings import PUBLIC_HOSTS
@@ -346,16 +346,7 @@ def uv_programs(environ: Mapping[str, str]) -> list[UvProgram]:
     # A relative folder may belong to a repository, whose programs are not run.
     folders = [folder for folder in os.get_exec_path(environ) if Path(folder).is_absolute()]
     programs = filter(None, (find_program("uv", path=folder) for folder in folders))
-    return [UvProgram(path, _uv_version(path)) for path in dict.fromkeys(programs)]
-
-
-def _uv_version(program: str) -> tuple[int, ...] | None:
-    # A file in the current folder can make a shim of asdf run any program.
-    root = Path(program).anchor
-    done = subprocess.run(
-        [program, "--version"], cwd=root, capture_output=True, text=True, check=False
-    )
-    return _version_in(done.stdout)
+    return [UvProgram(path, _version_in(printed_version(path))) for path in dict.fromkeys(programs)]
 
 
 def project_uvs(folder: Path) -> list[UvProgram]:

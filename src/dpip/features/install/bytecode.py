@@ -22,6 +22,7 @@ import shutil
 import struct
 from typing import TYPE_CHECKING
 
+from dpip.base import debug_log
 from dpip.installer.wheel_install import write_file
 from dpip.settings import find_home
 
@@ -143,6 +144,8 @@ class Compiler:
         No module can contain such a hash, so it is also the placeholder for their paths.
         """
         stored = self._cache.bytecode(key, self._facts.identity)
+        if paths:
+            debug_log.cache_lookup("bytecode", f"{min(paths)} and its package", is_hit=bool(stored))
         missing = [name for name in paths if name in not_stored or name not in stored]
         portions = list(_in_portions({name: os.stat(paths[name]).st_size for name in missing}))
         tasks = [self._workers.compile([paths[x] for x in names], key) for names in portions]

@@ -12,6 +12,7 @@ import sys
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
+from dpip.base import debug_log
 from dpip.base.quantities import OFF
 from dpip.features.install import decision, known_pips
 from dpip.features.install.environment import (
@@ -74,10 +75,12 @@ def _choose(command: PipCommand, builds: KeptBuilds, *, use_pip: bool) -> int:
         has_tried = True
         fast_path.run(examined, builds)
     except FallbackToPip as reason:
+        debug_log.debug("using pip: %s", reason, error=reason)
         _explain(f"using pip: {reason}", command, examined)
         if isinstance(reason, known_pips.PipTooNew) and not use_pip:
             _mention_once(reason.version, command.environ)
         return run_pip(command, examined, builds, after_fast_path=has_tried)
+    debug_log.debug("used the fast path, without pip")
     _explain("used the fast path, without pip", command, examined)
     return 0
 
@@ -96,6 +99,7 @@ def _examine(command: PipCommand, arguments: PipOptions, probe: PythonProbe) -> 
         if known_pips.is_untested(python.pip_version):
             raise known_pips.PipTooNew(python.pip_version)
         raise FallbackToPip("dpip cannot examine this pip")
+    debug_log.debug("pip %s of %s", python.pip.version, python.executable)
     settings = read_settings(arguments.command, python.pip, command.environ)
     return ExaminedCommand(
         command=command, options=with_settings(arguments, settings), python=python, pip=python.pip
@@ -118,6 +122,8 @@ def _mention_once(version: str, environ: Mapping[str, str]) -> None:
 
 
 def _explain(line: str, command: PipCommand, examined: ExaminedCommand | None) -> None:
+    if debug_log.is_on():
+        return  # The log has the same line, and without the secrets that a reason may quote.
     if examined is not None:
         is_verbose = examined.options.verbosity > 0
     else:

@@ -18,6 +18,7 @@ from urllib.parse import unquote, urlsplit
 from msgspec.structs import replace
 
 from dpip import __version__
+from dpip.base import debug_log
 from dpip.base.cache_directory import FILE_NAME
 from dpip.base.errors import DpipError
 from dpip.base.http.errors import BadAnswer
@@ -200,6 +201,7 @@ class PipFetcher:
                     self._resolving.show(*self._counts, awaited[0])
                     self._resolver.facts.fetch(result)
         for file in (choice.file for choice in result if choice.file):
+            debug_log.debug("chose %s from %s", file.filename, file.url)
             if unquote(urlsplit(file.url).path).rpartition("/")[2] != file.filename:
                 # pip goes by the URL.
                 raise FallbackToPip(f"the URL of {file.filename} has another name")

@@ -11,6 +11,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from dpip import __version__, settings
+from dpip.base import debug_log
 from dpip.base.errors import DpipError
 from dpip.base.system.files import inherited_ownership
 from dpip.client import control
@@ -90,6 +91,7 @@ class WheelReuse:
             return None
         if (name := self._name(file)) not in self._found:
             prepared = self.cache.prepared(name, with_hashes=self._checks_hashes)
+            debug_log.cache_lookup("prepared wheel", file.filename, is_hit=prepared is not None)
             with self._lock:
                 self._found[name] = prepared
                 if prepared:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from dpip import settings
-from dpip.base import output
+from dpip.base import debug_log, output
 from dpip.base.cache_directory import state
 from dpip.base.http.urls import without_credentials
 from dpip.base.output import is_stream
@@ -123,6 +123,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     flag("--only-deps", "Omit the required packages themselves, but not their dependencies")
     add("-d --dest --download", "DIR", "Also download all files to DIR", dest="download")
     text = "Say which indexes are asked, and which file is chosen for each package"
+    text += "; -vv writes a debug log"
     parser.add_argument("-v", "--verbose", action="count", default=0, help=text)
     flag("--json", "Print errors as JSON")
     aliases.add_aliases(parser)
@@ -257,7 +258,8 @@ def run(args: argparse.Namespace) -> int:
             _download(outcome, engine, args)
     solution = with_true_indexes(outcome, given)
     _warn_of_files_on_node(solution, given, args)
-    if args.verbose:
+    # The debug log names the same files, and without the secrets that their URLs may have.
+    if args.verbose and not debug_log.is_on():
         _print_details(solution, given)
     body, lines = rendered(solution, request, given, earlier, args)
     body = header + body
@@ -397,7 +399,7 @@ def _pins_to_keep(before: EarlierLock | None, args: argparse.Namespace) -> Earli
 
 def _watched_states(args: argparse.Namespace) -> dict[str, str] | None:
     """Return the states of the configuration files; None if nothing must be cached."""
-    if args.no_cache or args.download or args.verbose:
+    if args.no_cache or args.download or args.verbose or debug_log.is_on():
         return None
     # Projects and scripts depend on files that may not exist yet.
     has_project = any(is_project(path) or is_script(path) for path in args.requirements)

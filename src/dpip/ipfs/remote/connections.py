@@ -10,6 +10,7 @@ from http.client import BadStatusLine
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from dpip.base.debug_log import DIRECTLY, TimedRequest
 from dpip.base.http.pool import Dial, Endpoint, Pool, release
 
 from ..errors import InvalidArgument
@@ -58,6 +59,7 @@ class ConnectionPool:
             stale_errors=(BadStatusLine, ConnectionError),
         )
         self._pool = Pool(endpoint, max_idle=MAX_IDLE)
+        self._origin = f"{parts.scheme}://{parts.netloc}"
         self._prefix = parts.path.rstrip("/")
         self._timeout = timeout
 
@@ -71,13 +73,16 @@ class ConnectionPool:
 
         The connection is reused only if the response was read to its end. Raises NETWORK_ERRORS.
         """
-        response = self._pool.send(
-            request.method,
-            self._prefix + request.target,
-            request.headers,
-            timeout=timeout or self._timeout,
-            body=request.body,
-        )
+        url = self._origin + self._prefix + request.target
+        with TimedRequest(request.method, url, DIRECTLY) as logged:
+            response = self._pool.send(
+                request.method,
+                self._prefix + request.target,
+                request.headers,
+                timeout=timeout or self._timeout,
+                body=request.body,
+            )
+            logged.status = response.status
         try:
             yield response
         finally:

@@ -19,12 +19,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
+from urllib.parse import quote
 
 import msgspec
 
 from dpip.base.handlers.requests import header, resources
 from dpip.base.handlers.responses import uncached_json
-from dpip.ipc.relay_protocol import OWN_SOURCE, RELAY, RelayContext
+from dpip.base.http.async_transport import noting_asked_servers
+from dpip.ipc.relay_protocol import ASKED_SERVERS, OWN_SOURCE, RELAY, RelayContext
 from dpip.node.access.sessions import has_token
 from dpip.node.index.default_indexes import project_in_json_api
 from dpip.node.index.extended_pages import ExtendedPages
@@ -101,7 +103,11 @@ class Relay:
             # Pages are stored when the node is idle, which it is not while it sends a file.
             resources(http).enter_context(self.own_pages.writes.answering())
             request = await self.pages.links.as_direct_request(request)
-            return await self._with_cache_control(request, await self._answer(request))
+            with noting_asked_servers() as asked:
+                response = await self._answer(request)
+            if header(http, ASKED_SERVERS.encode()):
+                response.headers[ASKED_SERVERS] = quote(", ".join(sorted(asked)), safe=" ,:/[]")
+            return await self._with_cache_control(request, response)
         except (NotForPackages, msgspec.DecodeError) as error:
             await self.rules.wait_until_loaded()
             filename = location.rstrip("/").rpartition("/")[2]

@@ -10,12 +10,14 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+import time
 from functools import partial
 from hashlib import file_digest
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from dpip.base import debug_log
 from dpip.base.http.errors import HttpFailure, NotOffline, Unreachable
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import local_path, without_credentials
@@ -77,6 +79,7 @@ class Downloads:
             progress(target.stat().st_size)
             return
         cached = self.cached(digest, file.filename)
+        debug_log.cache_lookup("download", file.filename, is_hit=cached is not None)
         if cached is not None or file.url.startswith("file:") or self._offline:
             part = _part_of(target)
             discard(part)
@@ -103,8 +106,11 @@ class Downloads:
             replace(part, target)
             self._hash_by_url[url] = digest
         elif not (target := self.path(digest, filename)).is_file():
+            debug_log.cache_lookup("download", filename, is_hit=False)
             self._check_online(filename)
             fetch(self._transport, url, target, digest, partial(self.on_chunk, filename))
+        else:
+            debug_log.cache_lookup("download", filename, is_hit=True)
         return target, digest
 
     def hashed(self, file: CandidateFile, *, keep: bool) -> CandidateFile:
@@ -196,6 +202,7 @@ def _part_of(target: Path) -> Path:
 
 def _download(transport: Transport, url: str, part: Path, progress: Callable[[int], Any]) -> str:
     """Complete `part`, with retries, and return its SHA-256."""
+    began = time.monotonic()
     for attempt in range(ATTEMPTS):
         try:
             _resume(transport, url, part, progress)
@@ -203,6 +210,7 @@ def _download(transport: Transport, url: str, part: Path, progress: Callable[[in
         except Unreachable as error:
             if error.permanent or attempt == ATTEMPTS - 1:
                 raise
+    debug_log.debug("downloaded %s in %.3f s", url, time.monotonic() - began)
     return hash_of(part)
 
 

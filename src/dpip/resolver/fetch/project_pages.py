@@ -14,6 +14,7 @@ from math import inf
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
+from dpip.base import debug_log
 from dpip.base.cache_directory import MAX_LIFETIME, is_fresh
 from dpip.base.errors import UsageError
 from dpip.base.http.caching import max_age
@@ -86,6 +87,7 @@ class ProjectPages:
             cached = self._cache.page(self._cache_key(index, name))
             if cached is None or not self._is_usable(cached):
                 return None
+            debug_log.cache_lookup("page", name, is_hit=True)
             self._note_expiry(cached)
             if cached.record != NOT_FOUND:
                 records[index] = cached.record
@@ -229,6 +231,7 @@ class ProjectPages:
         ) as response:
             if without_credentials(response.url) != bare:
                 self._refuse_public_index(name, index, response.url)
+            debug_log.cache_lookup("page", name, is_hit=response.status == 304)
             until = self._now + min(max_age(response.headers), MAX_LIFETIME)
             if response.status == 304 and cached is not None:
                 self._cache.refresh_page(key, until)

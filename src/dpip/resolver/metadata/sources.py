@@ -33,6 +33,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip.base import debug_log
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline, Unreachable
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import origin
@@ -107,7 +108,9 @@ class MetadataReader:
         for key in self._usable_keys(file):
             if data := self._cache.metadata(key):
                 with suppress(msgspec.DecodeError):
-                    return _decode(data)
+                    dependencies = _decode(data)
+                    debug_log.cache_lookup("metadata", file.filename, is_hit=True)
+                    return dependencies
         return None
 
     def _usable_keys(self, file: CandidateFile) -> list[str]:
@@ -129,6 +132,7 @@ class MetadataReader:
         known = self.cached(file)
         if known is not None:
             return known
+        debug_log.cache_lookup("metadata", file.filename, is_hit=False)
         if not is_readable(file.url):
             return UnavailableFact("broken", f"{file.filename}: invalid URL on the index page")
         try:
