@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.features.guard.records import command
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
@@ -76,9 +77,9 @@ def test_an_install_shows_requests_files_and_caches(index: FixtureIndex) -> None
 
 @pytest.mark.usefixtures("with_node")
 def test_a_fallback_to_pip_shows_where_it_came_from(index: FixtureIndex) -> None:
-    command = [sys.executable, "-c", WITH_PLANTED_FAULT, "install", "-vv", "--target", "a"]
+    argv = [sys.executable, "-c", WITH_PLANTED_FAULT, "install", "-vv", "--target", "a"]
     done = subprocess.run(
-        [*command, "-i", index.url, "lamp"], capture_output=True, text=True, check=True
+        [*argv, "-i", index.url, "lamp"], capture_output=True, text=True, check=True
     )
 
     log = log_of(done)
@@ -87,6 +88,19 @@ def test_a_fallback_to_pip_shows_where_it_came_from(index: FixtureIndex) -> None
     assert "swordfish" not in done.stderr
     # pip's own requests pass the proxy.
     assert f"GET {index.url}lamp/ through the node" in log.partition("using pip")[2]
+
+
+def test_a_member_sees_that_the_team_server_was_asked(index: FixtureIndex, tmp_path: Path) -> None:
+    Path("requirements.txt").write_text(f"--index-url {index.url}\nlamp\n")
+    with node(tmp_path / "server", "--index-url", index.url) as server:
+        invitation = str(command(server.home, "invite", "--json")["invitation"])
+        with node(tmp_path / "home", "--index-url", index.url, DPIP_TEAM=invitation):
+            cold = log_of(dpip("prefetch", "-vv"))
+            warm = log_of(dpip("prefetch", "-vv"))
+
+    assert re.search(rf"/{WHEEL} through the node: .* asked the team server {server.url} ", cold)
+    assert f"node cache: miss for {WHEEL}" in cold
+    assert f"node cache: hit for {WHEEL}" in warm
 
 
 def test_a_slow_index_shows_in_the_duration(index: FixtureIndex) -> None:

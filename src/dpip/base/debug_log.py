@@ -57,8 +57,11 @@ def stop() -> None:
     logger.setLevel(_State.level_before)
     logger.removeHandler(_State.handler)
     if _State.copy_of_stderr is not None:
-        _State.copy_of_stderr.close()
-        _State.copy_of_stderr = None
+        copy, _State.copy_of_stderr = _State.copy_of_stderr, None
+        try:
+            copy.close()
+        except OSError:
+            return  # The reader has ended before the last lines.
 
 
 def use_copy_of_stderr() -> None:

@@ -67,7 +67,9 @@ _refusals: ContextVar[list[str] | None] = ContextVar("refused", default=None)
 
 A context variable, because aiohttp does not tell its socket factory which request it is for.
 """
-_asked_servers: ContextVar[set[str] | None] = ContextVar("asked", default=None)
+AskedServers = dict[tuple[str, str, int], str]
+"""The route to each server, such as "directly", by its scheme, host and port."""
+_asked_servers: ContextVar[AskedServers | None] = ContextVar("asked", default=None)
 """See `noting_asked_servers`."""
 MAX_HEADER = 2**16
 """Bytes in a header of a response, as in pip."""
@@ -242,8 +244,7 @@ class AsyncTransport:
             await self._require_private_index(url, host)
         route = debug_log.route_by(proxy)
         if (asked := _asked_servers.get()) is not None:
-            scheme, _, port = origin(url)
-            asked.add(f"{scheme}://{host}:{port} {route}")
+            asked[origin(url)] = route
         sent = {**headers, **self._headers}
         if authorization:
             sent["Authorization"] = authorization
@@ -303,12 +304,9 @@ class AsyncTransport:
 
 
 @contextlib.contextmanager
-def noting_asked_servers() -> Iterator[set[str]]:
-    """Yield a set that gets the servers which the block, and the tasks that it starts, ask.
-
-    An item is an origin and its route, such as "https://index.example:443 directly".
-    """
-    asked: set[str] = set()
+def noting_asked_servers() -> Iterator[AskedServers]:
+    """Yield a dictionary that gets the servers which the block and its new tasks ask."""
+    asked: AskedServers = {}
     token = _asked_servers.set(asked)
     try:
         yield asked

@@ -26,6 +26,7 @@ import msgspec
 from dpip.base.handlers.requests import header, resources
 from dpip.base.handlers.responses import uncached_json
 from dpip.base.http.async_transport import noting_asked_servers
+from dpip.base.http.urls import origin
 from dpip.ipc.relay_protocol import ASKED_SERVERS, OWN_SOURCE, RELAY, RelayContext
 from dpip.node.access.sessions import has_token
 from dpip.node.index.default_indexes import project_in_json_api
@@ -46,6 +47,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
+    from dpip.base.http.async_transport import AskedServers
     from dpip.ipc.owner import Owner
     from dpip.node.index.default_indexes import DefaultIndexes
     from dpip.node.index.index import Index, NamedSource
@@ -106,7 +108,7 @@ class Relay:
             with noting_asked_servers() as asked:
                 response = await self._answer(request)
             if header(http, ASKED_SERVERS.encode()):
-                response.headers[ASKED_SERVERS] = quote(", ".join(sorted(asked)), safe=" ,:/[]")
+                response.headers[ASKED_SERVERS] = self._describe_servers(asked)
             return await self._with_cache_control(request, response)
         except (NotForPackages, msgspec.DecodeError) as error:
             await self.rules.wait_until_loaded()
@@ -128,6 +130,17 @@ class Relay:
     async def aclose(self) -> None:
         """Close all connections."""
         await self.connections.aclose()
+
+    def _describe_servers(self, asked: AskedServers) -> str:
+        """Return the value of the header ASKED_SERVERS, for the debug log of a command."""
+        sources = self.index.named_sources.values()
+        names = {origin(source.url): source.name for source in sources if source.url}
+        parts = []
+        for server, route in asked.items():
+            label = f"the {names[server]} server " if server in names else ""
+            parts.append("{}{}://{}:{} {}".format(label, *server, route))
+        # A header cannot have all the characters that a host of a link may have.
+        return quote(", ".join(parts), safe=" ,:/[]")
 
     async def _with_cache_control(self, request: ToolRequest, response: Response) -> Response:
         """Set Cache-Control when only a lock file gives the hash, which may be wrong."""

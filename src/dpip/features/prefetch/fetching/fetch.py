@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from operator import add
 from typing import TYPE_CHECKING
 
+from dpip.base import debug_log
 from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.urls import index_root, split_credentials
@@ -99,6 +100,9 @@ def fetch(
         records = downloads.records_of(Plan.sum(plans).files)
         plans = [downloads.checked(plan, records) for plan in plans]
         downloaded = downloads.arrived(records, began)
+        if debug_log.is_on():
+            for file in records:
+                debug_log.cache_lookup("node", file.filename, is_hit=file not in downloaded)
         notes = downloads.limits_of_locking(Plan.sum(for_locking).files)
     not_stored = tuple(control.admin(settings.home).post(END_COMMAND, since=began))
     # First, because a long list of problems is cut off, and this is their reason.
