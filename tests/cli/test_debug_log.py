@@ -132,10 +132,11 @@ def test_an_error_shows_its_hidden_cause_and_stays_json() -> None:
     done = dpip("join", "-vv", invitation)
     assert re.search(r"http://127.0.0.1:9/\S* directly: ConnectionRefusedError in", log_of(done))
     assert "the command has failed\n  Traceback" in log_of(done)
+    assert "  ConnectionRefusedError\n  which led to:" in log_of(done)
     assert "t" * 43 not in done.stderr
 
     done = dpip("resolve", "-vv", "--json", "-r", "missing.txt")
-    assert "FileNotFoundError" in log_of(done)
+    assert log_of(done).endswith("UsageError")
     assert "missing.txt" in json.loads(done.stderr.splitlines()[-1])["message"]
 
 

@@ -180,7 +180,7 @@ def _chain(error: BaseException) -> list[BaseException]:
 
 def _traceback_lines(error: BaseException) -> list[str]:
     """Return the types and frames of an error and its causes, the first cause first."""
-    lines = []
+    lines: list[str] = []
     for each in reversed(_chain(error)):
         lines.append("  which led to:" if lines else "  Traceback (most recent call last):")
         for frame, number in traceback.walk_tb(each.__traceback__):
