@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip import __version__
-from dpip.base.http.pip_config import environment_of
+from dpip.base.system.places import environment_of
 from dpip.base.system.programs import absolute_search_path, find_program
 from dpip.base.threads import in_parallel
 from dpip.client.environments.target_environment import known_version
