@@ -19,12 +19,15 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
+from urllib.parse import quote
 
 import msgspec
 
 from dpip.base.handlers.requests import header, resources
 from dpip.base.handlers.responses import uncached_json
-from dpip.ipc.relay_protocol import OWN_SOURCE, RELAY, RelayContext
+from dpip.base.http.async_transport import noting_asked_servers
+from dpip.base.http.urls import origin
+from dpip.ipc.relay_protocol import ASKED_SERVERS, OWN_SOURCE, RELAY, RelayContext
 from dpip.node.access.sessions import has_token
 from dpip.node.index.default_indexes import project_in_json_api
 from dpip.node.index.extended_pages import ExtendedPages
@@ -44,6 +47,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
+    from dpip.base.http.async_transport import AskedServers
     from dpip.ipc.owner import Owner
     from dpip.node.index.default_indexes import DefaultIndexes
     from dpip.node.index.index import Index, NamedSource
@@ -101,7 +105,11 @@ class Relay:
             # Pages are stored when the node is idle, which it is not while it sends a file.
             resources(http).enter_context(self.own_pages.writes.answering())
             request = await self.pages.links.as_direct_request(request)
-            return await self._with_cache_control(request, await self._answer(request))
+            with noting_asked_servers() as asked:
+                response = await self._answer(request)
+            if header(http, ASKED_SERVERS.encode()):
+                response.headers[ASKED_SERVERS] = self._describe_servers(asked)
+            return await self._with_cache_control(request, response)
         except (NotForPackages, msgspec.DecodeError) as error:
             await self.rules.wait_until_loaded()
             filename = location.rstrip("/").rpartition("/")[2]
@@ -122,6 +130,17 @@ class Relay:
     async def aclose(self) -> None:
         """Close all connections."""
         await self.connections.aclose()
+
+    def _describe_servers(self, asked: AskedServers) -> str:
+        """Return the value of the header ASKED_SERVERS, for the debug log of a command."""
+        sources = self.index.named_sources.values()
+        names = {origin(source.url): source.name for source in sources if source.url}
+        parts = []
+        for server, route in asked.items():
+            label = f"the {names[server]} server " if server in names else ""
+            parts.append("{}{}://{}:{} {}".format(label, *server, route))
+        # A header cannot have all the characters that a host of a link may have.
+        return quote(", ".join(parts), safe=" ,:/[]")
 
     async def _with_cache_control(self, request: ToolRequest, response: Response) -> Response:
         """Set Cache-Control when only a lock file gives the hash, which may be wrong."""
