@@ -387,7 +387,7 @@ def test_only_the_parts_of_a_cache_are_searched(tmp_path: Path) -> None:
     assert UvCache(tmp_path).entries == []
     (tmp_path / "CACHEDIR.TAG").write_text("Signature: 8a477f597d28d172789f06886806bc55")
     [entry] = UvCache(tmp_path).entries
-    assert entry.place == tmp_path / "archive-v0/abc"
+    assert entry.path == tmp_path / "archive-v0/abc"
 
 
 def test_a_cache_that_cannot_be_cleaned_stops_the_command(

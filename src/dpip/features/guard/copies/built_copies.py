@@ -1,8 +1,9 @@
-"""Tells a package that a tool has built from a source archive from the blocked wheel beside it.
+"""Tells whether an installed package was built from an sdist, or is the blocked wheel beside it.
 
-If only the wheel of a release is blocked, by its hash, tools take the source archive. What they
-install then has the version and often the tags of that wheel, and does not record its file. So it
-counts as the blocked wheel, unless there is evidence of the build.
+If the user blocks only the wheel of a release, by its hash, pip and uv build the sdist instead.
+The installed package (a *copy*, see `copies.py`) then has the version and often the tags of that
+wheel, and does not record its file. So `judge.py` takes it for the blocked wheel. `checked_run.py`
+uses this module to look for evidence of the build before it reports the block.
 """
 
 from __future__ import annotations
@@ -34,28 +35,30 @@ MAX_RECORD = 2**24
 def may_be_built(copy: Copy, judge: Judge) -> bool:
     """Return whether a blocked copy would be allowed if it were from a source archive."""
     if copy.url or copy.hashes or not copy.tags:
-        return False  # It says which file it is from.
+        # The copy records its file, or has already been judged as an sdist.
+        return False
+    # A copy without tags is judged as the sdist of its release.
     return not judge.forbidden([copy._replace(tags=())])
 
 
 def is_among_sources(copy: Copy, filenames: Iterable[str]) -> bool:
-    """Return whether the source archive of a copy's release is among some files."""
+    """Return whether the sdist of a copy's release is among some file names."""
     return any(_is_of_release(name, copy) for name in filenames if not name.endswith(".whl"))
 
 
 def was_built_by_pip(copy: Copy, command: ToolCommand) -> bool:
     """Return whether a copy has the files of a wheel that pip has built, and keeps in its cache."""
-    infos = [info for name, _, info in installed(Path(copy.place)) if name == copy.project]
-    if len(infos) != 1:
+    dist_infos = [info for name, _, info in installed(Path(copy.place)) if name == copy.project]
+    if len(dist_infos) != 1:
         return False
-    present = _hashes_in(beginning(infos[0] / "RECORD", MAX_RECORD))
-    configured = settings_on(["cache-dir"], command.environ).get("cache-dir")
-    for path in built_wheels(command, configured):
-        if (
-            _is_of_release(path.name, copy)
-            and (built := _hashes_of_wheel(path))
-            and built <= present
-        ):
+    installed_hashes = _hashes_in(beginning(dist_infos[0] / "RECORD", MAX_RECORD))
+    cache_dir = settings_on(["cache-dir"], command.environ).get("cache-dir")
+    for path in built_wheels(command, cache_dir):
+        if not _is_of_release(path.name, copy):
+            continue
+        wheel_hashes = _hashes_of_wheel(path)
+        # An installer adds files of its own to RECORD, so the two need not be equal.
+        if wheel_hashes and wheel_hashes <= installed_hashes:
             return True
     return False
 
@@ -78,6 +81,7 @@ def _hashes_of_wheel(path: Path) -> set[bytes]:
 
 
 def _hashes_in(record: bytes) -> set[bytes]:
+    """Return the hashes in a RECORD file, except those of scripts."""
     # An installer changes the first line of scripts, and so their hashes.
     lines = (line for line in record.splitlines() if b".data/scripts/" not in line)
-    return {found for line in lines for found in re.findall(rb",(sha\d+=[\w-]+)", line)}
+    return {digest for line in lines for digest in re.findall(rb",(sha\d+=[\w-]+)", line)}

@@ -1,4 +1,12 @@
-"""A tool's run in a home with rules: uv's caches are swept before, and its result is judged."""
+"""Checks one run of pip, uv or another tool against the user's rules, such as blocks and cooldown.
+
+A tool can install from its own cache or from a local file, and then never asks the node (dpip's
+caching server), which enforces the rules. So `tool_runs.py` wraps the run in a `CheckedRun`:
+
+1. Before the run, forbidden packages are deleted from uv's caches, and what is installed is noted.
+2. After the run, each package that is new (a *copy*, see `copies.py`) is sent to the node to be
+   judged. A blocked one makes the command fail; other faults are printed as warnings.
+"""
 
 from __future__ import annotations
 
@@ -31,11 +39,16 @@ if TYPE_CHECKING:
     from dpip.ipc.admin import Admin
 
 MAX_NAMED = 20
+"""How many releases one warning lists."""
 _UNLESS_BUILT = "unless it was built from the source archive, this is a blocked file: "
 
 
 class CheckedRun:
-    """Create it before the command starts. Raises UvCacheNotCleaned, and the errors of the node."""
+    """The checks around one command. Creating it cleans uv's caches, so do that before the run.
+
+    `caches` are the folders of uv's caches, and `admin` is the client of the node's admin API.
+    Raises UvCacheNotCleaned, and the errors of the node.
+    """
 
     def __init__(self, tool: ToolCommand, caches: Sequence[Path], admin: Admin) -> None:
         self._tool = tool
@@ -44,8 +57,9 @@ class CheckedRun:
         uv_caches = list(map(UvCache, caches))
         for cache in uv_caches:
             cache.remove(cache.forbidden(NodeJudge(admin)))
-        # pip has a variable that makes it ask for each page again, but uv has none.
-        if uv_caches and not _is_offline(command) and (seconds := _cooldown(admin)):
+        # A project page in uv's cache may list a release that is in cooldown. pip has a variable
+        # that makes it ask for each page again, but uv has none, so its pages are deleted.
+        if uv_caches and not _is_offline(command) and (seconds := _longest_cooldown(admin)):
             for cache in uv_caches:
                 cache.remove_recent_pages(seconds)
         self._before = Installs(command, os.environ, uv_caches)
@@ -58,74 +72,81 @@ class CheckedRun:
         warned: Collection[str],
         sent: Collection[str],
     ) -> PackageBlocked | None:
-        """Warn of all that the command has got against the rules, or that cannot be checked.
+        """Warn of each package that breaks the rules or cannot be checked, after the command's run.
 
-        What its `environments` had before is searched for forbidden releases too. The user has
-        been `warned` of some projects, and the node has `sent` the command some files, by name.
-        Returns the command's error if a new copy is blocked.
+        Returns the error for the command if it has installed a blocked package. Packages that its
+        `environments` had before cause only warnings. `warned` are the projects about which the
+        user already has a warning. `sent` are the names of the files that the node has sent to it.
         """
         judge = NodeJudge(admin)
         caches = [UvCache(cache) for cache in self._caches]
 
-        new = self._new_copies(home, caches)
-        of_new = judge.examine(new, urls_in(caches, new), are_new=True)
-        of_new = self._without_builds(of_new, judge, sent)
+        new_copies = self._new_copies(home, caches)
+        new_judgements = judge.examine(new_copies, urls_in(caches, new_copies), are_new=True)
+        new_judgements = self._without_builds(new_judgements, judge, sent)
         # What the node has sent to this command says nothing about an earlier install.
-        of_old = self._without_builds(self._judge_old(judge, environments, new), judge, sent=())
+        old_judgements = self._without_builds(
+            self._judge_old(judge, environments, new_copies), judge, sent=()
+        )
 
-        for line in dict.fromkeys(_described([*of_new, *of_old], warned)):
+        for line in dict.fromkeys(_warning_lines([*new_judgements, *old_judgements], warned)):
             sys.stderr.write(f"dpip: warning: {line}\n")
-        for judgement in of_new:
-            # The user's own project may be the mended fork of a blocked release.
+        for judgement in new_judgements:
+            # The user's own project may be a fork that fixes the blocked release.
             if judgement.fault is Fault.BLOCKED and not judgement.copy.is_own_build:
                 return self._error_for(judgement)
         return None
 
     def _new_copies(self, home: Path, caches: Sequence[UvCache]) -> list[Copy]:
         """Return the packages that the command has installed, or has run without installing."""
-        new = Installs(self._command, os.environ, caches).since(self._before)
-        # Remembered, so that a later block can find them. uv's own are found through its cache.
-        in_caches = {place for cache in caches for place in cache.environments}
-        remember_environments(home, {Path(copy.place) for copy in new} - in_caches)
+        new_copies = Installs(self._command, os.environ, caches).since(self._before)
+        # The environments are recorded, so that a later block can find their packages. Those in
+        # uv's cache need no record, because a sweep of the cache finds them.
+        in_caches = {folder for cache in caches for folder in cache.environments}
+        remember_environments(home, {Path(copy.place) for copy in new_copies} - in_caches)
 
         # A command such as `uvx` may run an environment that uv has kept, and so install nothing.
         reused = copies_in(reused_environments(self._command, os.environ, caches))
-        new += [copy for copy in reused if copy not in new]
+        new_copies += [copy for copy in reused if copy not in new_copies]
 
-        projects = {copy.project for copy in new}
+        projects = {copy.project for copy in new_copies}
         for copy in archives_to_run(self._command, os.environ):
             if copy.project not in projects:
-                new.append(copy)
-        return new
+                new_copies.append(copy)
+        return new_copies
 
     def _judge_old(
-        self, judge: NodeJudge, environments: Collection[Path], new: Collection[Copy]
+        self, judge: NodeJudge, environments: Collection[Path], new_copies: Collection[Copy]
     ) -> list[Judgement]:
         """Judge the packages that the command's environments contained before it ran.
 
-        Those that it has used are examined, which also notes what cannot be checked. For the others
-        such a note would be noise, so they are only searched for forbidden releases.
+        Environments that the command has used get the full check, which also reports packages that
+        cannot be checked. For other environments that report would be noise, so they are only
+        searched for forbidden releases.
         """
         used, others = [], []
         own_environment = _own_environment()
         for copy in copies_in(environments):
-            if copy in new:
+            if copy in new_copies:
                 continue
-            # dpip's Python only runs pip for other environments.
+            # dpip's own environment only provides the pip that installs into another one.
             if copy.place == own_environment:
                 others.append(copy)
             else:
                 used.append(copy)
         # The command line names these environments, but the command may not have used them.
-        named = set(named_environments(self._command, os.environ)).difference(environments)
-        others += [copy for copy in copies_in(sorted(named)) if copy not in new]
-        # Without uv's notes of URLs: for all that is installed, they take too long to read.
+        mentioned = set(named_environments(self._command, os.environ)).difference(environments)
+        others += [copy for copy in copies_in(sorted(mentioned)) if copy not in new_copies]
+        # No URLs from uv's cache are passed: reading them for each installed package is too slow.
         return [*judge.examine(used, {}, are_new=False), *judge.forbidden(others)]
 
     def _without_builds(
         self, judgements: Sequence[Judgement], judge: Judge, sent: Collection[str]
     ) -> list[Judgement]:
-        """Return judgements, but no block of a wheel for what was built from the source archive."""
+        """Drop the judgements that mistake a package built from an sdist for its blocked wheel.
+
+        If there is no evidence either way, the judgement is kept and marked as uncertain.
+        """
         kept = []
         for judgement in judgements:
             copy = judgement.copy
@@ -145,10 +166,10 @@ class CheckedRun:
         message = f"the command has got a blocked release of {name} without the node"
         if not blocked.is_certain:
             message = f"dpip cannot tell whether the command has got a blocked file of {name}"
-        clear = f"`uv cache clean {name}` or `pip cache purge`"
-        if of_tool := package_tool(self._command).clear_cache_command:
-            clear = f"`{of_tool}`"
-        hint = f"remove it; if a tool had it in its cache, clear that, as with {clear}"
+        clear_command = f"`uv cache clean {name}` or `pip cache purge`"
+        if tools_command := package_tool(self._command).clear_cache_command:
+            clear_command = f"`{tools_command}`"
+        hint = f"remove it; if a tool had it in its cache, clear that, as with {clear_command}"
         return PackageBlocked(message, hint=hint)
 
 
@@ -157,12 +178,13 @@ def _is_offline(command: Sequence[str]) -> bool:
     return "--offline" in command or os.environ.get("UV_OFFLINE", "").lower() in {"1", "true"}
 
 
-def _cooldown(admin: Admin) -> float:
+def _longest_cooldown(admin: Admin) -> float:
     """Return the seconds of the longest cooldown that applies; 0 without one."""
     try:
         return admin.get(COOLDOWN)
     except DpipError:
-        return 0.0  # The node of an earlier dpip, about which the user has been warned.
+        # A node of an older release lacks this query. The user has been warned about that node.
+        return 0.0
 
 
 def _own_environment() -> str:
@@ -171,23 +193,28 @@ def _own_environment() -> str:
     return "" if own in map(os.path.realpath, used_environments((), os.environ)) else own
 
 
-def _described(judgements: Sequence[Judgement], warned: Collection[str]) -> Iterator[str]:
+def _warning_lines(judgements: Sequence[Judgement], warned: Collection[str]) -> Iterator[str]:
     """Yield a line for each judgement, but one for all copies that a rule could not check."""
-    unchecked: dict[str, list[str]] = {}
+    unchecked_by_rule: dict[str, list[str]] = {}
     for copy, fault, message, _ in judgements:
         if fault in {Fault.COOLDOWN, Fault.UNCHECKED} and copy.project in warned:
             continue
         if fault is Fault.UNCHECKED:
-            unchecked.setdefault(message, []).append(short_line(f"{copy.project}=={copy.version}"))
+            unchecked_by_rule.setdefault(message, []).append(
+                short_line(f"{copy.project}=={copy.version}")
+            )
         else:
             yield f"installed in {short_line(copy.place)}: {message}"
-    for rule, releases in unchecked.items():
-        named = short_list(sorted(releases), MAX_NAMED)
-        yield f"not checked against {rule}, as the node does not know the files: {named}"
+    for rule, releases in unchecked_by_rule.items():
+        listed = short_list(sorted(releases), MAX_NAMED)
+        yield f"not checked against {rule}, as the node does not know the files: {listed}"
 
 
 def refuse_caches(caches: Sequence[Path]) -> None:
-    """Raise UvCacheNotCleaned if there are caches that dpip must not sweep."""
+    """Raise UvCacheNotCleaned if there are any `caches`, which are those outside the project.
+
+    A cloned project could name any folder of the user as uv's cache, so dpip deletes nothing there.
+    """
     if caches:
         raise UvCacheNotCleaned(
             f"the project's `cache-dir` or a link makes {caches[0]} the cache of uv, and dpip"

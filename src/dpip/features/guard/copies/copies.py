@@ -1,11 +1,13 @@
-"""Copies of releases outside the node, and what the node can be asked about them.
+"""Describes packages outside dpip's store, so that they can be checked against the user's rules.
 
-A copy is installed in an environment, unpacked in a cache, or downloaded into a folder. Commands
-find and read copies, because the node may run in a sandbox. The node judges them (`judge.py`).
+A *copy* is a release that is installed in an environment, unpacked in a tool's cache, or downloaded
+into a folder. The node (dpip's caching server) has the rules, but may run in a sandbox that hides
+those folders. So dpip's commands read each copy into a `Copy`, and send it to the node with
+`NodeJudge`. The node (`judge.py`) answers with a `Judgement` for each copy that breaks a rule.
 
-Only standards are read: the name of a `.dist-info` folder, its `METADATA`, its `WHEEL` and its
-`direct_url.json` (PEP 610). None records the hash of a file from an index, so the tags have to say
-which file of a release it was.
+Only standard files are read: the name of a `.dist-info` folder, its `METADATA`, its `WHEEL` and its
+`direct_url.json` (PEP 610). For a package from an index, none of them records the hash of the file.
+So the wheel's tags are the only hint at which file of the release was installed.
 """
 
 from __future__ import annotations
@@ -38,17 +40,18 @@ SHA256 = re.compile(r"[0-9a-f]{64}")
 
 
 class Copy(NamedTuple):
-    """A release in some place, with all that this place knows of its file."""
+    """A release on disk, with all that is recorded there about the file that it came from."""
 
     project: str
     version: str
     place: str
-    """The environment, folder or file."""
+    """The path of the environment, folder or file that has the copy."""
     tags: Sequence[str] = ()
-    """Those of its wheel, such as "py3-none-any"; none for a source distribution."""
+    """The tags of its wheel, such as "py3-none-any"; empty for a source distribution."""
     url: str = ""
+    """The URL of its file, without credentials; empty if that is not recorded."""
     hashes: Sequence[str] = ()
-    """Values of which one is probably the SHA-256 of the file."""
+    """Candidates for the SHA-256 of its file: all texts of that form that were found with it."""
     is_own_build: bool = False
     """Whether it may have been built from a folder of this machine, as a project of the user is."""
 
@@ -58,14 +61,14 @@ class Fault(enum.StrEnum):
 
     BLOCKED = "blocked"
     FOREIGN = "foreign"
-    """Its name is private or routed, and that source does not list it."""
+    """Its name is private or routed to one index, and that source does not list it."""
     COOLDOWN = "cooldown"
     UNCHECKED = "unchecked"
     """A rule needs the age or the hash of its file, and the node does not know that file."""
 
 
 class Judgement(NamedTuple):
-    """A copy with which something is wrong, and a sentence about it; for UNCHECKED, the rule."""
+    """A copy that breaks a rule. `message` explains how; for UNCHECKED, it only names the rule."""
 
     copy: Copy
     fault: Fault
@@ -75,7 +78,7 @@ class Judgement(NamedTuple):
 
 
 class Suspects(NamedTuple):
-    """What is worth a closer look among thousands of copies."""
+    """What the rules may forbid. A caller with thousands of copies can skip all others."""
 
     names: Sequence[str]
     """Projects of which some release or file is blocked."""
@@ -89,7 +92,7 @@ class Judge(Protocol):
     """Applies the rules of a node to copies. The methods block, and raise DpipError."""
 
     def suspects(self, names: Collection[str]) -> Suspects:
-        """Return which of these projects, and what else, the rules may forbid."""
+        """Return which of these projects have a block, so that the caller can skip the others."""
         ...
 
     def forbidden(self, copies: Sequence[Copy]) -> list[Judgement]:
@@ -98,11 +101,11 @@ class Judge(Protocol):
 
 
 def _decode_judgements(rows: list[list[Any]]) -> list[Judgement]:
-    return [Judgement(Copy(*copy), Fault(kind), *rest) for copy, kind, *rest in rows]
+    return [Judgement(Copy(*copy), Fault(fault), *rest) for copy, fault, *rest in rows]
 
 
 COOLDOWN: AdminQuery[float] = AdminQuery("cooldown")
-# These three are too long for a GET.
+# The next three change nothing, but are POST requests: their arguments are too long for a URL.
 SUSPECTS: AdminCommand[Suspects] = AdminCommand("suspects", Suspects._make)
 FORBIDDEN_COPIES: AdminCommand[list[Judgement]] = AdminCommand(
     "forbidden_copies", _decode_judgements
@@ -111,13 +114,13 @@ EXAMINE_COPIES: AdminCommand[list[Judgement]] = AdminCommand("examine_copies", _
 
 
 class NodeJudge:
-    """The Judge of a command: it asks the node."""
+    """The Judge that dpip's commands use. It sends each question to the node's admin API."""
 
     def __init__(self, admin: Admin) -> None:
         self._admin = admin
 
     def suspects(self, names: Collection[str]) -> Suspects:
-        """Return which of these projects, and what else, the rules may forbid."""
+        """Return which of these projects have a block, so that the caller can skip the others."""
         return self._admin.post(SUSPECTS, names=sorted(names))
 
     def forbidden(self, copies: Sequence[Copy]) -> list[Judgement]:
@@ -139,46 +142,50 @@ class NodeJudge:
 
 
 def installed_copy(project: str, version: str, info: Path, place: Path) -> Copy:
-    """Read the `.dist-info` folder of a package. What is missing or invalid stays unknown."""
+    """Read the `.dist-info` folder `info` of a package in the environment or folder `place`.
+
+    Files that are missing or invalid are ignored, and leave their fields of the copy empty.
+    """
     tags = re.findall(r"(?m)^Tag: *(\S+)", beginning(info / "WHEEL").decode("latin-1"))
-    # Installers check this version against the file's name, but not the one in the folder's name.
-    stated = re.search(rb"(?mi)^Version: *([!-~]+)", beginning(info / "METADATA"))
+    # The version in METADATA is preferred to that in the folder's name, because installers check
+    # only the former against the name of the wheel.
+    metadata_version = re.search(rb"(?mi)^Version: *([!-~]+)", beginning(info / "METADATA"))
     copy = Copy(
         project=project,
-        version=stated[1].decode() if stated else version,
+        version=metadata_version[1].decode() if metadata_version else version,
         place=str(place),
         tags=tags,
     )
     try:
-        origin = json.loads(beginning(info / "direct_url.json"))
-        url = without_credentials(origin["url"])
-        archive = json.dumps(origin.get("archive_info"))
+        direct_url = json.loads(beginning(info / "direct_url.json"))
+        url = without_credentials(direct_url["url"])
+        archive_info = json.dumps(direct_url.get("archive_info"))
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
         return copy
-    # The URL of a file on a node has its hash, too.
-    hashes = SHA256.findall(f"{archive} {url}") if "archive_info" in origin else []
+    # The URL is searched too, because a node's links contain the hash: /files/<sha256>/….
+    hashes = SHA256.findall(f"{archive_info} {url}") if "archive_info" in direct_url else []
     if not url.startswith("file:"):
         return copy._replace(url=url, hashes=hashes)
     from urllib.request import url2pathname  # noqa: PLC0415 - slow, rarely needed
 
     path = url2pathname(urlsplit(url).path)
     # A wheel can bring its own `direct_url.json`, so "dir_info" alone is not believed.
-    is_project = _is_folder_of(project, Path(path, str(origin.get("subdirectory", ""))))
-    # uv records no hash.
+    is_project = _is_folder_of(project, Path(path, str(direct_url.get("subdirectory", ""))))
+    # uv records no hash for a local archive, so the file is hashed if it still exists.
     hashes = hashes or _hashes_of(Path(path))
     return copy._replace(url=url, hashes=hashes, is_own_build=is_project)
 
 
 def _is_folder_of(project: str, folder: Path) -> bool:
-    """Return whether a folder has a project that does not say that it has another name."""
+    """Return whether a folder is a source tree whose pyproject.toml names no other project."""
     if not any(os.path.isfile(folder / name) for name in SOURCE_TREE):  # noqa: PTH113
         return False
-    named = table(read_toml(folder / "pyproject.toml"), "project").get("name", project)
-    return normalize(str(named)) == project
+    declared_name = table(read_toml(folder / "pyproject.toml"), "project").get("name", project)
+    return normalize(str(declared_name)) == project
 
 
 def archive_copy(path: Path) -> Copy:
-    """Read a wheel or a source distribution."""
+    """Return the copy for a wheel or an sdist on disk, by its file name and its hash."""
     project = project_from_filename(path.name) or ""
     version = version_in(path.name, project)
     return Copy(

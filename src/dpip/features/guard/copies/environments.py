@@ -1,6 +1,10 @@
-"""The environments of commands that run through the node.
+"""Finds the Python environments that a command has used, and keeps a list of them.
 
-This is imported before each install, so it must be quick to import.
+When the user blocks a release later, dpip searches the environments on that list to say where the
+release is installed. The list is a folder in dpip's data directory (the *home*), with one small
+file for each environment that contains its path.
+
+This module is imported before each install, so it must be quick to import.
 """
 
 from __future__ import annotations
@@ -29,19 +33,22 @@ _SITES = (
     "local/lib/py*/*-packages/",
     "Lib/site-packages/",
 )
+"""Patterns for the folders of an environment that may contain installed packages."""
 
 
 def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[Path]:
-    """Yield the folders that a command may have installed into."""
+    """Yield the folders that a command may have installed into. Many of them do not exist."""
     for name in ("VIRTUAL_ENV", "CONDA_PREFIX", "UV_PROJECT_ENVIRONMENT", "PIP_TARGET"):
         if environ.get(name):
             yield Path(environ[name])
     arguments = [part for arg in command for part in arg.split("=", 1)]
+    # The program itself may be the Python of an environment, so it counts as a `--python`.
     options = list(pairwise(["--python", *arguments]))
     options += [("--python", python) for python in pythons_in_variables(arguments, environ)]
     for option, value in options:
         if value and option in {"--target", "-t", "--prefix", "--python", "-p"}:
             path = Path(value)
+            # For a program such as .venv/bin/python, the environment is two levels up.
             yield path.parent.parent if path.parent.name in {"bin", "Scripts"} else path
     with contextlib.suppress(OSError):
         line = command_line(command, Path.cwd(), environ)
@@ -56,10 +63,11 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
 def remember_environments(home: Path, folders: Iterable[Path]) -> set[Path]:
     """Record and return the folders that exist. Errors are ignored: the install matters more."""
     records, environments = Home(home).environments, set()
-    # Most are guesses that do not exist, which `resolve` takes longer to find out.
+    # Most folders are guesses that do not exist. `exists` finds that out faster than `resolve`.
     for folder in filter(os.path.exists, folders):
         with contextlib.suppress(OSError, RuntimeError):
-            environments.add(path := folder.resolve(strict=True))
+            path = folder.resolve(strict=True)
+            environments.add(path)
             record = records / blake2b(bytes(path), digest_size=12).hexdigest()
             if not record.exists():
                 records.mkdir(parents=True, exist_ok=True)
@@ -68,7 +76,7 @@ def remember_environments(home: Path, folders: Iterable[Path]) -> set[Path]:
 
 
 def installations(home: Path, name: str) -> Iterator[tuple[str, str, float]]:
-    """Yield folder, version and time of a project in each recorded environment that has it now."""
+    """Yield environment, version and time of installation wherever a project is installed now."""
     for record in sorted(Home(home).environments.glob("*")):
         with contextlib.suppress(OSError):
             folder = Path(os.fsdecode(record.read_bytes()))
@@ -81,5 +89,7 @@ def installed(folder: Path) -> Iterator[tuple[str, str, Path]]:
     """Yield name, version and metadata folder of the packages in an environment."""
     infos = {info.stem: info for site in _SITES for info in folder.glob(f"{site}*.*-info")}
     for stem, info in infos.items():
-        project, version, *_ = (*stem.split("-"), "")
+        # The stem is NAME-VERSION or NAME-VERSION-pyX.Y. In a source tree, it is only NAME.
+        project, _, rest = stem.partition("-")
+        version = rest.partition("-")[0]
         yield normalize(project), version, info

@@ -1,8 +1,11 @@
 """Finds what a command has installed or downloaded, by comparing folders before and after it.
 
-Tools have many options that take a package past the node, and gain more. None of them is listed
-here: whatever is new gets judged, however it came. Nor does this know which options name a folder.
-Each argument of the command, and each variable of pip and uv, is taken for one.
+`checked_run.py` has these packages (*copies*, see `copies.py`) checked against the user's rules.
+
+Tools have many options that install a package without asking dpip's caching server, and each
+release adds more. So this module lists no such options: every new package is reported, however it
+came. Nor does it know which options name a folder. It tries each argument of the command, and each
+environment variable of pip and uv, as a path. A wrong guess only costs a look into a folder.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ import os
 import re
 from pathlib import Path
 from string import Template
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import platformdirs
 
@@ -37,56 +40,84 @@ if TYPE_CHECKING:
 
 MAX_BASES = 8
 """Folders in a command against which its other arguments are resolved, as after `cd`."""
-_ENVIRONMENTS = ("*/pyvenv.cfg", ".[tn]ox/*/pyvenv.cfg")
-_PIP_FOLDERS = ("target", "prefix", "root", "dest", "wheel-dir", "python")
-_WITH_FOLDERS = ("PIP_", "UV_", "POETRY_", "PYTHONUSERBASE", "WORKON_HOME")
+_ENVIRONMENT_PATTERNS = ("*/pyvenv.cfg", ".[tn]ox/*/pyvenv.cfg")
+"""Patterns that find the environments in a project's folder, including those of tox and nox."""
+_PIP_PATH_OPTIONS = ("target", "prefix", "root", "dest", "wheel-dir", "python")
+_PATH_VARIABLE_PREFIXES = ("PIP_", "UV_", "POETRY_", "PYTHONUSERBASE", "WORKON_HOME")
+
+
+class _Package(NamedTuple):
+    """An installed package, or a downloaded archive."""
+
+    project: str
+    version: str
+    path: Path
+    """The `.dist-info` folder, or the archive."""
+    environment: Path | None
+    """None for an archive."""
 
 
 class Installs:
-    """The packages at one moment in all places that a command may write to."""
+    """The packages at one moment in all folders that a command may write to."""
 
     def __init__(
         self, command: Sequence[str], environ: Mapping[str, str], caches: Sequence[UvCache]
     ) -> None:
-        self._installed: dict[tuple[str, int, int], tuple[str, str, Path, Path | None]] = {}
-        """By real path, inode and time of change: project, version, path, and its environment."""
-        places = _places(command, environ)
-        for place in places:
+        self._packages: dict[tuple[str, int, int], _Package] = {}
+        """By real path, inode and time of change, so that a reinstalled package counts as new."""
+        folders = _target_folders(command, environ)
+        for folder in folders:
             with contextlib.suppress(OSError):
-                for project, version, info in installed(place):
-                    self._add(project, version, info, place)
+                for project, version, info in installed(folder):
+                    self._add(
+                        _Package(project=project, version=version, path=info, environment=folder)
+                    )
         for cache in caches:
-            for project, version, place, kept in cache.entries:
-                if kept is not None and place in cache.environments:
-                    self._add(project, version, kept, place)
-        if not {"download", "wheel"}.isdisjoint(_arguments(command)):
-            for path in (path for place in places for path in _children(place, "*")):
-                if name := project_from_filename(path.name):
-                    self._add(name, "", path, None)
+            for entry in cache.entries:
+                if entry.info is not None and entry.path in cache.environments:
+                    self._add(
+                        _Package(
+                            project=entry.project,
+                            version=entry.version,
+                            path=entry.info,
+                            environment=entry.path,
+                        )
+                    )
+        # `pip download` and `pip wheel` leave archives, and install nothing.
+        if not {"download", "wheel"}.isdisjoint(_split_arguments(command)):
+            for folder in folders:
+                for path in _glob(folder, "*"):
+                    if name := project_from_filename(path.name):
+                        self._add(_Package(project=name, version="", path=path, environment=None))
 
-    def _add(self, project: str, version: str, path: Path, environment: Path | None) -> None:
-        # A project's own `NAME.egg-info` has no version, and is no installed package.
-        if version or environment is None:
-            with contextlib.suppress(OSError):
-                status = path.stat()
-                key = (os.path.realpath(path), status.st_ino, status.st_ctime_ns)
-                self._installed.setdefault(key, (project, version, path, environment))
+    def _add(self, package: _Package) -> None:
+        if package.environment is not None and not package.version:
+            # A source tree's own `NAME.egg-info` has no version, and is no installed package.
+            return
+        with contextlib.suppress(OSError):
+            status = package.path.stat()
+            key = (os.path.realpath(package.path), status.st_ino, status.st_ctime_ns)
+            self._packages.setdefault(key, package)
 
     def since(self, earlier: Installs) -> list[Copy]:
-        """Return the copies that were not there earlier."""
-        new = (each for key, each in self._installed.items() if key not in earlier._installed)
-        return [
-            installed_copy(project, version, path, place) if place else archive_copy(path)
-            for project, version, path, place in new
-        ]
+        """Return the packages that were not there at an earlier moment."""
+        copies = []
+        for key, (project, version, path, environment) in self._packages.items():
+            if key in earlier._packages:
+                continue
+            if environment is None:
+                copies.append(archive_copy(path))
+            else:
+                copies.append(installed_copy(project, version, path, environment))
+        return copies
 
 
 def copies_in(environments: Iterable[Path]) -> list[Copy]:
     """Return all that is installed in some environments."""
     return [
-        installed_copy(project, version, info, place)
-        for place in environments
-        for project, version, info in installed(place)
+        installed_copy(project, version, info, environment)
+        for environment in environments
+        for project, version, info in installed(environment)
         if version
     ]
 
@@ -96,12 +127,12 @@ def reused_environments(
 ) -> set[Path]:
     """Return the environments in uv's caches in which `uv run` or `uvx` may have run something.
 
-    uv leaves no trace of that. But it names the environment of a script after it, and that of a
-    tool has a package which the command names.
+    uv leaves no trace when it reuses an environment, so this is a guess. The environment of a
+    script is named after the script, and that of a tool has a package which the command mentions.
     """
     # A script may name uv in its first line.
     first_line = beginning(Path(command[0]), 256).partition(b"\n")[0].decode("latin-1")
-    if not mentions_uv_run(_arguments([*command, first_line])):
+    if not mentions_uv_run(_split_arguments([*command, first_line])):
         return set()
     files = read_files(command, Path.cwd(), environ)
     locked = [package.name for lock in files.locks for package in packages_in(lock)]
@@ -109,58 +140,72 @@ def reused_environments(
     mentioned = set(re.findall(r"\w[\w.-]*", " ".join(texts)))
     mentioned |= {re.sub(r"\W+", "-", Path(arg).stem) for arg in command if os.path.isfile(arg)}  # noqa: PTH113
     names = {project_from_filename(arg) or normalize(arg.removesuffix(".py")) for arg in mentioned}
-    return {
-        place
-        for cache in caches
-        for project, _, place, _ in cache.entries
-        if place in cache.environments
-        and (project in names or normalize(place.name.rpartition("-")[0]) in names)
-    }
+    environments = set()
+    for cache in caches:
+        for entry in cache.entries:
+            if entry.path not in cache.environments:
+                continue
+            # The folder of a script's environment is called SCRIPT-HASH.
+            script_name = entry.path.name.rpartition("-")[0]
+            if entry.project in names or normalize(script_name) in names:
+                environments.add(entry.path)
+    return environments
 
 
 def named_environments(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
-    """Return where a command may find an earlier install: by its folders and by its programs."""
-    arguments = _arguments(_expanded(command, environ))
-    named = _paths(arguments)
-    places = [place for folder in _folders(named) for place in (folder, Path(venv_in(folder)))]
-    search = os.pathsep.join(os.get_exec_path(environ))
-    programs = [find_program(arg, search) for arg in arguments]
-    programs += map(str, filter(os.path.isfile, named))
+    """Return the environments that a command line refers to, by a folder or by a program."""
+    arguments = _split_arguments(_with_expanded_variables(command, environ))
+    paths = _possible_paths(arguments)
+    environments = []
+    for folder in _existing_folders(paths):
+        environments += [folder, Path(venv_in(folder))]
+
+    search_path = os.pathsep.join(os.get_exec_path(environ))
+    programs = [find_program(arg, search_path) for arg in arguments]
+    programs += map(str, filter(os.path.isfile, paths))
     for program in filter(None, programs):
-        # The program of a tool is a link into its environment, and Python a link out of it.
-        above = (Path(each(program)).parent.parent for each in (os.path.abspath, os.path.realpath))
-        places += [folder for folder in above if beginning(folder / "pyvenv.cfg", 1)]
-    if "--system" in arguments and (python := find_program("python3", search)):
-        places.append(Path(python).parent.parent)
+        # The program of an installed tool is a link into its environment, but the Python of an
+        # environment is a link out of it. So both the link and its target are tried.
+        for path in (os.path.abspath(program), os.path.realpath(program)):  # noqa: PTH100
+            folder = Path(path).parent.parent
+            if beginning(folder / "pyvenv.cfg", 1):
+                environments.append(folder)
+
+    if "--system" in arguments and (python := find_program("python3", search_path)):
+        environments.append(Path(python).parent.parent)
     if mentions_uv(arguments):
-        is_for_all = {"tool", "--all"} <= {*arguments}
-        places += (
-            _children(uv_tools(environ), "*") if is_for_all else named_tools(arguments, environ)
-        )
-    return _folders(places)
+        if "tool" in arguments and "--all" in arguments:
+            environments += _glob(uv_tools(environ), "*")
+        else:
+            environments += named_tools(arguments, environ)
+    return _existing_folders(environments)
 
 
 def archives_to_run(command: Sequence[str], environ: Mapping[str, str]) -> list[Copy]:
-    """Return the local archives that uv is to run: it may delete their environment afterwards."""
-    values = option_values(_expanded(command, environ), "--from", "--with", "-w")
+    """Return the local archives that a command such as `uvx --from FILE` runs.
+
+    A comparison of folders would miss them, because uv may delete their environment afterwards.
+    """
+    values = option_values(_with_expanded_variables(command, environ), "--from", "--with", "-w")
     paths = filter(os.path.isfile, map(Path, dict.fromkeys(values)))
     return [archive_copy(path.absolute()) for path in paths if project_from_filename(path.name)]
 
 
-def _expanded(command: Sequence[str], environ: Mapping[str, str]) -> list[str]:
-    """Return a command, followed by what a shell would make of its arguments with variables."""
+def _with_expanded_variables(command: Sequence[str], environ: Mapping[str, str]) -> list[str]:
+    """Return a command's arguments, and then those with a `$` again, as a shell expands them."""
     values = {**environ, "PWD": str(Path.cwd())}
     strings = (arg.replace("$(pwd)", "${PWD}") for arg in command if "$" in arg)
     return [*command, *(Template(text).safe_substitute(values) for text in strings)]
 
 
-def _paths(arguments: Iterable[str]) -> list[Path]:
-    """Return what arguments may mean as paths: from here, and from the folders among them."""
+def _possible_paths(arguments: Iterable[str]) -> list[Path]:
+    """Return each argument as a path from the current folder, and from each folder among them."""
     paths = [Path(os.path.expanduser(arg)) for arg in arguments]  # noqa: PTH111
-    return [base / path for base in _folders([Path(), *paths])[:MAX_BASES] for path in paths]
+    bases = _existing_folders([Path(), *paths])[:MAX_BASES]
+    return [base / path for base in bases for path in paths]
 
 
-def _arguments(command: Sequence[str]) -> list[str]:
+def _split_arguments(command: Sequence[str]) -> list[str]:
     """Return the arguments of a command, also within `sh -c`, `--option=VALUE` and `-tVALUE`."""
     arguments = [part for arg in command for part in (arg, arg.partition("=")[2])]
     arguments += re.findall(r"""[^\s=;&|()'"]+""", " ".join(command))
@@ -169,51 +214,58 @@ def _arguments(command: Sequence[str]) -> list[str]:
     return list(dict.fromkeys(filter(None, arguments)))
 
 
-def _places(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
+def _target_folders(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
     """Return the existing folders that a command may install or download into."""
-    pip = settings_on(_PIP_FOLDERS, environ)
-    arguments = _arguments(_expanded(command, environ))
-    arguments += [value for name, value in environ.items() if name.startswith(_WITH_FOLDERS)]
-    arguments += [each.get(key, "") for each in pip.values.values() for key in _PIP_FOLDERS]
+    # Texts that may be paths: from the command line, the variables, pip.conf and uv's settings.
+    pip_settings = settings_on(_PIP_PATH_OPTIONS, environ)
+    texts = _split_arguments(_with_expanded_variables(command, environ))
+    texts += [value for name, value in environ.items() if name.startswith(_PATH_VARIABLE_PREFIXES)]
+    for section in pip_settings.values.values():
+        texts += [section.get(option, "") for option in _PIP_PATH_OPTIONS]
     for document in possible_settings(command, Path.cwd(), environ).files.values():
-        arguments += [value for value in table(document, "pip").values() if isinstance(value, str)]
-    named = _paths(arguments)
-    # A program belongs to the environment above its `bin`, or on Windows to the one that it is in.
-    programs = [path.parent for path in named if os.path.isfile(path)]  # noqa: PTH113
-    programs += map(Path, os.get_exec_path(environ))
-    places = _folders([Path(), *named, *_usual_places(environ)])
-    places += [
-        path.parent
-        for place in places
-        for pattern in _ENVIRONMENTS
-        for path in _children(place, pattern)
+        texts += [value for value in table(document, "pip").values() if isinstance(value, str)]
+    paths = _possible_paths(texts)
+    program_folders = [path.parent for path in paths if os.path.isfile(path)]  # noqa: PTH113
+    program_folders += map(Path, os.get_exec_path(environ))
+
+    folders = _existing_folders([Path(), *paths, *_default_folders(environ)])
+    # Each of these folders may contain environments.
+    folders += [
+        config_file.parent
+        for folder in folders
+        for pattern in _ENVIRONMENT_PATTERNS
+        for config_file in _glob(folder, pattern)
     ]
-    places += [Path(venv_in(place)) for place in places]
-    places += [*programs, *(folder.parent for folder in programs)]
-    places += used_environments(command, environ)
-    for root in filter(None, (*option_values(command, "--root"), pip.get("root"))):
-        places += [Path(root, *place.absolute().parts[1:]) for place in places]
-    return _folders(places)
+    folders += [Path(venv_in(folder)) for folder in folders]
+    # A program belongs to the environment above its `bin`, or on Windows to the one that it is in.
+    folders += program_folders
+    folders += [folder.parent for folder in program_folders]
+    folders += used_environments(command, environ)
+    # With `--root`, pip installs into the same paths below another folder.
+    for root in filter(None, (*option_values(command, "--root"), pip_settings.get("root"))):
+        folders += [Path(root, *folder.absolute().parts[1:]) for folder in folders]
+    return _existing_folders(folders)
 
 
-def _usual_places(environ: Mapping[str, str]) -> Iterator[Path]:
-    """Yield where tools install without being told: `pip --user`, and folders of environments."""
+def _default_folders(environ: Mapping[str, str]) -> Iterator[Path]:
+    """Yield the folders of `pip --user`, and of the environments of uv, poetry and pipenv."""
     home = Path(os.path.expanduser("~"))  # noqa: PTH111
     yield home / ".local"
-    yield from _children(home, "Library/Python/*")
-    yield from _children(home, "AppData/Roaming/Python/*")
+    yield from _glob(home, "Library/Python/*")
+    yield from _glob(home, "AppData/Roaming/Python/*")
     yield uv_tools(environ)
     yield platformdirs.user_cache_path("pypoetry", appauthor=False) / "virtualenvs"
     yield platformdirs.user_data_path("virtualenvs", appauthor=False)
 
 
-def _folders(paths: Iterable[Path]) -> list[Path]:
-    # Unlike the method of `Path`, this takes any argument, also one that is too long for a path.
+def _existing_folders(paths: Iterable[Path]) -> list[Path]:
+    """Return the real paths of those `paths` that are folders, without duplicates."""
+    # Unlike `Path.is_dir`, `os.path.isdir` accepts an argument that is too long for a path.
     folders = filter(os.path.isdir, dict.fromkeys(paths))
-    return [Path(each) for each in dict.fromkeys(map(os.path.realpath, folders))]
+    return [Path(real_path) for real_path in dict.fromkeys(map(os.path.realpath, folders))]
 
 
-def _children(folder: Path, pattern: str) -> list[Path]:
+def _glob(folder: Path, pattern: str) -> list[Path]:
     with contextlib.suppress(OSError):
         return list(folder.glob(pattern))
     return []

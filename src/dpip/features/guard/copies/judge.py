@@ -1,8 +1,24 @@
-"""Applies the rules to copies that tools have made, with or without the node (`copies.py`).
+"""Decides whether a package that is installed, or is in a tool's cache, breaks the user's rules.
 
-A block of a name or a version needs nothing but those. Other rules are about files, and a copy
-seldom says which file it was. So it counts as each file of its release that it may have been. If
-the node knows no such file, the copy is reported as unchecked: it never passes for lack of facts.
+Such a package is called a *copy* (`copies.py`). dpip's commands find copies on disk, and send their
+descriptions to the node (dpip's caching server), which has the rules and runs this module. The
+node's own sweep of uv's caches uses it too (`uv_sweeper.py`). A copy can have one of four faults:
+
+    BLOCKED    a block, a malware feed or an index's quarantine (PEP 792) forbids it
+    FOREIGN    its name is private or routed to one index, and that source does not list it; so it
+               may be an attacker's package of the same name (dependency confusion)
+    COOLDOWN   its file was uploaded more recently than the user allows
+    UNCHECKED  a rule needs the hash or the age of its file, and the node does not know that file
+
+A block of a name or a version is easy to apply, because each copy has both. The other rules are
+about files, and an installer seldom records which file it has used. So a copy is judged as each
+file of its release that it may have come from. These candidates are taken from the catalog, the
+node's database of the project pages that it has read.
+
+For example, the user has blocked one SHA-256, and an environment has `lamp` 1.0 with the tag
+`py3-none-any`. The catalog lists `lamp-1.0-py3-none-any.whl` and `lamp-1.0.tar.gz`. Only the wheel
+has that tag, so the copy is blocked if the wheel has the blocked hash. If the catalog has no page
+of `lamp`, the copy is reported as unchecked: it never passes for lack of facts.
 """
 
 from __future__ import annotations
@@ -11,7 +27,7 @@ import asyncio
 import contextlib
 import os
 from dataclasses import replace
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from msgspec import structs
 
@@ -41,8 +57,21 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 
 
+class _BlockedHashes(NamedTuple):
+    """What the catalog knows about the hashes that the rules block."""
+
+    projects: set[str]
+    """The projects that have a file with a blocked hash."""
+    unlisted: list[str]
+    """The blocked hashes that belong to no known project."""
+
+
 class RulesJudge:
-    """The Judge of a node, for one query. Create it in the event loop; use it in a thread."""
+    """Judges copies by the node's rules, for one query. It implements `copies.Judge`.
+
+    A guard applies the rules to the files of one index; `guards.main` is that of the node's own.
+    Create the judge in the event loop, but call its methods in a thread, because they block.
+    """
 
     def __init__(self, guards: GuardsByIndex, core: NodeCore) -> None:
         self._guards = guards
@@ -51,211 +80,284 @@ class RulesJudge:
         self._loop = asyncio.get_running_loop()
 
     def suspects(self, names: Collection[str]) -> Suspects:
-        """Return which of these projects, and what else, the rules may forbid."""
-        with_file, unknown = self._blocked_files()
-        with_file |= {each.project for each in self._guard.policy.quarantines.in_force}
-        projects = [n for n in names if n in with_file or self._guard.rules(n).names_project]
-        return Suspects(projects, unknown, self._core.index.routes().patterns())
+        """Return which of these projects have a block, so that the caller can skip the others."""
+        blocked_hashes = self._blocked_hashes()
+        quarantined = {quarantine.project for quarantine in self._guard.policy.quarantines.in_force}
+        with_blocked_file = blocked_hashes.projects | quarantined
+        projects = [
+            name
+            for name in names
+            if name in with_blocked_file or self._guard.rules(name).names_project
+        ]
+        return Suspects(projects, blocked_hashes.unlisted, self._core.index.routes().patterns())
 
     def forbidden(self, copies: Sequence[Copy]) -> list[Judgement]:
-        """Return the copies that are blocked or foreign."""
-        with_file, unknown_hashes = self._blocked_files()
-        # A copy with such a hash says whose it is. With that page, the others are found too.
-        telling = (copy for copy in copies if not set(copy.hashes).isdisjoint(unknown_hashes))
-        if urls := {copy.project: copy.url for copy in telling}:
-            self._wait_for(self._look_up(urls, Freshness.CONFIRMED))
-            with_file, _ = self._blocked_files()
-        blocked = [judgement for copy in copies if (judgement := self._block(copy, with_file))]
-        return blocked + self._foreign([copy for copy in copies if not copy.is_own_build])
+        """Return a judgement for each copy that is BLOCKED or FOREIGN."""
+        blocked_hashes = self._blocked_hashes()
+        # A blocked hash may be on no page that the node has read. A copy that records this hash
+        # reveals its project. Fetching that project's page links the hash to a file name, so that
+        # copies of the same file that record no hash are recognized too.
+        urls = {
+            copy.project: copy.url
+            for copy in copies
+            if not set(copy.hashes).isdisjoint(blocked_hashes.unlisted)
+        }
+        if urls:
+            self._wait_for(self._fetch_public_pages(urls, Freshness.CONFIRMED))
+            blocked_hashes = self._blocked_hashes()
+
+        block_checks = [self._judge_blocks(copy, blocked_hashes.projects) for copy in copies]
+        blocked = [judgement for judgement in block_checks if judgement]
+        # No index lists what the user has built from a local folder.
+        downloaded = [copy for copy in copies if not copy.is_own_build]
+        return blocked + self._judge_sources(downloaded)
 
     def examine(
         self, copies: Sequence[Copy], seen_at: Mapping[str, str], *, are_new: bool
     ) -> list[Judgement]:
-        """Return all that is wrong with copies, or cannot be checked.
+        """Return the judgements of `forbidden`, and also those of COOLDOWN and UNCHECKED.
 
-        `seen_at` has a URL from which a tool has got a file of a project. The cooldown is only for
-        copies that `are_new`.
+        `seen_at` maps a project to a URL from which a tool has downloaded one of its files. The
+        cooldown applies only if the copies `are_new`: the command has just installed them.
         """
         has_cooldown = are_new and bool(self._guard.policy.longest_cooldown)
-        if has_cooldown or self._blocked_files()[1]:
-            unlisted = (c for c in copies if not (c.is_own_build or _on_pages(self._files(c))))
-            urls = {copy.project: copy.url or seen_at.get(copy.project, "") for copy in unlisted}
-            # A copy that no page will ever list must not cost a request in each command.
+        if has_cooldown or self._blocked_hashes().unlisted:
+            # Only a page gives the age and the hash of a file, so fetch the pages that are missing.
+            urls = {}
+            for copy in copies:
+                if not copy.is_own_build and not _on_pages(self._candidate_files(copy)):
+                    urls[copy.project] = copy.url or seen_at.get(copy.project, "")
+            # For old copies a recent page is enough. Otherwise, a copy that no page will ever list
+            # would cost a request in each command.
             freshness = Freshness.CONFIRMED if are_new else Freshness.RECENT
-            self._wait_for(self._look_up(urls, freshness))
+            self._wait_for(self._fetch_public_pages(urls, freshness))
+
         judgements = self.forbidden(copies)
-        _, unknown_hashes = self._blocked_files()
+        unlisted_hashes = self._blocked_hashes().unlisted
         for copy in copies:
-            if copy.is_own_build or any(each.copy is copy for each in judgements):
+            if copy.is_own_build or any(judgement.copy is copy for judgement in judgements):
                 continue
-            if has_cooldown and (young := self._cooldown(copy)):
-                judgements.append(young)
-            if unknown_hashes and not self._has_known_hash(copy):
+            if has_cooldown and (cooldown_judgement := self._judge_cooldown(copy)):
+                judgements.append(cooldown_judgement)
+            # A blocked hash that no page lists may belong to any file whose hash is unknown.
+            if unlisted_hashes and not self._has_known_hash(copy):
                 judgements.append(Judgement(copy, Fault.UNCHECKED, "the blocked hashes"))
         return judgements
 
     def _wait_for(self, work: Coroutine[None, None, _T]) -> _T:
+        """Run a coroutine in the node's event loop, and block this thread until it is done."""
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
-    def _blocked_files(self) -> tuple[set[str], list[str]]:
-        """Return the projects with a file whose hash is blocked, and the hashes of no project."""
-        projects, unknown = set[str](), []
+    def _blocked_hashes(self) -> _BlockedHashes:
+        """Look up each hash that the rules block on the stored pages of all indexes."""
+        projects, unlisted = set[str](), []
         for sha256 in self._guard.policy.by_hash:
             names = {name for guard in self._guards.all() for name, _ in guard.listings(sha256)}
             projects |= names
             if not any(names):
-                unknown.append(sha256)
-        return projects, unknown
+                unlisted.append(sha256)
+        return _BlockedHashes(projects, unlisted)
 
-    def _files(self, copy: Copy) -> list[FileRecord]:
-        """Return the files of all indexes that a copy may have come from."""
-        name, release = copy.project, Subject(copy.project, copy.version).key
-        known = self._guard.catalog.files_of_all_indexes(name)
-        files = [f for f in known if Subject(name, version_in(f.filename, name)).key == release]
-        if copy.url:
-            filename = filename_in(copy.url)
-            named = [file for file in files if file.filename == filename]
-            if copy.hashes:
-                # An index may give no hashes.
-                same = [file for file in files if file.sha256 in copy.hashes]
-                return same + [file for file in named if not file.sha256]
-            return named
-        # A wheel need not tell the truth about its tags. Then it may be any file.
-        return [file for file in files if _has_tags(file.filename, copy.tags)] or files
+    def _candidate_files(self, copy: Copy) -> list[FileRecord]:
+        """Return the files in the catalog, of any index, that a copy may have come from."""
+        project_files = self._guard.catalog.files_of_all_indexes(copy.project)
+        files = [file for file in project_files if _is_of_release(file.filename, copy)]
+        if not copy.url:
+            # The tags in a wheel may differ from those in its name. If no file has the copy's
+            # tags, it may therefore be any file of the release.
+            with_same_tags = [file for file in files if _has_tags(file.filename, copy.tags)]
+            return with_same_tags or files
 
-    def _block(self, copy: Copy, with_blocked_file: Collection[str]) -> Judgement | None:
+        filename = filename_in(copy.url)
+        with_same_name = [file for file in files if file.filename == filename]
+        if not copy.hashes:
+            return with_same_name
+        with_same_hash = [file for file in files if file.sha256 in copy.hashes]
+        # Some indexes give no hashes, and their files can only be matched by name.
+        return with_same_hash + [file for file in with_same_name if not file.sha256]
+
+    def _judge_blocks(self, copy: Copy, with_blocked_file: Collection[str]) -> Judgement | None:
+        """Return a BLOCKED judgement if a block or a quarantine covers a copy.
+
+        `with_blocked_file` are the projects that have a file whose hash is blocked.
+        """
+        # The empty hash checks the blocks of the name and of the version.
         hashes = ["", *copy.hashes]
         # Listing the files decodes a page, so it is done only where it can change the answer.
         if copy.project in with_blocked_file:
-            hashes += [file.sha256 for file in self._files(copy) if file.sha256]
+            hashes += [file.sha256 for file in self._candidate_files(copy) if file.sha256]
+        # A quarantine covers only the files of its own index, so it is checked separately below.
         rules = replace(self._guard.rules(copy.project), quarantine=None)
-        notices = (rules.block(copy.version, "", sha256) for sha256 in hashes)
-        notice = next(filter(None, notices), None)
-        if notice is None and (quarantine := self._quarantine(copy)):
-            # That it covers this copy is settled, although the copy may not say which file it was.
-            rules = replace(rules, quarantine=structs.replace(quarantine, ended_at=None))
-            notice = rules.block(copy.version)
-        return Judgement(copy, Fault.BLOCKED, notice.message) if notice else None
+        for sha256 in hashes:
+            if notice := rules.block(copy.version, "", sha256):
+                return Judgement(copy, Fault.BLOCKED, notice.message)
 
-    def _quarantine(self, copy: Copy) -> Quarantine | None:
-        """Return the quarantine that covers a copy; `quarantines.py` has the principle."""
+        if quarantine := self._covering_quarantine(copy):
+            # The rules are asked only for the message. A quarantine that has ended would need the
+            # name of the file, which the copy may not record. So it is passed as an active one.
+            rules = replace(rules, quarantine=structs.replace(quarantine, ended_at=None))
+            if notice := rules.block(copy.version):
+                return Judgement(copy, Fault.BLOCKED, notice.message)
+        return None
+
+    def _covering_quarantine(self, copy: Copy) -> Quarantine | None:
+        """Return the quarantine that covers a copy, if any.
+
+        An index can quarantine only its own files (`policy/quarantines.py`), so the question is
+        which index the copy has come from.
+        """
         name, scope = copy.project, self._guard.quarantines
         if not self._guard.policy.quarantines.of_project(name):
             return None
-        own = scope.of_project(name)
-        if own and any(own.has_listed(sha256=sha256) for sha256 in copy.hashes):
-            return own
+        # The quarantine by the project's source, usually PyPI, and not by an extra index.
+        quarantine = scope.of_project(name)
+        if quarantine and any(quarantine.has_listed(sha256=sha256) for sha256 in copy.hashes):
+            return quarantine
         if copy.url:
             filename = filename_in(copy.url)
             return scope.of_url(name, filename, copy.url, self._indexes_of_download(copy))
-        if own is None:
-            return None
-        release, catalog = Subject(name, copy.version).key, self._guard.catalog
+        if quarantine and self._covers_copy_without_url(quarantine, copy):
+            return quarantine
+        return None
 
-        def is_of_release(filename: str) -> bool:
-            return Subject(name, version_in(filename, name)).key == release
-
-        covered = [file for file in own.files if is_of_release(file.filename)]
-        is_listed = any(is_of_release(file.filename) for file in catalog.files(name))
-        if not own.is_active and (is_listed or not covered):
-            return None
-        # An installed package does not say which index it is from, but the store may.
+    def _covers_copy_without_url(self, quarantine: Quarantine, copy: Copy) -> bool:
+        """Return whether the quarantine of a project's source covers a copy of unknown origin."""
+        catalog = self._guard.catalog
+        covered = [file for file in quarantine.files if _is_of_release(file.filename, copy)]
+        is_listed = any(_is_of_release(file.filename, copy) for file in catalog.files(copy.project))
+        # After its end, a quarantine covers only the releases that the index has deleted.
+        if not quarantine.is_active and (is_listed or not covered):
+            return False
+        # The copy does not record its index, but the node's store shows what has been downloaded.
+        # The copy is spared only if the store has this release from another index alone.
         if catalog.stored_keys(file.sha256 for file in covered if file.url_digest):
-            return own
-        others = (file.key for file in scope.files_of_others(own) if is_of_release(file.filename))
-        return None if catalog.stored_keys(others) else own
+            return True
+        files_of_others = self._guard.quarantines.files_of_others(quarantine)
+        keys = (file.key for file in files_of_others if _is_of_release(file.filename, copy))
+        return not catalog.stored_keys(keys)
 
     def _indexes_of_download(self, copy: Copy) -> list[str]:
-        """Return the extra indexes that link to a download in uv's cache, as to one on a CDN.
+        """Return the URLs of the extra indexes whose pages link to a download in uv's cache.
 
-        If such a link is a lie, that costs uv another download and no more.
+        The download's own URL may be on a CDN, and then does not show its index. An index could
+        link to a file that is not its own, but that would only make uv download the file again.
         """
-        # uv's note of a download is a file. Installed and unpacked packages are folders.
-        is_note = not copy.tags and os.path.isfile(copy.place)  # noqa: PTH113 - never raises
-        if not is_note or self._core.defaults.roots_with_files_at(location_of(copy.url)):
+        # uv records a download in a small file. Installed and unpacked packages are folders.
+        is_download = not copy.tags and os.path.isfile(copy.place)  # noqa: PTH113 - never raises
+        if not is_download:
             return []
-        digest = location_digest(copy.url)
-        quarantines = self._guard.policy.quarantines.of_project(copy.project)
-        indexes = [q.source for q in quarantines if q.host and q.has_listed(url_digest=digest)]
-        files = _on_pages(self._files(copy))
-        indexes += [f.index_url for f in files if f.index_url and location_digest(f.url) == digest]
-        return [url.removesuffix(UNVERIFIED) for url in indexes]
+        if self._core.defaults.roots_with_files_at(location_of(copy.url)):
+            # The URL is on the host of upstream's or PyPI's files.
+            return []
+        url_digest = location_digest(copy.url)
+        # Only the quarantines of extra indexes have a host.
+        index_urls = [
+            quarantine.source
+            for quarantine in self._guard.policy.quarantines.of_project(copy.project)
+            if quarantine.host and quarantine.has_listed(url_digest=url_digest)
+        ]
+        index_urls += [
+            file.index_url
+            for file in _on_pages(self._candidate_files(copy))
+            if file.index_url and location_digest(file.url) == url_digest
+        ]
+        return [url.removesuffix(UNVERIFIED) for url in index_urls]
 
-    def _foreign(self, copies: Sequence[Copy]) -> list[Judgement]:
-        left = [copy for copy in copies if not self._guard.is_public(copy.project)]
-        # The stored page usually has the copy, and then nobody waits for a source that is away.
+    def _judge_sources(self, copies: Sequence[Copy]) -> list[Judgement]:
+        """Return a FOREIGN judgement for each copy of a private name that its source lacks."""
+        unconfirmed = [copy for copy in copies if not self._guard.is_public(copy.project)]
+        # The stored page is tried first. It usually lists the copy, and then the command does not
+        # have to wait for a source that may be unreachable.
         for freshness in (Freshness.STORED, Freshness.RECENT):
-            pages = self._wait_for(self._pages({copy.project for copy in left}, freshness))
-            left = [copy for copy in left if not self._is_listed(copy, pages.get(copy.project))]
+            pages = self._wait_for(self._pages({copy.project for copy in unconfirmed}, freshness))
+            unconfirmed = [
+                copy for copy in unconfirmed if not self._is_listed(copy, pages.get(copy.project))
+            ]
         text = "may be a stranger's: the name is private or routed, and its source has no such file"
-        return [Judgement(copy, Fault.FOREIGN, f"{_release(copy)} {text}") for copy in left]
+        return [
+            Judgement(copy, Fault.FOREIGN, f"{_release_for_message(copy)} {text}")
+            for copy in unconfirmed
+        ]
 
     def _is_listed(self, copy: Copy, page: Page | None) -> bool:
-        """Return whether a page has the file of a copy; its version, if nothing else is known."""
-        release = Subject(copy.project, copy.version).key
+        """Return whether a page lists a copy's file. For a copy without a URL, its version does."""
 
-        def is_same(file: File) -> bool:
+        def is_file_of_copy(file: File) -> bool:
             if not copy.url:
-                return Subject(copy.project, version_in(file.filename, copy.project)).key == release
+                return _is_of_release(file.filename, copy)
             is_at_url = without_credentials(file.url) == copy.url
             return file.sha256 in copy.hashes or is_at_url or self._stands_in_for(file, copy)
 
+        # Reading `project` decodes the page, which may be invalid.
         with contextlib.suppress(DpipError):
-            return page is not None and any(map(is_same, page.content.project.files))
+            return page is not None and any(map(is_file_of_copy, page.content.project.files))
         return False
 
     def _stands_in_for(self, file: File, copy: Copy) -> bool:
-        """Return whether the node sends this private file in place of the URL of a copy.
+        """Return whether the node has sent this private file when a tool asked for the copy's URL.
 
-        With a snapshot, it does so for any URL that has the name of the file and cannot be reached
-        (`node/relay/snapshot_fallback.py`). uv records that URL, but no hash.
+        A snapshot is an offline bundle of packages. A node that has one answers for an unreachable
+        URL with the snapshot's file of the same name (`node/relay/snapshot_fallback.py`). uv then
+        records the URL that it has asked for, but no hash.
         """
         if copy.hashes or filename_in(copy.url) != file.filename:
             return False
-        # On PyPI, a private name is a stranger's.
-        if not self._core.index.has_snapshots() or DigestPath.of(copy.url.partition("?")[0]):
+        if not self._core.index.has_snapshots():
             return False
-        # The URL may have been reached after all.
-        last = last_content(self._guard.catalog, copy.url)
-        return last is None or last.sha256 == file.sha256
+        if DigestPath.of(copy.url.partition("?")[0]):
+            # The URL has the form of PyPI's, where a package with a private name is a stranger's.
+            return False
+        # If the node has reached the URL after all, it must have got this same file from there.
+        last_download = last_content(self._guard.catalog, copy.url)
+        return last_download is None or last_download.sha256 == file.sha256
 
-    def _cooldown(self, copy: Copy) -> Judgement | None:
-        name, listed = copy.project, _on_pages(self._files(copy))
-        is_unknown = not listed and bool(self._guard.rules(name).cooldown)
-        for index_url in dict.fromkeys(file.index_url for file in listed):
+    def _judge_cooldown(self, copy: Copy) -> Judgement | None:
+        """Return COOLDOWN if a copy may be from a file that is too new; UNCHECKED without ages."""
+        name, files = copy.project, _on_pages(self._candidate_files(copy))
+        is_age_unknown = not files and bool(self._guard.rules(name).cooldown)
+        # Each index has its own upload times, and so its own guard.
+        for index_url in dict.fromkeys(file.index_url for file in files):
             guard = self._guards.of(index_url)
-            filenames = {file.filename for file in listed if file.index_url == index_url}
+            filenames = {file.filename for file in files if file.index_url == index_url}
             for notice in guard.decisions(name):
                 if notice.kind is NoticeKind.COOLDOWN and notice.filename in filenames:
                     return Judgement(copy, Fault.COOLDOWN, notice.message)
-            is_unknown = is_unknown or not filenames.isdisjoint(guard.of_unknown_age(name))
-        return Judgement(copy, Fault.UNCHECKED, "the cooldown") if is_unknown else None
+            if not is_age_unknown:
+                is_age_unknown = not filenames.isdisjoint(guard.of_unknown_age(name))
+        return Judgement(copy, Fault.UNCHECKED, "the cooldown") if is_age_unknown else None
 
     def _has_known_hash(self, copy: Copy) -> bool:
-        # A private package that is not foreign is a file of its source.
-        if copy.hashes or not self._guard.is_public(copy.project):
+        """Return whether a copy's hash is known, so that it was compared with the blocked ones."""
+        if copy.hashes:
             return True
-        return any(file.sha256 for file in self._files(copy))
+        if not self._guard.is_public(copy.project):
+            # The caller has ruled out FOREIGN, so the private source lists the copy's file.
+            return True
+        return any(file.sha256 for file in self._candidate_files(copy))
 
-    async def _look_up(self, urls: Mapping[str, str], freshness: Freshness) -> None:
-        """Fetch the pages of projects that are well known, or whose file has upstream's URL.
+    async def _fetch_public_pages(self, urls: Mapping[str, str], freshness: Freshness) -> None:
+        """Bring the pages of projects into the catalog, but only if their names are public.
 
-        Any other name may be a secret of the user, as that of a wheel in a folder.
+        `urls` maps each project to the URL of one of its files, or to "". A name counts as public
+        if it is that of a popular project, or if its file is from upstream or PyPI. Any other name,
+        such as that of a wheel in a local folder, may be a secret that no index must learn.
         """
-        defaults, upstream = self._core.defaults, origin(self._core.index.upstream.url)
-        remote = {name: url for name, url in urls.items() if index_root(url.partition("?")[0])}
-        if remote:
+        defaults, upstream_origin = self._core.defaults, origin(self._core.index.upstream.url)
+        http_urls = {name: url for name, url in urls.items() if index_root(url.partition("?")[0])}
+        if http_urls:
             await defaults.load()
-        public = [
+        from_public_index = [
             name
-            for name, url in remote.items()
-            if origin(url) == upstream or defaults.is_at_public_index(location_of(url))
+            for name, url in http_urls.items()
+            if origin(url) == upstream_origin or defaults.is_at_public_index(location_of(url))
         ]
-        await self._pages({*public, *(name for name in urls if name in PROJECTS)}, freshness)
+        popular = [name for name in urls if name in PROJECTS]
+        await self._pages({*from_public_index, *popular}, freshness)
+        # Pages are stored in the background, and the caller reads the catalog next.
         await self._core.pages.writes.finish_all()
 
     async def _pages(self, names: Iterable[str], freshness: Freshness) -> dict[str, Page]:
-        """Return the pages that the sources of projects have, without any filter."""
+        """Return each project's unfiltered page from its source. One that fails is left out."""
         pages = {}
 
         async def get(name: str) -> None:
@@ -267,17 +369,23 @@ class RulesJudge:
         return pages
 
 
-def _release(copy: Copy) -> str:
+def _is_of_release(filename: str, copy: Copy) -> bool:
+    """Return whether a file of a copy's project has its version, however that is spelled."""
+    release = Subject(copy.project, version_in(filename, copy.project))
+    return release.key == Subject(copy.project, copy.version).key
+
+
+def _release_for_message(copy: Copy) -> str:
     return short_line(str(Subject(copy.project, copy.version)))
 
 
 def _on_pages(files: Iterable[FileRecord]) -> list[FileRecord]:
-    """Return the files that a page lists. Only a page says how old a file is."""
+    """Leave out the files that are known only by a URL. Only a page says how old a file is."""
     return [file for file in files if file.index_url not in BY_URL]
 
 
 def _has_tags(filename: str, tags: Collection[str]) -> bool:
-    """Return whether a file is a wheel with one of these tags; without tags, whether it is none."""
+    """Return whether a file is a wheel with one of these tags. Empty tags match an sdist."""
     if (wheel := wheel_name(filename)) is None:
         return not tags
     return any("-".join(tag).lower() in tags for tag in wheel.tags())

@@ -1,8 +1,9 @@
-"""Keeps pip from taking a blocked file out of its own cache.
+"""Keeps pip from installing a file that the user has blocked out of pip's own cache.
 
-For a URL or a pylock.toml, pip reads no page, and with the file in its cache it makes no request at
-all. The command cannot simply be refused: a marker may exclude that file. So pip gets an empty
-cache for this command. If it needs the file, it then has to ask the node, which refuses it.
+Blocks are enforced by the node, dpip's caching server. But for a direct URL or a pylock.toml, pip
+reads no project page, and with the file in its cache it makes no request at all. The command cannot
+simply be refused, because a marker may exclude that file. So `tool_runs.py` gives pip an empty
+cache for this one command. If pip needs the file, it then has to ask the node, which refuses it.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 @contextlib.contextmanager
 def empty_cache_if_blocked(run: ToolRun, admin: Admin) -> Iterator[None]:
     """Give pip an empty cache if the command names a blocked file. Raises the node's errors."""
-    # uv has no use for pip's cache, and should not wait for the thousands of files in its lock.
+    # uv does not use pip's cache, so it should not wait for a check of all files in its lock.
     if run.command.tool.reads_uv_settings or not _names_blocked_file(run.command, NodeJudge(admin)):
         yield
         return
@@ -37,20 +38,22 @@ def empty_cache_if_blocked(run: ToolRun, admin: Admin) -> Iterator[None]:
 
 
 def _names_blocked_file(command: ToolCommand, judge: NodeJudge) -> bool:
-    named = named_files(command).urls_and_hashes()
-    copies = [_cached_copy(url, sha256) for url, sha256 in named]
+    """Return whether a URL in a command's arguments, requirements or locks may be blocked."""
+    downloads = named_files(command).urls_and_hashes()
+    copies = [_cached_copy(url, sha256) for url, sha256 in downloads]
     if not copies:
         return False
     suspects = judge.suspects({copy.project for copy in copies if copy.project})
-    # These hashes belong to no known project, so any file without a hash may have one of them.
-    if suspects.hashes and any(not sha256 or sha256 in suspects.hashes for _, sha256 in named):
+    # `suspects.hashes` are blocked hashes of no known project. Any URL for which the command gives
+    # no hash may have one of them.
+    if suspects.hashes and any(not sha256 or sha256 in suspects.hashes for _, sha256 in downloads):
         return True
     judgements = judge.forbidden([copy for copy in copies if copy.project in suspects.names])
-    return any(each.fault is Fault.BLOCKED for each in judgements)
+    return any(judgement.fault is Fault.BLOCKED for judgement in judgements)
 
 
 def _cached_copy(url: str, sha256: str) -> Copy:
-    """Return the copy that pip may have of a URL."""
+    """Describe the file that pip may have cached for a URL, so that the node can judge it."""
     filename = filename_in(url)
     project = project_from_filename(filename) or ""
     return Copy(

@@ -1,10 +1,13 @@
-"""What the guard does before and after a package tool runs through the node.
+"""Enforces the user's rules, such as blocks and the cooldown, around one run of pip or uv.
 
-The node cannot withhold what a tool never asks it for, and tools have caches of their own. So with
-rules, uv's are swept beforehand, and all that the tool has installed is judged afterwards
-(`checked_run.py`). pip's is set aside if it may have a blocked file (`pip_cache.py`).
+The node (dpip's caching server) withholds forbidden releases, but a tool that finds a package in
+its own cache never asks the node. So if the user has rules, `guarded_run` does three more things:
 
-This is imported before each install, so what only a home with rules needs is imported later.
+- Before the run, it deletes forbidden packages from uv's caches (`checked_run.py`).
+- It gives pip an empty cache if pip's own may have a blocked file (`pip_cache.py`).
+- After the run, it has the node check all that the tool has installed (`checked_run.py`).
+
+This module is imported before each install, so those two are imported only if there are rules.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
     """Apply the rules around the run of a tool. Raises UvCacheNotCleaned and PackageBlocked."""
     if run.direct_indexes:
         _warn_unguarded(run.settings, sorted(run.direct_indexes))
-    command, home, since = run.command.argv, run.settings.home, time.time()
+    command, home, started_at = run.command.argv, run.settings.home, time.time()
     caches = caches_of_command(run.command)
     checked = None
     with contextlib.ExitStack() as stack:
@@ -51,33 +54,36 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
             admin = Admin(home, run.link.node)
             checked = checked_run.CheckedRun(run.command, caches, admin)
             stack.enter_context(pip_cache.empty_cache_if_blocked(run, admin))
-        stack.enter_context(_with_locked_files(run))
+        stack.enter_context(_allowing_locked_files(run))
         yield
-    # Also without rules: the first block may come tomorrow, and be followed by plain uv.
-    remember_caches(home, [each for each in caches if os.path.isdir(each)])  # noqa: PTH112
+    # Caches and environments are recorded even without rules. If the user adds a block later, the
+    # node can then clean the caches before uv runs again, perhaps without dpip.
+    remember_caches(home, [cache for cache in caches if os.path.isdir(cache)])  # noqa: PTH112
     used = environments.used_environments(command, os.environ)
     folders = environments.remember_environments(home, used)
     try:
-        # The node may have been restarted.
+        # A new client, because the node may have been restarted while the tool ran.
         admin = control.admin(home)
-        warned = _print_warnings(admin, since)
+        warned = _print_warnings(admin, started_at)
         sent = run.report.archives
-        blocked = checked and checked.judge_result(admin, home, sorted(folders), warned, sent)
+        block_error = None
+        if checked:
+            block_error = checked.judge_result(admin, home, sorted(folders), warned, sent)
     except DpipError as error:
         if checked:
             sys.stderr.write(
                 f"dpip: warning: the result was not checked against your rules: {error.message}\n"
             )
         return
-    if blocked:
-        raise blocked
+    if block_error:
+        raise block_error
 
 
-def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
-    """Warn that tools reach these indexes directly, if the home has a cooldown or blocks."""
+def _warn_unguarded(settings: Settings, urls: Sequence[str]) -> None:
+    """Warn that the cooldown and blocks, if any, miss the indexes that a tool reaches directly."""
     from dpip.features.guard.policy.in_force import rules_in_force  # noqa: PLC0415 - rarely needed
 
-    if RulesInForce.WITHHELD_RELEASES in rules_in_force(loaded):
+    if RulesInForce.WITHHELD_RELEASES in rules_in_force(settings):
         sys.stderr.write(
             f"dpip: warning: cooldown and blocks do not apply to {', '.join(urls)}:"
             " cache_extra_indexes is off\n"
@@ -87,41 +93,45 @@ def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
 def _print_warnings(admin: Admin, since: float) -> set[str]:
     """Print the node's warnings about the files that it has served; return their projects."""
     answer = admin.get(WARNINGS, since=since)
-    sys.stderr.writelines(f"dpip: warning: {line}\n" for line in _described(answer["warnings"]))
-    # A node of an older release sends none of these.
+    sys.stderr.writelines(f"dpip: warning: {line}\n" for line in _warning_lines(answer["warnings"]))
+    # A node of an older release sends neither "feeds" nor "alarms".
     for line in answer.get("feeds", ()):
         sys.stderr.write(f"dpip: warning: {line}\n")
     for alarm in answer.get("alarms", ()):
         sys.stderr.write(f"dpip: alarm: {alarm['message']}; {alarm['hint']}\n")
-    return {each["project"] for each in answer["warnings"]}
+    return {warning["project"] for warning in answer["warnings"]}
 
 
-def _described(warnings: Sequence[NoticeJson]) -> Iterator[str]:
+def _warning_lines(warnings: Sequence[NoticeJson]) -> Iterator[str]:
     """Yield the lines for the node's warnings about the files that it has served."""
-    unknown = [each for each in warnings if each["kind"] == "age-unknown"]
-    gone = [each for each in warnings if each["kind"] == "vanished"]
-    others = (each for each in warnings if each not in unknown and each not in gone)
-    for message in dict.fromkeys(each["message"] for each in others):
+    of_unknown_age = [notice for notice in warnings if notice["kind"] == "age-unknown"]
+    vanished = [notice for notice in warnings if notice["kind"] == "vanished"]
+    others = (
+        notice for notice in warnings if notice not in of_unknown_age and notice not in vanished
+    )
+    for message in dict.fromkeys(notice["message"] for notice in others):
         yield f"a locked file was served, but {message}"
-    if names := ", ".join(dict.fromkeys(each["filename"] for each in gone)):
+    if names := ", ".join(dict.fromkeys(notice["filename"] for notice in vanished)):
         yield (
             f"the index has deleted or replaced {names}, so a kept copy was served;"
             " files are sometimes deleted because they are malware"
         )
-    if names := ", ".join(dict.fromkeys(each["project"] for each in unknown)):
+    if names := ", ".join(dict.fromkeys(notice["project"] for notice in of_unknown_age)):
         yield f"age unknown, so the cooldown did not apply: {names}; the index has no upload times"
 
 
 @contextlib.contextmanager
-def _with_locked_files(run: ToolRun) -> Iterator[None]:
-    """Let a command have its locked files in spite of a cooldown."""
+def _allowing_locked_files(run: ToolRun) -> Iterator[None]:
+    """Exempt the files whose hashes a command has locked from the cooldown, while it runs."""
     home, pid = run.settings.home, os.getpid()
 
     def allow(locked: Iterable[str]) -> None:
         control.admin(home).post(SET_LOCKED_HASHES, pid=pid, hashes=list(locked))
 
+    # A team's server or database may set a cooldown that the local settings do not show.
     may_have_cooldown = run.settings.cooldown or run.settings.team or run.settings.database_url
-    if hashes := may_have_cooldown and hashes_in_files(run.command):
+    hashes = hashes_in_files(run.command) if may_have_cooldown else None
+    if hashes:
         run.link.on_restart = partial(allow, hashes)
         allow(hashes)
     try:

@@ -1,18 +1,23 @@
-"""Removes what the rules forbid from a cache of uv, which installs from it without asking anybody.
+"""Deletes the packages that the user's rules forbid from uv's cache.
 
-uv's layout is private and changes often, so this does not rely on it. It walks the whole cache, and
-knows things by the standards of packaging, wherever they are:
+uv installs from its cache without any request, so the node (dpip's caching server) cannot withhold
+a blocked release that uv already has. `checked_run.py` cleans the cache before a command, and
+`uv_sweeper.py` when the rules change.
+
+uv's layout is private and changes often, so this module does not rely on it. It walks the whole
+cache, and recognizes packages by the standard files of packaging, wherever they are:
 
     pyvenv.cfg           an environment, as uv keeps them for scripts and tools
     NAME-1.0.dist-info   an unpacked wheel
     PKG-INFO             an unpacked source distribution
     NAME-1.0-….whl       a wheel that uv has built
 
-Any other file is a note of uv's. Notes are only searched for URLs and hashes. That can find more to
-remove, but never keeps anything.
+Any other file is called a *note* here: one of uv's own records, such as a cached project page or
+the URL and hash of a download. Notes are not parsed, but only searched for URLs and hashes. A match
+can cause more to be deleted, but never saves a package from deletion.
 
-What is forbidden is deleted here, and uv makes it again when it needs it. Nothing of other projects
-is touched, except in those environments.
+uv downloads or builds again what it misses. Other projects are not touched, except that an
+environment with a forbidden package is deleted as a whole.
 
 A cloned repository can name one of its own folders as the cache. So only paths that the walk has
 found are deleted, and the walk follows no link. `uv cache clean` must not be used: it follows them.
@@ -70,24 +75,27 @@ class UvCacheNotCleaned(DpipError):
 
 
 class Entry(NamedTuple):
-    """A release in a cache. `place` is what has to go with it; `info` its `.dist-info`, if any."""
+    """A release in uv's cache."""
 
     project: str
     version: str
-    place: Path
+    path: Path
+    """The folder or file to delete in order to remove it; this may be a whole environment."""
     info: Path | None = None
+    """Its `.dist-info` folder, if it has one."""
 
 
 class UvCache:
-    """What a cache has at this moment. It may be missing, and uv may be changing it."""
+    """The contents of one cache of uv, as read now. It may be missing, or changing meanwhile."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.entries: list[Entry] = []
         self.environments: set[Path] = set()
         self.notes: list[str] = []
-        """Paths. There may be tens of thousands, and a `Path` is slow to make."""
-        # A project can name any folder as its cache, and have links in it.
+        """The paths of the notes. They are strings: tens of thousands of `Path`s would be slow."""
+        # A project can name any folder as its cache, and have links in it. So a folder without the
+        # marker of a cache is ignored, and so are links.
         if beginning(folder / "CACHEDIR.TAG"):
             for bucket in folder.glob(_BUCKETS):
                 if not bucket.is_symlink():
@@ -103,116 +111,118 @@ class UvCache:
         if is_environment or any(name.endswith(".dist-info") for name in children):
             self._add_unpacked(Path(folder), children, is_environment=is_environment)
         elif not SOURCE_TREE.isdisjoint(children):
-            self._add_sources(Path(folder))
+            self._add_unpacked_sdist(Path(folder))
         else:
             for name, child in children.items():
                 if child.is_dir(follow_symlinks=False):
                     if depth:
                         self._walk(child.path, depth - 1)
                 elif name.endswith(".whl") and (project := project_from_filename(name)):
+                    version = version_in(name, project)
                     self.entries.append(
-                        Entry(
-                            project=project,
-                            version=version_in(name, project),
-                            place=Path(child.path),
-                        )
+                        Entry(project=project, version=version, path=Path(child.path))
                     )
                 elif child.is_file(follow_symlinks=False):
                     self.notes.append(child.path)
 
     def _add_unpacked(self, folder: Path, names: Collection[str], *, is_environment: bool) -> None:
+        """Add the packages of an environment or an unpacked wheel. `names` are its children."""
         if is_environment:
             self.environments.add(folder)
             for project, version, info in installed(folder):
-                self.entries.append(
-                    Entry(project=project, version=version, place=folder, info=info)
-                )
+                self.entries.append(Entry(project=project, version=version, path=folder, info=info))
         for name in names:
             if name.endswith(".dist-info"):
                 project, _, version = name.removesuffix(".dist-info").rpartition("-")
+                info = folder / name
                 self.entries.append(
-                    Entry(
-                        project=normalize(project),
-                        version=version,
-                        place=folder,
-                        info=folder / name,
-                    )
+                    Entry(project=normalize(project), version=version, path=folder, info=info)
                 )
 
-    def _add_sources(self, folder: Path) -> None:
+    def _add_unpacked_sdist(self, folder: Path) -> None:
         text = beginning(folder / "PKG-INFO").decode("latin-1")
         name, version = (re.search(rf"(?m)^{key}: *(\S+)", text) for key in ("Name", "Version"))
         if name and version:
-            self.entries.append(Entry(project=normalize(name[1]), version=version[1], place=folder))
+            self.entries.append(Entry(project=normalize(name[1]), version=version[1], path=folder))
 
     def downloads(
         self, is_wanted: Callable[[str], bool], hashes: Collection[str] = ()
     ) -> Iterator[Copy]:
-        """Yield the downloads that uv has noted: of some projects, and with one of some hashes."""
+        """Yield each download in uv's notes whose project `is_wanted` or whose hash is given."""
         for path in self.notes:
             # Reading all notes takes long, and those of a project are below a folder of its name.
-            may_be_wanted = any(map(is_wanted, path.rsplit(os.sep, 3)[1:3]))
+            parent_names = path.rsplit(os.sep, 3)[1:3]
+            may_be_wanted = any(map(is_wanted, parent_names))
             if not (may_be_wanted or hashes):
                 continue
             text = beginning(Path(path), MAX_NOTE).decode("latin-1")
-            urls, noted = set(_ARCHIVE_URL.findall(text)), SHA256.findall(text)
+            urls, noted_hashes = set(_ARCHIVE_URL.findall(text)), SHA256.findall(text)
             if len(text) == MAX_NOTE or len(urls) != 1:
+                # The note of a download is short, and has the URL of exactly one archive.
                 continue
             url = without_credentials(urls.pop())
             filename = filename_in(url)
-            project, has_hash = project_from_filename(filename), any(h in hashes for h in noted)
-            if project and (has_hash or is_wanted(project)):
+            project = project_from_filename(filename)
+            has_wanted_hash = any(sha256 in hashes for sha256 in noted_hashes)
+            if project and (has_wanted_hash or is_wanted(project)):
+                version = version_in(filename, project)
                 yield Copy(
-                    project=project,
-                    version=version_in(filename, project),
-                    place=path,
-                    url=url,
-                    hashes=noted,
+                    project=project, version=version, place=path, url=url, hashes=noted_hashes
                 )
-            elif has_hash:
-                # A name such as v1.0.tar.gz says no project, but what uv has built beside it does.
+            elif has_wanted_hash:
+                # A file name such as v1.0.tar.gz names no project. The packages that uv has built
+                # from the file do, and they are in the folder of the note.
                 for entry in self.entries:
-                    if entry.place.is_relative_to(Path(path).parent):
+                    if entry.path.is_relative_to(Path(path).parent):
                         yield Copy(
                             project=entry.project,
                             version=entry.version,
                             place=path,
                             url=url,
-                            hashes=noted,
+                            hashes=noted_hashes,
                         )
 
     def forbidden(self, judge: Judge) -> list[Judgement]:
         """Return what uv could install or run from this cache against the rules."""
-        suspects = judge.suspects({entry.project for entry in self.entries})
-        routes, blocked = Routes.from_patterns(suspects.routes), set(suspects.names)
-        # Where `*` is routed to a mirror, the whole cache would count as a stranger's.
-        cached = {entry.project for entry in self.entries}
-        private = {n for n in cached if routes.source_of(n) not in {DEFAULT_SOURCE, routes.default}}
-        wanted = blocked | private
-        copies = [self._copy(entry) for entry in self.entries if entry.project in wanted]
-        if wanted or suspects.hashes:
-            copies += self.downloads(wanted.__contains__, set(suspects.hashes))
-        return [*judge.forbidden(copies), *self._public_pages(routes)]
+        cached_projects = {entry.project for entry in self.entries}
+        suspects = judge.suspects(cached_projects)
+        routes = Routes.from_patterns(suspects.routes)
+        # The default route does not make a name private. Otherwise, with `*` routed to a mirror,
+        # each package in the cache would be suspected of dependency confusion.
+        public_sources = {DEFAULT_SOURCE, routes.default}
+        private = {name for name in cached_projects if routes.source_of(name) not in public_sources}
+        projects = set(suspects.names) | private
+        copies = [self._copy(entry) for entry in self.entries if entry.project in projects]
+        if projects or suspects.hashes:
+            copies += self.downloads(projects.__contains__, set(suspects.hashes))
+        return [*judge.forbidden(copies), *self._public_pages_of_private_names(routes)]
 
     def _copy(self, entry: Entry) -> Copy:
-        copy = Copy(project=entry.project, version=entry.version, place=str(entry.place))
+        """Describe an entry for the judge. `is_own_build` exempts it from all rules but blocks."""
+        copy = Copy(project=entry.project, version=entry.version, place=str(entry.path))
         if entry.info is not None:
-            copy = installed_copy(entry.project, entry.version, entry.info, entry.place)
-        if entry.place in self.environments:
-            # The user has named a repository, from which uv would only build the same again.
+            copy = installed_copy(entry.project, entry.version, entry.info, entry.path)
+        if entry.path in self.environments:
+            # A URL that is no archive is a repository that the user has named. Deleting the
+            # environment would only make uv build the same package from it again.
             is_repository = bool(copy.url) and not _ARCHIVE.search(copy.url)
             return copy._replace(is_own_build=True) if is_repository else copy
-        # Only an installer may say where a package is from. So here, nothing tells the user's build
-        # of a private project from a stranger's wheel. But a download has a note, which is judged.
+        # This package is not installed, so a `direct_url.json` in it is its own, and may be a lie.
+        # Nothing else tells the user's build of a private project from a stranger's wheel. But a
+        # wheel that was downloaded also has a note with its URL, and that note is judged.
         return copy._replace(url="", hashes=(), is_own_build=True)
 
-    def _public_pages(self, routes: Routes) -> Iterator[Judgement]:
-        """Yield the public index's pages of private names. uv uses them for ten minutes."""
-        for path in self.notes if routes.sources != {DEFAULT_SOURCE} else ():
+    def _public_pages_of_private_names(self, routes: Routes) -> Iterator[Judgement]:
+        """Yield PyPI's pages of names that are private now. uv would use them for ten minutes."""
+        if routes.sources == {DEFAULT_SOURCE}:
+            return
+        for path in self.notes:
+            # A page is called PROJECT.rkyv. Other notes have a fixed name, or a version in it.
             name, _, suffix = path.rpartition(os.sep)[2].partition(".")
-            # Other notes have a version in their name, or a fixed one.
-            is_private = suffix == "rkyv" and routes.source_of(name) != DEFAULT_SOURCE
-            if is_private and public_index().files.encode() in beginning(Path(path), MAX_PAGE):
+            if suffix != "rkyv" or routes.source_of(name) == DEFAULT_SOURCE:
+                continue
+            # A page of PyPI is recognized by its links to the host of PyPI's files.
+            if public_index().files.encode() in beginning(Path(path), MAX_PAGE):
                 message = f"the name {name} is private or routed, and this is its public page"
                 yield Judgement(
                     Copy(project=name, version="", place=path), Fault.FOREIGN, short_line(message)
@@ -221,7 +231,8 @@ class UvCache:
     def remove_recent_pages(self, seconds: float) -> None:
         """Remove the pages that uv has cached in the last seconds, so that it asks for them again.
 
-        An older page cannot list a release that is younger than that. Raises UvCacheNotCleaned.
+        `seconds` is the cooldown. An older page cannot list a release that is still in cooldown, so
+        it may stay. Raises UvCacheNotCleaned.
         """
         since = time.time() - seconds
         for page in (Path(path) for path in self.notes if path.endswith(".rkyv")):
@@ -237,34 +248,40 @@ class UvCache:
                 ) from None
 
     def remove(self, forbidden: Sequence[Judgement]) -> None:
-        """Remove copies, and all else of the same releases. Raises UvCacheNotCleaned."""
-        copies = [each.copy for each in forbidden if each.copy.version]
+        """Delete the judged copies, and others of the same releases. Raises UvCacheNotCleaned."""
+        copies = [judgement.copy for judgement in forbidden if judgement.copy.version]
         releases = {Subject(copy.project, copy.version).key for copy in copies}
         names = {copy.project for copy in copies}
-        places = {Path(each.copy.place) for each in forbidden} | {
-            entry.place
-            for entry in self.entries
-            if entry.project in names and Subject(entry.project, entry.version).key in releases
-        }
-        # With the note of a download, uv would build the release again from sources that it has
-        # kept. Without it, uv asks the node, which then knows the file that is installed.
-        for download in self.downloads(names.__contains__) if names else ():
-            if Subject(download.project, download.version).key in releases:
-                places.add(Path(download.place))
-        for place in places:
-            shutil.rmtree(place, ignore_errors=True)
+        paths = {Path(judgement.copy.place) for judgement in forbidden}
+        for entry in self.entries:
+            if entry.project in names and Subject(entry.project, entry.version).key in releases:
+                paths.add(entry.path)
+        if names:
+            # With the note of a download, uv would build the release again from sources that it has
+            # kept. Without it, uv asks the node, which then knows the file that is installed.
+            for download in self.downloads(names.__contains__):
+                if Subject(download.project, download.version).key in releases:
+                    paths.add(Path(download.place))
+        for path in paths:
+            # It may be a folder or a file. A failure of either call is detected below.
+            shutil.rmtree(path, ignore_errors=True)
             with contextlib.suppress(OSError):
-                place.unlink()
-        if left := sorted(place for place in places if place.exists()):
-            listed = " ".join(sorted({each.copy.project for each in forbidden}))
+                path.unlink()
+        if remaining := sorted(path for path in paths if path.exists()):
+            projects = " ".join(sorted({judgement.copy.project for judgement in forbidden}))
             raise UvCacheNotCleaned(
-                short_line(f"uv could use its cached copy of {listed}, which your rules forbid"),
-                hint=short_line(f"delete {left[0]}, or run `uv cache clean`"),
+                short_line(f"uv could use its cached copy of {projects}, which your rules forbid"),
+                hint=short_line(f"delete {remaining[0]}, or run `uv cache clean`"),
             )
 
 
 def urls_in(caches: Sequence[UvCache], copies: Sequence[Copy]) -> dict[str, str]:
-    """Return for the projects of some copies a URL from which uv has downloaded a file of it."""
+    """Map the projects of some copies to a URL from which uv has downloaded one of their files."""
     names = {copy.project for copy in copies}
-    downloads = (each for cache in caches if names for each in cache.downloads(names.__contains__))
-    return {download.project: download.url for download in downloads}
+    if not names:
+        return {}
+    return {
+        download.project: download.url
+        for cache in caches
+        for download in cache.downloads(names.__contains__)
+    }

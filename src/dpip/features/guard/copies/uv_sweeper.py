@@ -1,4 +1,9 @@
-"""The node's part in keeping uv's caches clean, so that a new rule holds for plain uv at once."""
+"""A background task of the node (dpip's caching server) that cleans uv's caches when rules change.
+
+uv installs from its cache without any request. So a new block would not stop a `uv` that is run
+without `dpip` in front, unless the blocked package is deleted from the cache at once. To *sweep* a
+cache is to delete all that the user's rules forbid from it (`uv_cache.py`).
+"""
 
 from __future__ import annotations
 
@@ -27,42 +32,43 @@ REPEAT = 600.0
 
 
 class UvSweeper:
-    """Sweeps the caches that the home knows (`client/command/uv_caches.py`)."""
+    """Sweeps the caches that earlier commands have recorded (`client/command/uv_caches.py`)."""
 
     def __init__(self, guards: GuardsByIndex, core: NodeCore) -> None:
         self._guards = guards
         self._core = core
         self._sweeping = asyncio.Lock()
-        self._swept: object = None
-        """The rules, the caches and the period of time of the last sweep."""
-        self._quarantines = guards.main.policy.quarantines.version
+        self._last_sweep: object = None
+        """What the last sweep has covered: the rules, the caches, and its interval of `REPEAT`."""
+        self._quarantines_version = guards.main.policy.quarantines.version
 
     async def sweep_for_quarantines(self) -> None:
-        """Sweep if a quarantine has changed since the last call, as plain uv may run next."""
+        """Sweep if a quarantine has changed since the last call, as uv may run next."""
         version = self._guards.main.policy.quarantines.version
-        if version != self._quarantines:
+        if version != self._quarantines_version:
             await self.sweep_if_due()
-            self._quarantines = version
+            self._quarantines_version = version
 
     async def sweep_if_due(self) -> None:
         """Remove what the rules forbid, if they or the known caches have changed."""
         async with self._sweeping:
             policy, routes = self._guards.main.policy, self._core.index.routes()
             if not policy.has_blocks and routes.sources == {DEFAULT_SOURCE}:
-                self._swept = None
+                # Without blocks and private names, nothing in a cache can be forbidden.
+                self._last_sweep = None
                 return
             caches = known_caches(self._core.settings.home)
             # Not `policy.version`, which also grows with each command that has a lock file.
             rules = (policy.blocks, policy.quarantines.version, policy.malware_version, routes)
             state = (rules, caches, time.monotonic() // REPEAT)
-            if state != self._swept:
+            if state != self._last_sweep:
                 if caches and policy.quarantines.in_force:
                     # The judge has to know which hosts are upstream's.
                     with contextlib.suppress(DpipError):
                         await self._core.defaults.load()
                 for cache in caches:
                     await asyncio.to_thread(_sweep, cache, RulesJudge(self._guards, self._core))
-                self._swept = state
+                self._last_sweep = state
 
 
 def _sweep(folder: Path, judge: Judge) -> None:
@@ -71,8 +77,9 @@ def _sweep(folder: Path, judge: Judge) -> None:
         forbidden = cache.forbidden(judge)
         cache.remove(forbidden)
     except DpipError as error:
-        # The rule itself is in force, and the node is sound. `dpip doctor` fails.
+        # This is only logged, because the node itself still enforces the rule. `dpip doctor`
+        # reports the package that is left in the cache.
         log.warning("%s: %s", folder, error.message)
         return
-    for message in dict.fromkeys(each.message for each in forbidden):
+    for message in dict.fromkeys(judgement.message for judgement in forbidden):
         log.warning("removed from uv's cache %s: %s", folder, message)
