@@ -150,8 +150,8 @@ def test_caches_of_earlier_pips_hold_bodies_inside_of_entries(tmp_path: Path) ->
     (folder / "abc").write_bytes(b"cc=4," + msgspec.msgpack.encode(entry))
     (folder / "bad").write_bytes(b"cc=4,?")
     (folder / "other").write_bytes(msgspec.msgpack.encode({"response": 7}))
-    assert list(installed_archives._bodies(tmp_path, {8})) == [b"the file"]
-    assert list(installed_archives._bodies(tmp_path, {9})) == []
+    assert list(installed_archives._cached_files(tmp_path, {8})) == [b"the file"]
+    assert list(installed_archives._cached_files(tmp_path, {9})) == []
 
 
 @pytest.mark.parametrize("name", ["notes.txt", "demo.whl", "demo.tar.gz"])

@@ -1,8 +1,12 @@
-"""Archives of the packages that an environment has installed, from the store or pip's cache.
+"""Finds the wheels and sdists (*archives*) of installed packages, so that they can be pinned.
+
+Pinning protects a file in dpip's store from removal (`cli/commands/store/pin.py`). A pin names the
+file by its *root*: the IPFS content identifier (CID) of the whole archive.
 
 An installed package does not record its file, unless it was installed by URL. So all stored files
-of its release are used. If there are none, pip's cache is searched: it names files by a hash of
-their URL, so each file whose size is in the index is hashed and compared with the index.
+of its release are used. If there are none, pip's cache is searched. That cache names files by a
+hash of their URL, so each cached file with the right size is hashed, and compared with the hashes
+on the project's page. Those pages are in the *catalog*, dpip's database of what indexes list.
 """
 
 from __future__ import annotations
@@ -55,11 +59,14 @@ if TYPE_CHECKING:
 
 
 class InstalledArchives(NamedTuple):
-    """Roots of the archives, file names taken from pip's cache, and releases without an archive."""
+    """The result of `archives_of`."""
 
     roots: list[CID]
+    """The CIDs of the archives that the store has now."""
     taken: list[str]
+    """The names of the files that were imported from pip's cache."""
     missing: list[str]
+    """The releases for which no archive was found, as "NAME VERSION"."""
 
 
 def installed() -> dict[Release, str | None]:
@@ -67,25 +74,28 @@ def installed() -> dict[Release, str | None]:
 
     Raises PipMissing, also for pip before 22.2.
     """
+    # The command is `PYTHON -m pip ARGUMENTS…`.
     python, _, _, *arguments = pip_command("inspect", ["inspect"], os.environ)
     report = json.loads(run_pip(Path(python), *arguments))
     releases: dict[Release, str | None] = {}
-    for row in report["installed"]:
-        about = row["metadata"]
-        origin = row.get("direct_url", {}).get("archive_info", {}).get("hashes", {})
+    for package in report["installed"]:
+        metadata = package["metadata"]
+        hashes = package.get("direct_url", {}).get("archive_info", {}).get("hashes", {})
         try:
-            release = canonicalize_name(about["name"]), Version(about["version"])
+            release = canonicalize_name(metadata["name"]), Version(metadata["version"])
         except InvalidVersion:
             continue
-        releases[release] = origin.get("sha256")
+        releases[release] = hashes.get("sha256")
     return releases
 
 
-async def _learn_pages(settings: Settings, names: Iterable[str], filtered: FilterUpstream) -> None:
-    """Fetch the missing pages of projects whose source is upstream. Errors are ignored.
+async def _fetch_missing_pages(
+    settings: Settings, names: Iterable[str], filtered: FilterUpstream
+) -> None:
+    """Fetch the pages that the catalog lacks, for projects from the default index (upstream).
 
-    They are stored, and the node will serve them. So `filtered` applies the rules of the home to
-    upstream, as the node would have.
+    Errors are ignored. The pages are stored, and dpip's server will serve them later. So `filtered`
+    applies the user's rules to upstream, as the server would have.
     """
     upstream = ConfiguredIndex(settings)
     async with contextlib.aclosing(upstream):
@@ -95,41 +105,44 @@ async def _learn_pages(settings: Settings, names: Iterable[str], filtered: Filte
             client = ConfiguredClient(upstream, source, FreshnessPolicy())
             pages = PageCache(catalog, client, PageWrites(settings.timeouts), settings.timeouts)
 
-            async def learn(name: str) -> None:
+            async def fetch_page(name: str) -> None:
                 if routes.source_of(name) == DEFAULT_SOURCE and catalog.page_record(name) is None:
                     with contextlib.suppress(DpipError):
                         await pages.get(PageRequest(name))
 
-            await asyncio.gather(*map(learn, set(names)))
+            await asyncio.gather(*map(fetch_page, set(names)))
 
 
 def archives_of(
     settings: Settings, contents: Contents, filtered: FilterUpstream
 ) -> InstalledArchives:
     """Find the archives of the installed releases, and import those that only pip's cache has."""
-    wanted, result = installed(), InstalledArchives([], [], [])
+    releases = installed()
+    result = InstalledArchives(roots=[], taken=[], missing=[])
     if not settings.offline:
-        asyncio.run(_learn_pages(settings, [name for name, _ in wanted], filtered))
+        asyncio.run(_fetch_missing_pages(settings, [name for name, _ in releases], filtered))
     with Databases(settings.home) as databases:
         catalog = databases.catalog
-        listed = {release: _listed(catalog, release) for release in wanted}
-        missing = [
-            file
-            for release, files in listed.items()
-            if not any(_is_here(contents, file) for file in files)
-            for file in files
-            # Only the node marks the files that are for the owner alone.
-            if file.index_url == OWN_INDEX
-        ]
-        if missing:
-            result.taken.extend(_import_cached(missing, contents.files, catalog))
-        known = _by_release(contents)
-        for release, sha256 in wanted.items():
-            roots = {sha256: own.root} if sha256 and (own := contents.find(sha256)) else {}
-            roots |= _roots(contents, listed[release]) | known.get(release, {})
+        files_by_release = {release: _files_of_release(catalog, release) for release in releases}
+        to_import = []
+        for files in files_by_release.values():
+            if not any(_is_stored(contents, file) for file in files):
+                # Files of other indexes may be private, and only dpip's server can mark them so.
+                to_import += [file for file in files if file.index_url == OWN_INDEX]
+        if to_import:
+            result.taken.extend(_import_cached(to_import, contents.files, catalog))
+
+        stored_roots = _stored_roots_by_release(contents)
+        for release, sha256 in releases.items():
+            roots: dict[str, CID] = {}
+            if sha256 and (archive := contents.find(sha256)):
+                roots[sha256] = archive.root
+            roots |= _roots(contents, files_by_release[release])
+            roots |= stored_roots.get(release, {})
             result.roots.extend(roots.values())
             if not roots:
-                result.missing.append(f"{release[0]} {release[1]}")
+                name, version = release
+                result.missing.append(f"{name} {version}")
     return result
 
 
@@ -138,45 +151,48 @@ def files_named_by(text: str) -> tuple[str, Callable[[str], bool]] | None:
     if release := release_of(text):
         return release[0], text.__eq__
     try:
-        wanted = Requirement(text)
+        requirement = Requirement(text)
     except InvalidRequirement:
         return None
-    name = canonicalize_name(wanted.name)
+    name = canonicalize_name(requirement.name)
 
     def matches(filename: str) -> bool:
-        of_name, version = release_of(filename) or ("", "")
-        return of_name == name and wanted.specifier.contains(version, prereleases=True)
+        project, version = release_of(filename) or ("", "")
+        return project == name and requirement.specifier.contains(version, prereleases=True)
 
     return name, matches
 
 
 def matching_archives(home: Path, contents: Contents, text: str) -> list[CID]:
     """Return the roots of the stored archives that a file name or a requirement matches."""
-    if (wanted := files_named_by(text)) is None:
+    if (selection := files_named_by(text)) is None:
         return []
-    name, matches = wanted
+    name, matches = selection
     with Databases(home) as databases:
         files = databases.catalog.files_of_all_indexes(name)
     roots = _roots(contents, [file for file in files if matches(file.filename)])
     if release_of(text):
+        # The text is a file name, and not a requirement.
         return list(roots.values())
-    known = {each.sha256: each.root for each in contents.listing() if matches(each.filename)}
-    return list((known | roots).values())
+    stored_roots = {
+        archive.sha256: archive.root for archive in contents.listing() if matches(archive.filename)
+    }
+    return list((stored_roots | roots).values())
 
 
-def _listed(catalog: Catalog, release: Release) -> list[FileRecord]:
+def _files_of_release(catalog: Catalog, release: Release) -> list[FileRecord]:
     """Return the files of a release that have a SHA-256 in any index."""
     files = catalog.files_of_all_indexes(release[0])
     return [file for file in files if file.sha256 and release_of(file.filename) == release]
 
 
-def _is_here(contents: Contents, file: FileRecord) -> bool:
+def _is_stored(contents: Contents, file: FileRecord) -> bool:
     sha256 = file.sha256 or ""
     return bool(contents.files.find(sha256, file.filename) or contents.find(sha256))
 
 
-def _by_release(contents: Contents) -> dict[Release, dict[str, CID]]:
-    """Return the roots of all stored archives."""
+def _stored_roots_by_release(contents: Contents) -> dict[Release, dict[str, CID]]:
+    """Return the roots of all stored archives, by their release and then by their SHA-256."""
     by_release: dict[Release, dict[str, CID]] = {}
     for archive in contents.listing():
         release = release_of(archive.filename)
@@ -186,13 +202,16 @@ def _by_release(contents: Contents) -> dict[Release, dict[str, CID]]:
 
 
 def _roots(contents: Contents, files: list[FileRecord]) -> dict[str, CID]:
-    """Return the roots of complete files, adding new ones to the content store."""
+    """Return the roots of those files that are completely downloaded, by their SHA-256.
+
+    A file has a root only once it is in the IPFS content store, so it is added there if necessary.
+    """
     roots = {}
     for file in files:
-        whole = contents.files.find(file.sha256 or "", file.filename)
-        if whole is not None:
+        downloaded = contents.files.find(file.sha256 or "", file.filename)
+        if downloaded is not None:
             with ipfs_errors():
-                archive = contents.add(whole.sha256)
+                archive = contents.add(downloaded.sha256)
             roots[archive.sha256] = archive.root
     return roots
 
@@ -205,20 +224,21 @@ def _import_cached(
         cache = Path(run_pip(environment_python(), "cache", "dir").strip())
     except PipMissing:
         return  # the cache is disabled
-    wanted = {file.sha256: file for file in files}
+    files_by_hash = {file.sha256: file for file in files}
     sizes = {file.size for file in files}
-    for body in _bodies(cache, None if None in sizes else sizes):
+    # If the size of any file is unknown, all files in the cache have to be hashed.
+    for body in _cached_files(cache, None if None in sizes else sizes):
         sha256 = hashlib.sha256(body).hexdigest()
-        if (file := wanted.pop(sha256, None)) is None:
+        if (file := files_by_hash.pop(sha256, None)) is None:
             continue
         part = inside(archives.scratch, f"{sha256}-{ORIGIN}.part")
         with disk_errors(part):
             part.write_bytes(body)
-            whole = archives.put(part, sha256, file.filename)
+            stored = archives.put(part, sha256, file.filename)
         record = ArchiveRecord(
             sha256=sha256,
             filename=file.filename,
-            size=whole.size,
+            size=stored.size,
             cid=None,
             origin=ORIGIN,
             stored_at=time.time(),
@@ -227,8 +247,8 @@ def _import_cached(
         yield file.filename
 
 
-def _bodies(cache: Path, sizes: Container[int | None] | None) -> Iterator[bytes]:
-    """Yield the readable files in pip's cache that have one of the sizes."""
+def _cached_files(cache: Path, sizes: Container[int | None] | None) -> Iterator[bytes]:
+    """Yield the contents of the files in pip's cache with one of the sizes; of all, for None."""
     for body in all_bodies(cache):
         if sizes is None or body.size in sizes:
             with contextlib.suppress(OSError):

@@ -1,17 +1,21 @@
-"""The environment that pip's commands and `dpip resolve` work on.
+"""Chooses the Python environment that a command such as `dpip install` or `dpip resolve` works on.
 
-pip works on the environment in which it is installed. That is wrong for dpip when pipx or uv has
-installed it as a tool: nobody wants packages there. And the user's environment may have no pip, as
-after `uv venv`; dpip's own pip then works on it, with `--python`.
+pip works on the environment in which it is installed. That would be wrong for dpip, which pipx or
+uv may have installed in a *tool environment* of its own, where nobody wants packages. So
+`target_python` takes the first of these:
 
-A new pip does not run on an old Python. So for such a Python, `--python` means its own pip.
+1. The active environment, by VIRTUAL_ENV or CONDA_PREFIX.
+2. `./.venv`, which may also be a file that holds the path of the environment (PEP 832).
+3. The Python of the first `pip` on PATH, as after `ENV PATH=/opt/venv/bin:$PATH` in a Dockerfile.
+4. conda's base environment, or else dpip's own Python, unless that is in a tool environment.
 
-It is also wrong if the `pip` that a shell would run belongs to another Python, as after
-`ENV PATH=/opt/venv/bin:$PATH` in a Dockerfile. So PATH comes before dpip's own Python.
+`pip_command` then chooses the pip to run. That is the environment's own pip if it has one. If not,
+as after `uv venv`, dpip's pip works on the environment with `--python`. But a new pip does not run
+on an old Python, so if the user names an old one with `--python`, its own pip is run instead.
 
-`./.venv` may have come with a repository. Unless the user has activated it, its Python runs only
-for pip's commands, and not even for those if git tracks it. All other commands read its files.
-The same holds if it is a file that names the environment (PEP 832).
+`./.venv` may have come with a cloned repository, and its `python` may then be any program. Unless
+the user has activated it, that Python runs only for pip's commands, and not even for those if git
+tracks it. All other commands only read its files.
 """
 
 from __future__ import annotations
@@ -37,7 +41,7 @@ from dpip.client.environments.tracked_files import GitCheckFailed, is_tracked
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-_NEED_ENVIRONMENT = frozenset(
+_COMMANDS_NEEDING_ENVIRONMENT = frozenset(
     {"check", "freeze", "inspect", "install", "list", "show", "uninstall"}
 )
 _NO_ENVIRONMENT_OPTIONS = frozenset({"-h", "--help", "-t", "--target", "--path"})
@@ -50,7 +54,7 @@ _INTERPRETER = re.compile(
 )
 """The Python that a script names: in its first line, in the second if the path is long or has a
 space, and on Windows after the launcher."""
-_MARKS = ("pyvenv.cfg", "conda-meta")
+_ENVIRONMENT_MARKERS = ("pyvenv.cfg", "conda-meta")
 """A folder with one of these is an environment."""
 STAGING_FOLDER = ".dpip-staging"
 """Where `dpip install` prepares its changes, inside an environment."""
@@ -72,8 +76,9 @@ def pip_command(
 ) -> list[str]:
     """Return the command line for pip's command `name`; `arguments` are all of pip's arguments.
 
-    Raises NoEnvironment, GitCheckFailed and PipMissing. With `only_help`, dpip's own pip replaces
-    one that is unusable, or in an inactive `./.venv`.
+    Raises NoEnvironment, GitCheckFailed and PipMissing. `only_help` says that the command only
+    prints help. dpip's own pip is then used if the environment is unusable, or is a `./.venv` that
+    the user has not activated.
     """
     if only_help:
         with suppress(NoEnvironment, GitCheckFailed):
@@ -87,7 +92,7 @@ def pip_command(
         return _for_named_python(name, arguments, environ)
     python = target_python(environ, for_pip=True)
     if python is None:
-        if name in _NEED_ENVIRONMENT and options.isdisjoint(_NO_ENVIRONMENT_OPTIONS):
+        if name in _COMMANDS_NEEDING_ENVIRONMENT and options.isdisjoint(_NO_ENVIRONMENT_OPTIONS):
             raise NoEnvironment("no virtual environment found")
         python = Path(sys.executable)
     if not is_chosen(python, environ) and is_tracked(Path(".venv")):
@@ -95,50 +100,54 @@ def pip_command(
             ".venv is tracked by git, so it may have come with the repository",
             hint="activate it if you trust it, or create another one",
         )
-    _require_python_3(python, _known_version(python))
+    _require_python_3(python, _version_from_files(python))
     if name == "lock" and _cannot_lock(python):
         # Debian 12 puts pip 23.0 into a new environment. dpip's own pip then works on it.
         if _cannot_lock(environment_python({})):
             raise PipMissing("`pip lock` needs pip 25.1 or later", hint="run `dpip install -U pip`")
     elif has_pip(python):
         return [str(python), "-m", "pip", *arguments]
-    own, version = environment_python({}), _known_version(python)
-    if version and version < _oldest_supported(own):
+    # The environment has no suitable pip, so dpip's own works on it.
+    own_python, version = environment_python({}), _version_from_files(python)
+    if version and version < _oldest_python_for_pip_of(own_python):
         raise _no_usable_pip(python, version)
-    return [str(own), "-m", "pip", "--python", str(python), *arguments]
+    return [str(own_python), "-m", "pip", "--python", str(python), *arguments]
 
 
 def _for_named_python(name: str, arguments: Sequence[str], environ: Mapping[str, str]) -> list[str]:
     """Return the command line for `--python` or PIP_PYTHON. Raises NoEnvironment and PipMissing."""
-    starter = environment_python(environ)
-    as_given = [str(starter), "-m", "pip", *arguments]
-    named, others = _without_python_option(name, arguments)
-    named = named or environ.get("PIP_PYTHON", "")
+    pips_python = environment_python(environ)
+    unchanged_command = [str(pips_python), "-m", "pip", *arguments]
+    python_option, other_arguments = _without_python_option(name, arguments)
+    python_option = python_option or environ.get("PIP_PYTHON", "")
     # Like pip, take the folder of an environment too.
-    python = (environment_program(named) if Path(named).is_dir() else Path(named)).absolute()
-    if not named or not python.is_file():
-        return as_given  # pip says what is wrong
-    version = _known_version(python) or _asked_version(python)
+    python = (
+        environment_program(python_option) if Path(python_option).is_dir() else Path(python_option)
+    ).absolute()
+    if not python_option or not python.is_file():
+        return unchanged_command  # pip says what is wrong
+    version = _version_from_files(python) or _version_by_running(python)
     _require_python_3(python, version)
-    if not version or version >= _oldest_supported(starter):
-        return as_given
+    if not version or version >= _oldest_python_for_pip_of(pips_python):
+        return unchanged_command
+    # The named Python is too old for the pip that would work on it, so its own pip has to run.
     if not has_pip(python) or (name == "lock" and _cannot_lock(python)):
         raise _no_usable_pip(python, version)
-    return [str(python), "-m", "pip", *others]
+    return [str(python), "-m", "pip", *other_arguments]
 
 
 def _without_python_option(name: str, arguments: Sequence[str]) -> tuple[str, list[str]]:
     """Return the last `--python` before pip's command `name`, or "", and the other arguments."""
-    named, others, rest = "", [], iter(arguments)
-    for argument in rest:
+    python, others, remaining = "", [], iter(arguments)
+    for argument in remaining:
         option, has_value, value = argument.partition("=")
         if option == "--python":
-            named = value if has_value else next(rest, "")
+            python = value if has_value else next(remaining, "")
         else:
             others.append(argument)
         if argument == name:
             break
-    return named, [*others, *rest]
+    return python, [*others, *remaining]
 
 
 def _cannot_lock(python: Path) -> bool:
@@ -150,21 +159,25 @@ def _cannot_lock(python: Path) -> bool:
 def pip_process(
     command: Sequence[str], environ: Mapping[str, str]
 ) -> tuple[list[str], Mapping[str, str]]:
-    """Return the command and variables that run `PYTHON -m pip …` with a safe path.
+    """Return the command and variables with which to start `PYTHON -m pip …`.
+
+    The current folder is kept off `sys.path`, so that a `pip.py` in it does not run.
 
     With `--python`, pip only starts a second pip, and does not pass SIGTERM on: a command that was
-    stopped would go on installing. So the second is started at once, in the same way as pip does.
+    stopped would go on installing. So the second pip is started directly, just as pip would do it.
     """
     python, _, _, *arguments = command
     target = named_python(arguments)
     # Of several `--python`, which may be abbreviated, pip takes the last.
-    options = {arg.partition("=")[0] for arg in arguments[2:]}
-    is_last = options.isdisjoint("--python"[:end] for end in range(4, 9))
-    if target and is_last and python == sys.executable and (own := find_spec("pip")) and own.origin:
-        runner = Path(own.origin).with_name("__pip-runner__.py")
-        if runner.is_file():
-            second = [target, str(runner), *arguments]
-            return second, {**environ, "_PIP_RUNNING_IN_SUBPROCESS": "1"}
+    later_options = {arg.partition("=")[0] for arg in arguments[2:]}
+    is_last = later_options.isdisjoint({"--py", "--pyt", "--pyth", "--pytho", "--python"})
+    if target and is_last and python == sys.executable:
+        own_pip = find_spec("pip")
+        if own_pip and own_pip.origin:
+            runner = Path(own_pip.origin).with_name("__pip-runner__.py")
+            if runner.is_file():
+                second_pip = [target, str(runner), *arguments]
+                return second_pip, {**environ, "_PIP_RUNNING_IN_SUBPROCESS": "1"}
     return with_safe_path(*command), environ
 
 
@@ -181,36 +194,38 @@ def named_python(arguments: Sequence[str]) -> str | None:
     return arguments[1] if has_folder and Path(arguments[1]).is_file() else None
 
 
-def _oldest_supported(python: Path) -> tuple[int, ...]:
+def _oldest_python_for_pip_of(python: Path) -> tuple[int, ...]:
     """Return the oldest version that the pip of a Python runs on, such as (3, 10); else ()."""
-    own = find_spec("pip") if python == Path(sys.executable) else None
-    folder = Path(own.origin).parent if own and own.origin else pip_of(python)
+    own_pip = find_spec("pip") if python == Path(sys.executable) else None
+    folder = Path(own_pip.origin).parent if own_pip and own_pip.origin else pip_of(python)
+    if not folder:
+        return ()
     # Not `importlib.metadata`, whose import would slow down each install with `--python`.
-    for path in folder.parent.glob("pip-*.dist-info/METADATA") if folder else ():
+    for path in folder.parent.glob("pip-*.dist-info/METADATA"):
         with suppress(OSError):
             if match := re.search(rb"(?m)^Requires-Python: *>= *(\d+)\.(\d+)", path.read_bytes()):
                 return int(match[1]), int(match[2])
     return ()
 
 
-def _known_version(python: Path) -> tuple[int, ...]:
+def _version_from_files(python: Path) -> tuple[int, ...]:
     """Return a version such as (3, 8) without running the Python; () if its files do not say."""
     try:
-        return _first_two_numbers(_recorded_version(environment_of(python)))
+        return _major_and_minor(_recorded_version(environment_of(python)))
     except NoEnvironment:
-        return _first_two_numbers(python.resolve().name)
+        return _major_and_minor(python.resolve().name)
 
 
-def _asked_version(python: Path) -> tuple[int, ...]:
-    """Return the version that a Python reports, as `_known_version` does."""
+def _version_by_running(python: Path) -> tuple[int, ...]:
+    """Run a Python, and return its version such as (3, 8); () if that fails."""
     command = [str(python), "-Ec", "import sys; print(sys.version)"]
     with suppress(OSError, subprocess.SubprocessError):
-        done = subprocess.run(command, capture_output=True, timeout=60, check=False)
-        return _first_two_numbers(os.fsdecode(done.stdout))
+        result = subprocess.run(command, capture_output=True, timeout=60, check=False)
+        return _major_and_minor(os.fsdecode(result.stdout))
     return ()
 
 
-def _first_two_numbers(text: str) -> tuple[int, ...]:
+def _major_and_minor(text: str) -> tuple[int, ...]:
     match = re.match(r"(?:python|pypy)?(\d)\.(\d+)", text)
     return (int(match[1]), int(match[2])) if match else ()
 
@@ -240,18 +255,21 @@ def _no_usable_pip(python: Path, version: tuple[int, ...]) -> PipMissing:
 def target_python(
     environ: Mapping[str, str], *, for_pip: bool = False, starts_shims: bool = True
 ) -> Path | None:
-    """Return the Python of the active environment, else of `./.venv`, of PATH, or dpip's own.
+    """Return the Python of the target environment, in the order at the top of this module.
 
-    Without `for_pip`, only a virtual environment counts on PATH. Finding the Python of any other
-    `pip` there may mean starting a shim of pyenv or asdf, and a file in the current folder can make
-    that run any program. Without `starts_shims`, the shim itself is returned.
+    `for_pip` says that one of pip's commands is to run. Only then does any `pip` on PATH count;
+    otherwise it must be in a virtual environment. The reason is that finding the Python of another
+    `pip` may mean starting a shim of pyenv or asdf, which a file in the current folder can make run
+    any program. If `starts_shims` is false, the shim itself is returned.
 
-    Returns None instead of that of a tool environment. Raises NoEnvironment for a broken one.
+    Returns None if only dpip's tool environment is left. Raises NoEnvironment for a broken one.
     """
-    conda = environ.get("CONDA_PREFIX")
-    # conda activates it in every shell, so the user has not chosen it.
+    conda_prefix = environ.get("CONDA_PREFIX")
+    # conda activates its base environment in every shell, so the user has not chosen that one.
     is_base = environ.get("CONDA_DEFAULT_ENV") == "base"
-    if active := _python_in(environ.get("VIRTUAL_ENV")) or _python_in(None if is_base else conda):
+    if active := _python_in(environ.get("VIRTUAL_ENV")):
+        return active
+    if not is_base and (active := _python_in(conda_prefix)):
         return active
     if is_ours(Path(".venv")) and (local := _local_python(for_pip=for_pip)):
         return local
@@ -260,8 +278,8 @@ def target_python(
             return _python_of(program, environ, starts_shims=starts_shims)
         if (environment_of(program) / "pyvenv.cfg").is_file():
             return _python_in(str(environment_of(program)))
-    own = None if is_tool_environment(Path(sys.prefix)) else Path(sys.executable)
-    return _python_in(conda) or own
+    own_python = None if is_tool_environment(Path(sys.prefix)) else Path(sys.executable)
+    return _python_in(conda_prefix) or own_python
 
 
 def _local_python(*, for_pip: bool) -> Path | None:
@@ -269,7 +287,8 @@ def _local_python(*, for_pip: bool) -> Path | None:
     folder = venv_in("")
     if not Path(".venv").is_file():
         return _python_in(folder)
-    is_environment = any(os.access(Path(folder, mark), os.F_OK) for mark in _MARKS)
+    # `.venv` is a file, and `folder` is the path in it.
+    is_environment = any(os.access(Path(folder, mark), os.F_OK) for mark in _ENVIRONMENT_MARKERS)
     if is_environment and (python := _python_in(folder)):
         return python
     # Otherwise the packages would go to another Python than the project has named.
@@ -297,7 +316,7 @@ def _first_on_path(environ: Mapping[str, str]) -> Path | None:
     for folder in filter(os.path.isabs, users_path(environ.get("PATH", "")).split(os.pathsep)):
         names = ["pip", "pip3"]
         # While pip is being replaced, or after a kill at that moment, its scripts are missing.
-        marks = (*_MARKS, STAGING_FOLDER)
+        marks = (*_ENVIRONMENT_MARKERS, STAGING_FOLDER)
         if any(os.access(Path(folder).parent / mark, os.F_OK) for mark in marks):
             names += ["python", "python3"]
         for name in names:
@@ -313,12 +332,13 @@ def _python_of(program: Path, environ: Mapping[str, str], *, starts_shims: bool)
     with suppress(OSError, subprocess.SubprocessError):
         with program.open("rb") as file:
             script = file.read(2**18)
-        named = _INTERPRETER.search(script)
-        if named and (python := Path(os.fsdecode(named[1] or named[2]))).is_file():
+        shebang = _INTERPRETER.search(script)
+        if shebang and (python := Path(os.fsdecode(shebang[1] or shebang[2]))).is_file():
             return python
-        if not named and (shim := _python_command(program, script, environ)):
+        if not shebang and (shim := _python_command(program, script, environ)):
             if not starts_shims:
                 return Path(shim)
+            # Only the shim knows which Python it starts, so that Python is asked for its path.
             code = "import os, sys; os.write(1, os.fsencode(sys.executable))"
             output = subprocess.check_output([shim, "-Ic", code], env=environ, timeout=60)
             if (python := Path(os.fsdecode(output.rpartition(b"\n")[2]))).is_file():
@@ -327,14 +347,20 @@ def _python_of(program: Path, environ: Mapping[str, str], *, starts_shims: bool)
 
 
 def _python_command(pip: Path, script: bytes, environ: Mapping[str, str]) -> str | None:
-    """Return the program that starts the same Python as a pip whose script has no path of one."""
-    if by_env := re.match(rb"#! ?\S*/env ((?:python|pypy)[\w.]*)", script):
-        return find_program(by_env[1].decode(), absolute_search_path(environ))
-    # A shim, as of pyenv, has one for Python beside it. One elsewhere on PATH may be any other.
-    # On Windows, conda has its Python above the scripts.
-    folders = [pip.parent, pip.resolve().parent, *[environment_of(pip)] * (os.name == "nt")]
-    found = (find_program(name, str(each)) for each in folders for name in ("python3", "python"))
-    return next(filter(None, found), None)
+    """Return the program that starts the Python of a `pip` script which has no path to one."""
+    if env_shebang := re.match(rb"#! ?\S*/env ((?:python|pypy)[\w.]*)", script):
+        return find_program(env_shebang[1].decode(), absolute_search_path(environ))
+    # A shim for pip, as pyenv makes them, has a shim for the same Python beside it. A `python`
+    # elsewhere on PATH may be any other Python.
+    folders = [pip.parent, pip.resolve().parent]
+    if os.name == "nt":
+        # On Windows, conda has its Python in the folder above the scripts.
+        folders.append(environment_of(pip))
+    for folder in folders:
+        for name in ("python3", "python"):
+            if program := find_program(name, str(folder)):
+                return program
+    return None
 
 
 def target_version(environ: Mapping[str, str]) -> str | None:
@@ -366,7 +392,8 @@ def is_chosen(python: Path, environ: Mapping[str, str]) -> bool:
     is_local = python == environment_program(venv_in("")).absolute()
     if not is_local or python in active:
         return True
-    # A file can name any environment: dpip's own, or one that is further back on PATH.
+    # The two checks below prove nothing if `.venv` is a file, because that can name any
+    # environment: also dpip's own, or one that is further back on PATH.
     if Path(".venv").is_file():
         return False
     if python == Path(sys.executable):
@@ -376,12 +403,12 @@ def is_chosen(python: Path, environ: Mapping[str, str]) -> bool:
 
 def _recorded_version(folder: Path) -> str:
     """Return the version of Python that an environment's files name. Raises NoEnvironment."""
-    names = "\n".join(path.name for path in folder.glob("conda-meta/python-*.json"))
+    text = "\n".join(path.name for path in folder.glob("conda-meta/python-*.json"))
     with suppress(OSError):
         if (config := folder / "pyvenv.cfg").is_file():
             with config.open(encoding="utf-8", errors="replace") as file:
-                names = file.read(2**16)
-    if match := re.search(_VERSION, names):
+                text = file.read(2**16)
+    if match := re.search(_VERSION, text):
         return match[1]
     hint = "activate it, or use --python-version"
     raise NoEnvironment(f"{folder} does not say which version of Python it has", hint=hint)
@@ -398,12 +425,17 @@ def users_path(path: str) -> str:
     """Return PATH without dpip's tool environment: uvx puts its `python` and `pip` first."""
     if not is_tool_environment(Path(sys.prefix)):
         return path
-    own = Path(sys.executable).parent.resolve()
-    return os.pathsep.join(each for each in path.split(os.pathsep) if Path(each).resolve() != own)
+    own_folder = Path(sys.executable).parent.resolve()
+    return os.pathsep.join(
+        folder for folder in path.split(os.pathsep) if Path(folder).resolve() != own_folder
+    )
 
 
 def is_ours(path: Path) -> bool:
-    """Return whether a path exists, and no other user can have planted it, as in /tmp."""
+    """Return whether a path exists, and belongs to this user or to the owner of its folder.
+
+    In a shared folder such as /tmp, another user could have planted it otherwise.
+    """
     if not path.exists():
         return False
     return path.lstat().st_uid in {user_id(), path.parent.stat().st_uid}

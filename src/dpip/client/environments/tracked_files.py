@@ -1,9 +1,11 @@
 """Asks git whether a file has come with a cloned repository.
 
-The repository itself may be a stranger's: a project from a tar file brings its own `.git`, whose
-settings can name programs. So git runs with everything turned off that could start one.
+A repository can contain a `.venv` whose `python` is any program. So before dpip runs or trusts such
+a file on its own initiative, it checks here that git does not track it.
 
-For the same reason, "not tracked" does not prove that the user has made a file.
+The repository itself may be hostile: a project from a tar file brings its own `.git`, whose
+settings can name programs. So git runs with everything turned off that could start one. And since
+such a `.git` can say anything, "not tracked" does not prove that the user has made a file.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ def is_tracked(path: Path) -> bool:
 
     It is False outside of a repository, and on a machine without git.
     """
-    # Commands that install keep relative entries in PATH.
+    # PATH may have relative entries, through which the repository could supply its own `git`.
     git = find_program("git", path=absolute_search_path(os.environ))
     if git is None or not os.path.lexists(path):
         return False
@@ -46,19 +48,25 @@ def is_tracked(path: Path) -> bool:
     for root in path.parents:
         if not os.path.lexists(root / ".git"):
             continue
-        # Left to itself, git would also take a committed folder for a repository. And it would
-        # refuse one that belongs to another user, as is usual in containers.
-        repository = [f"--git-dir={root / '.git'}", f"--work-tree={root}", "-C", str(path.parent)]
+        # The repository is named explicitly. If git searched for it, it would also accept a
+        # committed folder that looks like a bare repository. And it would refuse a repository that
+        # belongs to another user, as is usual in containers.
+        repository_options = [
+            f"--git-dir={root / '.git'}",
+            f"--work-tree={root}",
+            "-C",
+            str(path.parent),
+        ]
         pattern = f":(icase,literal){path.name}"
         try:
-            done = _run_git(git, *repository, *_NO_PROGRAMS, "ls-files", "--", pattern)
-            if done.returncode == 0:
-                return bool(done.stdout)
-            if _NO_REPOSITORY.match(done.stderr) and not _is_unreadable(root / ".git"):
+            result = _run_git(git, *repository_options, *_NO_PROGRAMS, "ls-files", "--", pattern)
+            if result.returncode == 0:
+                return bool(result.stdout)
+            if _NO_REPOSITORY.match(result.stderr) and not _is_unreadable(root / ".git"):
                 continue  # Such as a submodule that was copied into an image without its parent.
             if _run_git(git, "--version").returncode != 0:
                 return False  # macOS has a program of this name even if git is not installed.
-            reason = re.sub(rb"[^!-~]+", b" ", done.stderr).decode().strip()[-300:]
+            reason = re.sub(rb"[^!-~]+", b" ", result.stderr).decode().strip()[-300:]
         except subprocess.TimeoutExpired:
             reason = "git took too long"
         except OSError as error:
@@ -72,12 +80,13 @@ def _is_unreadable(path: Path) -> bool:
 
 
 def _run_git(git: str, *arguments: str) -> subprocess.CompletedProcess[bytes]:
-    # In a hook of git, such variables name another index than that of this repository.
+    # If dpip runs in a git hook, variables such as GIT_INDEX_FILE would point git at other files.
     environ = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
     environ |= {**_NO_FETCH, "LC_ALL": "C", "PATH": absolute_search_path(os.environ)}
     return subprocess.run(
         [git, *arguments],
-        # A file in the current folder can make a shim of asdf run any program.
+        # git may be a shim of asdf, which a file in the current folder can make run any program.
+        # So it starts in the root of the file system.
         cwd=Path(git).anchor,
         env=environ,
         stdin=subprocess.DEVNULL,

@@ -1,18 +1,21 @@
-"""The archive of a commit: how it is made, and how it becomes a repository again.
+"""Packs a git commit into an archive, and turns such archives into a repository again.
 
-It is a zip file with three members:
+`dpip prefetch` makes these archives, so that a git dependency can be installed later without its
+host (`redirects.py`). An archive is a zip file with three members:
 
-    repository/source          host, path and commit, for a person who reviews a snapshot
+    repository/source          host, path and commit, for a person who reviews the stored files
     repository/objects.pack    the commit with its whole history, as a pack of git
     repository/tags            "ID refs/tags/NAME" for each tag in that history
 
-Builds compute versions from the tags and the history, and pip cannot clone a shallow repository.
-Branches and later commits are left out, and the objects are compressed anew, so the bytes do not
-depend on what else the host has, or on how it has packed it.
+The history and the tags are included because builds compute versions from them, and pip cannot
+clone a shallow repository. Branches and later commits are left out, and the objects are compressed
+anew, so the bytes do not depend on what else the host has, or on how it has packed it.
 
-An archive may be a stranger's. No member becomes a file of the repository: git computes the id of
-each object in the pack, so the commit's id proves all files and the history. It does not prove the
-names of tags. All functions raise RepositoryUnusable, and OSError for the local disk.
+An archive may come from an attacker. So no member is copied into the repository as a file: git
+computes the id of each object in the pack, and the commit's id then proves all files and the
+history. It does not prove the names of tags.
+
+All functions raise RepositoryUnusable, and OSError for the local disk.
 """
 
 from __future__ import annotations
@@ -24,7 +27,7 @@ import tempfile
 import zipfile
 from contextlib import suppress
 from functools import partial
-from typing import IO, TYPE_CHECKING, TypeVar
+from typing import IO, TYPE_CHECKING, NamedTuple, TypeVar
 
 from dpip.base.git import (
     MAX_OUTPUT,
@@ -43,7 +46,7 @@ if TYPE_CHECKING:
     from dpip.base.git_sources import GitSource
 
 MAX_CHECKOUT = 2**32
-"""Bytes in the files of one commit."""
+"""The most bytes that the files of one commit may have together."""
 _Answer = TypeVar("_Answer")
 _ALL_BRANCHES = "+refs/heads/*:refs/remotes/origin/*"
 _PACK = "repository/objects.pack"
@@ -56,6 +59,16 @@ _EMPTY_COMMIT = (
 )
 
 
+class _TreeEntry(NamedTuple):
+    """A line of `git ls-tree --long`."""
+
+    object_type: str
+    """One of "blob", "tree" and, for a submodule, "commit"."""
+    size: int
+    """Bytes; 0 for anything but a file."""
+    path: str
+
+
 class NoSuchRevision(RepositoryUnusable):
     """A git repository has no branch, tag or commit of the name that a requirement gives."""
 
@@ -63,26 +76,29 @@ class NoSuchRevision(RepositoryUnusable):
 
 
 def make_archive(source: GitSource, archive: Path, *, may_be_public: bool, max_bytes: int) -> bool:
-    """Fetch a commit into a new archive; return whether it is public.
+    """Fetch a commit into a new archive; return whether the commit is public.
 
-    It is if it `may_be_public`, and has come without any credentials. The folder of the archive
-    is used for temporary files, and git may fetch up to `max_bytes` into it. The caller has
-    checked `source.location` and `source.commit`.
+    A commit is public if `may_be_public` is set and the host has sent it without any credentials.
+    The folder of the archive is used for temporary files, and git may fetch up to `max_bytes` into
+    it. The caller must have checked `source.location` and `source.commit`.
     """
     repository = archive.with_name("fetched.git")
     create_repository(repository)
-    fetch = partial(_fetch, repository, source, max_bytes)
+    fetch = partial(_fetch_commit, repository, source, max_bytes)
     _, is_public = _ask_host(repository, source, fetch, may_be_public=may_be_public)
     _check_complete(repository, source.commit)
     tags = _tags(repository, source.commit)
-    wanted = "".join(f"{line[:40]}\n" for line in (source.commit, *tags))
+    object_ids = "".join(f"{line[:40]}\n" for line in (source.commit, *tags))
+    # With one thread and no reused objects, the same commit always gives the same pack.
     options = ("--quiet", "--revs", "--threads=1", "--no-reuse-object", "--delta-base-offset")
-    name = git(repository, "pack-objects", *options, str(repository / "new"), stdin=wanted).strip()
+    pack_id = git(
+        repository, "pack-objects", *options, str(repository / "new"), stdin=object_ids
+    ).strip()
     with zipfile.ZipFile(archive, "w") as file:
         file.writestr(new_member("repository/source"), f"{source.location} {source.commit}\n")
         file.writestr(new_member(_TAGS), "\n".join(tags).encode(errors="surrogateescape"))
         with (
-            (repository / f"new-{name}.pack").open("rb") as pack,
+            (repository / f"new-{pack_id}.pack").open("rb") as pack,
             file.open(new_member(_PACK), "w", force_zip64=True) as target,
         ):
             shutil.copyfileobj(pack, target)
@@ -97,20 +113,23 @@ def find_commit(
     The ref is "" for the short id of a commit. `folder` is for temporary files, and the rest is as
     in `make_archive`.
     """
-    create_repository(repository := folder / "asked.git")
+    repository = folder / "asked.git"
+    create_repository(repository)
 
     def ask(environ: Mapping[str, str]) -> tuple[str, str]:
         # For a tag with a message, `NAME^{}` has the commit, and `NAME` only the tag itself.
-        patterns = [name + end for name in source.ref_names for end in ("^{}", "")]
+        patterns = [name + suffix for name in source.ref_names for suffix in ("^{}", "")]
         lines = git(repository, "ls-remote", "--", _url_of(source), *patterns, environ=environ)
-        listed = {name: value for value, name in re.findall(f"(?m)^({OBJECT_ID})\t(.+)", lines)}
-        commits = {
-            name: commit
-            for name in source.ref_names
-            if (commit := listed.get(f"{name}^{{}}") or listed.get(name))
+        ids_by_ref = {
+            name: object_id for object_id, name in re.findall(f"(?m)^({OBJECT_ID})\t(.+)", lines)
         }
+        commits: dict[str, str] = {}
+        for name in source.ref_names:
+            if commit := ids_by_ref.get(f"{name}^{{}}") or ids_by_ref.get(name):
+                commits[name] = commit
         if len(set(commits.values())) > 1:
-            # Tools disagree on which one it means, and `tag = "…"` is not passed on to here.
+            # Tools disagree on whether the branch or the tag is meant. A project may say so with
+            # `tag = "…"`, but a `GitSource` does not keep that.
             raise NoSuchRevision(
                 f"{source.ref!r} is both a branch and a tag; write {' or '.join(commits)}, or lock"
                 " the project"
@@ -136,12 +155,15 @@ def _ask_host(
     *,
     may_be_public: bool,
 ) -> tuple[_Answer, bool]:
-    """Call `ask` with the variables for git; return its result, and whether it needed no secret."""
-    patience = {"GIT_HTTP_LOW_SPEED_LIMIT": "1", "GIT_HTTP_LOW_SPEED_TIME": "120"}
+    """Call `ask` with the environment for git; first without credentials, if `may_be_public`.
+
+    Returns the result of `ask`, and whether it has succeeded without credentials.
+    """
+    stall_timeout = {"GIT_HTTP_LOW_SPEED_LIMIT": "1", "GIT_HTTP_LOW_SPEED_TIME": "120"}
     if may_be_public:
         with suppress(RepositoryUnusable):
-            return ask(patience | _anonymous(repository, source.url)), True
-    return ask(patience | as_user(os.environ)), False
+            return ask(stall_timeout | _environ_without_credentials(repository, source.url)), True
+    return ask(stall_timeout | as_user(os.environ)), False
 
 
 def new_member(name: str) -> zipfile.ZipInfo:
@@ -151,7 +173,7 @@ def new_member(name: str) -> zipfile.ZipInfo:
     return member
 
 
-def _anonymous(repository: Path, url: str) -> dict[str, str]:
+def _environ_without_credentials(repository: Path, url: str) -> dict[str, str]:
     """Return variables with the user's proxy and certificate authorities, but no credentials."""
     lines = git(repository, "config", "--get-urlmatch", "http", url, environ=as_user(os.environ))
     pairs = (line.partition(" ") for line in lines.splitlines())
@@ -160,7 +182,9 @@ def _anonymous(repository: Path, url: str) -> dict[str, str]:
     return with_settings(isolated() | network, settings)
 
 
-def _fetch(repository: Path, source: GitSource, max_bytes: int, environ: Mapping[str, str]) -> None:
+def _fetch_commit(
+    repository: Path, source: GitSource, max_bytes: int, environ: Mapping[str, str]
+) -> None:
     try:
         _fetch_refs(repository, source, source.commit, max_bytes, environ)
     except RepositoryUnusable as error:
@@ -178,16 +202,17 @@ def _fetch_refs(
 
 
 def _url_of(source: GitSource) -> str:
-    # A stranger's project must not get the values of variables, so credential helpers are used.
+    # A URL may have credentials such as `${TOKEN}`. They are dropped, because a hostile project
+    # could have any variable sent to its host that way. git's credential helpers still apply.
     return source.plain_url if "$" in source.url else source.url
 
 
 def _check_complete(repository: Path, commit: str) -> None:
-    """Raise unless a checkout of the commit needs nothing from another place."""
+    """Raise unless the commit can be checked out from this repository alone."""
     _check_history(repository, commit)
-    entries = _entries(repository, commit)
-    has_links = any(entry[1] == "commit" for entry in entries)
-    if has_links and any(entry[4:] == [".gitmodules"] for entry in entries):
+    entries = _checked_tree(repository, commit)
+    has_gitlinks = any(entry.object_type == "commit" for entry in entries)
+    if has_gitlinks and any(entry.path == ".gitmodules" for entry in entries):
         raise RepositoryUnusable("it has submodules, which dpip does not store")
     if git(repository, "grep", "-l", "^[^#]*filter=lfs", commit, "--", "*.gitattributes"):
         raise RepositoryUnusable("it has files in Git LFS, which dpip does not store")
@@ -200,11 +225,14 @@ def _check_history(repository: Path, commit: str) -> None:
         raise RepositoryUnusable(f"it lacks the commit {commit}, or part of its history") from None
 
 
-def _entries(repository: Path, commit: str) -> list[list[str]]:
-    """Return mode, type, id, size and path of all that is in a commit, unless that is too much."""
-    lines = git(repository, "ls-tree", "-rtlz", commit).split("\0")[:-1]
-    entries = [line.split(maxsplit=4) for line in lines]
-    if sum(int(entry[3]) for entry in entries if entry[3].isdecimal()) > MAX_CHECKOUT:
+def _checked_tree(repository: Path, commit: str) -> list[_TreeEntry]:
+    """Return all files and folders of a commit. Raises RepositoryUnusable if they are too large."""
+    entries = []
+    for line in git(repository, "ls-tree", "-rtlz", commit).split("\0")[:-1]:
+        # The path is missing from the fields if it is only white space.
+        _mode, object_type, _id, size, *path = line.split(maxsplit=4)
+        entries.append(_TreeEntry(object_type, int(size) if size.isdecimal() else 0, "".join(path)))
+    if sum(entry.size for entry in entries) > MAX_CHECKOUT:
         raise RepositoryUnusable("its files are too large")
     return entries
 
@@ -224,8 +252,8 @@ def _is_safe_tag(line: str) -> bool:
 def create_repository(repository: Path) -> None:
     """Make a bare repository without hooks.
 
-    pip needs a default branch. It has no files, so that a dependency on the newest commit fails,
-    and does not silently get an old one.
+    pip needs a default branch, so the repository gets one with an empty commit. A dependency on the
+    newest commit then fails, and does not silently get an old one.
     """
     git(repository, "init", "--quiet", "--bare", "--template=", "--initial-branch=dpip-empty")
     git(repository, "fast-import", "--quiet", stdin=_EMPTY_COMMIT)
@@ -239,7 +267,7 @@ def add_archive(repository: Path, archive: IO[bytes], commit: str) -> None:
                 if any(member.compress_type != zipfile.ZIP_STORED for member in file.infolist()):
                     raise RepositoryUnusable("its archive is invalid: it is compressed")
                 with file.open(_TAGS) as member:
-                    text = member.read(MAX_OUTPUT).decode(errors="surrogateescape")
+                    tag_list = member.read(MAX_OUTPUT).decode(errors="surrogateescape")
                 with file.open(_PACK) as member:
                     shutil.copyfileobj(member, pack)
         except (zipfile.BadZipFile, KeyError, EOFError, RuntimeError, ValueError):
@@ -247,7 +275,8 @@ def add_archive(repository: Path, archive: IO[bytes], commit: str) -> None:
         pack.seek(0)
         git(repository, "index-pack", "--stdin", stdin=pack)
     _check_history(repository, commit)
-    tags = list(filter(None, text.split("\n")))
+    tags = list(filter(None, tag_list.split("\n")))
+    # Each line is an id of 40 characters, a space, and the name of the tag.
     updates = [f"update {line[41:]} {line[:40]}\n" for line in tags if _is_safe_tag(line)]
     updates.append(f"update refs/heads/dpip-{commit} {commit}^{{commit}}\n")
     git(repository, "update-ref", "--stdin", stdin="".join(updates))
@@ -256,9 +285,10 @@ def add_archive(repository: Path, archive: IO[bytes], commit: str) -> None:
 
 
 def add_ref(repository: Path, name: str, commit: str) -> None:
-    """Let one of `GitSource.ref_names` lead to a commit that the repository has."""
+    """Point a ref, which is one of `GitSource.ref_names`, at a commit that the repository has."""
     if name == "HEAD":
-        # Not under the name that the branch has on its host: that one was not asked for.
+        # The default branch gets a made-up name, because only HEAD was asked for, and not the name
+        # that the branch has on its host.
         name = "refs/heads/dpip-default"
         git(repository, "symbolic-ref", "HEAD", name)
     with suppress(RepositoryUnusable):
@@ -270,7 +300,7 @@ def add_ref(repository: Path, name: str, commit: str) -> None:
 
 def check_out(repository: Path, commit: str, folder: Path) -> None:
     """Write the files of a commit into a new folder. No hook or filter runs."""
-    _entries(repository, commit)
+    _checked_tree(repository, commit)  # Only for its check of the size.
     folder.mkdir()
     # Other commands may use the repository at the same time, so the index is not written there.
     environ = isolated() | {"GIT_WORK_TREE": str(folder), "GIT_INDEX_FILE": f"{folder}.index"}

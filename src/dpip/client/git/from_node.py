@@ -1,7 +1,13 @@
-"""Gets the archives of commits from the node, and unpacks them.
+"""Gets the archives of git commits from the node (dpip's caching server), and unpacks them.
 
-Verifying a large repository takes too long to do it before each `uv run`. So the result is kept in
-the home, under the hashes of its archives. The node is still asked each time, so blocks apply.
+The node stores the archive of a commit (`archives.py`) like a package file, under a made-up project
+name such as `git-lamp-<digest>`. It stores *records* in the same way: small files that say, for
+example, which commit a branch had (`records.py`). `redirects.py` uses this module to get a local
+repository that can replace an unreachable host.
+
+Verifying a large repository takes too long to do it before each `uv run`. So unpacked repositories
+are kept in dpip's data directory (the *home*), under the hashes of their archives. The node is
+still asked for the archive each time, so that the user's blocks apply.
 """
 
 from __future__ import annotations
@@ -45,7 +51,7 @@ class StoredFile(NamedTuple):
 
 
 class StoredCommit(NamedTuple):
-    """A commit, the archive that is said to have it, and the `ref` that is to lead to it."""
+    """A commit, and the archive that claims to have it. `ref` is a branch or tag to point at it."""
 
     commit: str
     archive: StoredFile
@@ -53,7 +59,7 @@ class StoredCommit(NamedTuple):
 
 
 class NodeRepositories:
-    """The repositories of a home's node (`node/for_commands/repositories.py`).
+    """A client for the git archives on the node (`node/for_commands/repositories.py`).
 
     All methods raise DpipError.
     """
@@ -64,7 +70,10 @@ class NodeRepositories:
         self._folder = Home(home.absolute()).repositories
 
     def find(self, project: str, skip: int = 0) -> StoredFile | None:
-        """Return the file of a `git-…` project if the node, its snapshots or its team have one."""
+        """Return a file of a `git-…` project, after the first `skip`; None if there is none.
+
+        The node also looks in its offline bundles (snapshots), and asks its team server.
+        """
         file = Admin(self._home, self._link.node).get(REPOSITORY, project=project, skip=skip)
         return StoredFile(**file) if file else None
 
@@ -74,8 +83,10 @@ class NodeRepositories:
         for skip in range(MAX_ARCHIVES):
             if (file := self.find(source.project, skip)) is None:
                 break
+            stored = StoredCommit(source.commit, file)
             try:
-                self.unpacked([stored := StoredCommit(source.commit, file)])
+                # Unpacking verifies the archive.
+                self.unpacked([stored])
             except RepositoryUnusable as error:
                 problem = RepositoryUnusable(f"{file.filename}: {error.message}")
             else:
@@ -90,7 +101,7 @@ class NodeRepositories:
             return file, read_ref(record, source)
 
     def indirect_source(self, project: str) -> GitSource:
-        """Return the indirect dependency that a project's record names."""
+        """Return the git dependency in the record that is stored under a `git-…-indirect` name."""
         if (file := self.find(project)) is None:
             raise RepositoryUnusable("its record is no longer stored")
         with self._opened(file) as record:
@@ -98,7 +109,7 @@ class NodeRepositories:
 
     @contextmanager
     def _opened(self, stored: StoredFile) -> Iterator[IO[bytes]]:
-        # A record stays in memory, but a stranger's file of its name may have any size.
+        # A real record fits in memory, but a hostile file under its name may have any size.
         with tempfile.SpooledTemporaryFile(MAX_RECORD) as file:
             self.download(stored, file)
             yield file
@@ -114,7 +125,10 @@ class NodeRepositories:
 
     @contextmanager
     def temporary_folder(self) -> Iterator[Path]:
-        """Yield a folder in the home: the node may have another /tmp, and that may be small."""
+        """Yield a temporary folder, after deleting the repositories that were not used for long.
+
+        It is in the home, because the node may see another /tmp, and /tmp may be small.
+        """
         with disk_errors(self._folder):
             self._folder.mkdir(0o700, parents=True, exist_ok=True)
             for old in self._folder.iterdir():
@@ -140,24 +154,26 @@ class NodeRepositories:
             raise RepositoryUnusable(f"cannot get {stored.filename}: {error}") from None
 
     def unpacked(self, commits: Collection[StoredCommit]) -> Path:
-        """Return a verified bare repository with some commits."""
+        """Return a verified bare repository with some commits. An earlier one is reused."""
         repository = self._folder / hashlib.sha256(repr(sorted(commits)).encode()).hexdigest()[:32]
         with suppress(OSError):
+            # This marks it as used, so that `temporary_folder` does not delete it.
             os.utime(repository)
         if repository.is_dir():
             return repository
         with self.temporary_folder() as folder:
-            create_repository(new := folder / "new.git")
-            for commit, file in sorted({(each.commit, each.archive) for each in commits}):
+            new_repository = folder / "new.git"
+            create_repository(new_repository)
+            for commit, file in sorted({(stored.commit, stored.archive) for stored in commits}):
                 with tempfile.TemporaryFile(dir=folder) as archive:
                     self.download(file, archive)
-                    add_archive(new, archive, commit)
-            # Last, because an archive may have a tag that has moved since.
+                    add_archive(new_repository, archive, commit)
+            # The refs are set last, because an archive may have a tag that has moved since.
             for stored in sorted(commits):
                 if stored.ref:
-                    add_ref(new, stored.ref, stored.commit)
+                    add_ref(new_repository, stored.ref, stored.commit)
             try:
-                new.rename(repository)
+                new_repository.rename(repository)
             except OSError:
                 # Another command may have been faster.
                 if not repository.is_dir():

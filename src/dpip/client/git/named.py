@@ -1,4 +1,7 @@
-"""The git dependencies that a command names. Each command runs this, so it starts no program."""
+"""Finds the git dependencies of a command, so that `redirects.py` can supply stored commits.
+
+This runs before each command of pip or uv, so it only reads files and starts no program.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +19,17 @@ if TYPE_CHECKING:
 
 
 def git_sources(command: ToolCommand) -> list[GitSource]:
-    """Return those in its arguments, requirements, scripts, project and locks, if git may ask."""
+    """Return the git dependencies that a command names.
+
+    They may be in its arguments, requirements files, scripts, project files or lock files.
+    URLs that are not safe to pass to git are left out.
+    """
     files = command.files
     texts = [*command.argv, *project_texts(command), *map(read_text, files.scripts)]
-    texts += [each.requirement.url for each in files.requirements]
+    texts += [line.requirement.url for line in files.requirements]
     locks = lock_texts(command, files)
-    # These tools also look in the folders above, and a program such as make may run any tool.
+    # Some tools read their lock file without being told to, even from a parent folder. A program
+    # that dpip does not know, such as make, may run any of them.
     for tool in TOOLS:
         may_run = not command.tool.is_known or (command.tool is tool and not files.locks)
         if tool.always_reads_lock and may_run:
@@ -32,8 +40,9 @@ def git_sources(command: ToolCommand) -> list[GitSource]:
     sources = [source for text in texts for source in sources_in(text)]
     for lock in locks:
         for summary in command.summaries([lock]):
-            pairs = summary.repositories
-            if pairs is None:
-                pairs = repositories_of(packages_in(lock))
-            sources += map(GitSource._make, pairs)
+            repositories = summary.repositories
+            if repositories is None:
+                # A summary leaves them out if a URL has credentials, so the lock file is parsed.
+                repositories = repositories_of(packages_in(lock))
+            sources += map(GitSource._make, repositories)
     return [source for source in dict.fromkeys(sources) if source.location]

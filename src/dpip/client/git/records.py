@@ -1,15 +1,18 @@
-"""The two kinds of small files that are stored beside the archive of a commit.
+"""Reads and writes *records*: small files that are stored beside the archive of a git commit.
 
-    git_lamp_…_ref-….zip         the commit that a branch, a tag or the URL alone has named
+An archive (`archives.py`) lets dpip install a git dependency without its host, but it is found only
+by the id of its commit. Two kinds of records fill the gaps:
+
+    git_lamp_…_ref-….zip         the commit that a branch, a tag or the default branch had
     git_lamp_…_indirect-….zip    a git dependency that a command's own files do not show
 
-A command finds the first by the URL and the revision in its requirements. The second is for the
-dependencies that it cannot find, such as those in a tox.ini or in the metadata of a wheel: the node
-lists these files, and each says what to look for.
+A command finds a ref record by the URL and the revision in its requirements. An indirect record is
+for a dependency that dpip cannot see in advance, such as one in a tox.ini or in the metadata of a
+wheel. The node (dpip's caching server) lists all of these, and each gives a URL and a revision.
 
-Both are zip files, so that stores and snapshots take them like any archive, with one member in
-JSON. They have no time in them, so the same commit gives the same snapshot. They may be a
-stranger's. All functions raise RepositoryUnusable, and OSError for the local disk.
+Records are zip files with one member in JSON, so that they can be stored and exported like any
+package file. They contain no time, so the same commit always gives the same bytes. A record may
+come from an attacker. All functions raise RepositoryUnusable, and OSError for the local disk.
 """
 
 from __future__ import annotations
@@ -27,12 +30,12 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 MAX_RECORD = 2**14
-"""Bytes."""
+"""The most bytes that are read of a record."""
 _MEMBER = "repository/record.json"
 
 
 class RecordedRef(NamedTuple):
-    """What a revision has named. `name` is one of `GitSource.ref_names`, or "" for a short id."""
+    """A ref and its commit. `name` is one of `GitSource.ref_names`, or "" for a short id."""
 
     name: str
     commit: str
@@ -44,10 +47,11 @@ def write_ref(path: Path, source: GitSource, ref: RecordedRef) -> None:
 
 
 def read_ref(file: IO[bytes], source: GitSource) -> RecordedRef:
-    """Read the record of a revision. It cannot speak for any other branch or tag."""
+    """Read the record of a revision, and check that it is about that very branch or tag."""
     ref = RecordedRef(*_read(file, "ref", "commit"))
     is_short_id = source.is_short_id and not ref.name and ref.commit.startswith(source.ref.lower())
-    if not (re.fullmatch(OBJECT_ID, ref.commit) and (ref.name in source.ref_names or is_short_id)):
+    is_for_source = ref.name in source.ref_names or is_short_id
+    if not (re.fullmatch(OBJECT_ID, ref.commit) and is_for_source):
         raise RepositoryUnusable("its record is for another branch or tag")
     return ref
 

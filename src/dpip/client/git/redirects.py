@@ -1,10 +1,19 @@
-"""Lets the git of a command use stored repositories in place of hosts that cannot be reached.
+"""Makes the git that pip or uv runs use stored repositories in place of unreachable hosts.
 
-git's setting `url.….insteadOf` does that below the tool, so lock files and the records of installed
-packages keep the real URL. But it applies to every request for that URL, and a stored repository
-has only the commits that were prefetched. So the host is asked first. If it answers, nothing is
-changed, and a branch has its newest commit, as without dpip. If not, each branch or tag that the
-command names leads to the commit that was recorded for it, and all other branches are missing.
+`dpip prefetch` stores the commits of git dependencies on the node, dpip's caching server. Before a
+later command, `Redirects` unpacks them (`from_node.py`) and writes a configuration for git:
+
+    [url "file:///…/unpacked-repository"]
+    insteadOf = "https://git.example/lamp"
+
+The tool does not notice that, so lock files and `direct_url.json` keep the real URL. But the rule
+applies to every request for that URL, and a stored repository has only the commits that were
+prefetched. So the host is asked first. If it answers, nothing is redirected, and a branch has its
+newest commit, as without dpip. If not, each branch or tag that the command names leads to the
+commit that was recorded for it, and all other branches are missing.
+
+A *source* here is a repository's URL with a revision (`GitSource`). Its *location* is the host and
+path alone, such as `git.example/lamp`, and its *project* is the name under which the node has it.
 """
 
 from __future__ import annotations
@@ -16,7 +25,7 @@ import tempfile
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.base.git import RepositoryUnusable, as_user, git, with_settings
@@ -29,6 +38,7 @@ from dpip.client.git.wrapper import GitWrapper, fetched_sources, folders_that_fe
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 
+    from dpip.client.git.wrapper import GitCall
     from dpip.client.node_link import NodeLink
     from dpip.client.proxy.report import ProxyReport
 
@@ -38,21 +48,31 @@ MAX_SOURCES = 500
 _WANTS_CREDENTIALS = re.compile(
     r"could not read (Username|Password)|Authentication failed|Permission denied \(|Host key verif"
 )
-_IN_NAMES = string.ascii_letters + string.digits + "._-~%+"
-_WITH_REQUIREMENTS = ("*pyproject.toml", "*setup.py", "*setup.cfg", "*requirements*")
+_NAME_CHARACTERS = string.ascii_letters + string.digits + "._-~%+"
+_REQUIREMENT_FILES = ("*pyproject.toml", "*setup.py", "*setup.cfg", "*requirements*")
 _NO_PRUNING = "no-pruning"
-"""A file beside the configuration, for users whose git prunes by default: see `wrapper.py`."""
-_WITH_SYSTEM_GIT = {
+"""The name of a configuration file that turns `fetch.prune` off for redirected remotes. A stored
+repository lacks most branches, so pruning would delete them from a user's clone."""
+_POETRY_SYSTEM_GIT = {
     "POETRY_SYSTEM_GIT_CLIENT": "true",
     "POETRY_EXPERIMENTAL_SYSTEM_GIT_CLIENT": "true",
 }
 """poetry's own git client would not be redirected. Before poetry 2.0, this was experimental."""
 
 
-class Redirects:
-    """The stored repositories for one command. `environ` has its variables without dpip's proxy.
+class _UrlRule(NamedTuple):
+    """The setting `url.<target>.<key> = <url>`, by which git uses `target` in place of `url`."""
 
-    If the command or the node is `offline`, no host is asked.
+    target: str
+    key: str
+    url: str
+
+
+class Redirects:
+    """The stored repositories for one command.
+
+    `environ` are the command's variables without dpip's proxy. `report` collects what the user is
+    told after the command. If the command or the node is `offline`, no host is asked.
     """
 
     def __init__(
@@ -69,6 +89,7 @@ class Redirects:
         self._environ = environ
         self._report = report
         self._sources: dict[GitSource, StoredCommit | None] = {}
+        """All sources so far, each with its stored commit; None if its host is not replaced."""
         self._repositories: dict[str, Path] = {}
         """The unpacked repositories, by the location that each replaces."""
         self._errors: dict[str, str] = {}
@@ -78,38 +99,57 @@ class Redirects:
     def variables(
         self, sources: Iterable[GitSource], indirect: Sequence[str] = ()
     ) -> Iterator[dict[str, str]]:
-        """Yield the variables to add for a command with these git dependencies.
+        """Yield the environment variables to add while a command with these git dependencies runs.
 
-        `indirect` are the projects of records with more, which the command may or may not have.
+        `indirect` are the names of the node's indirect records (`records.py`). Each gives one more
+        git dependency, which this command may or may not need.
         """
-        self._add_all(sources)
-        named = {source.location for source in self._sources}
-        hidden = self._indirect_sources(indirect)
-        # In the user's own clone of such a repository, `git fetch` would set branches back to the
-        # stored commits.
-        own = _remotes_of(Path.cwd()) if hidden else set()
-        self._add_all([source for source in hidden if source.location not in own])
+        self._add_with_dependencies(sources)
+        # The user is told only about the repositories that the command names or really uses.
+        relevant = {source.location for source in self._sources}
+        indirect_sources = self._indirect_sources(indirect)
+        # The repository that the user works in is not redirected as an indirect dependency:
+        # `git fetch` would set its branches back to the stored commits.
+        own_remotes = _remotes_of(Path.cwd()) if indirect_sources else set()
+        self._add_with_dependencies(
+            [source for source in indirect_sources if source.location not in own_remotes]
+        )
         if not (self._repositories or self._errors or self._report.is_recording):
-            self._report_on(named)
+            self._add_to_report(relevant)
             yield {}
             return
         # URLs may have credentials, so these files are not kept.
         with tempfile.TemporaryDirectory(prefix="dpip-git-") as folder:
             settings = self._write_settings(Path(folder, "config"))
             wrapper = GitWrapper(Path(folder))
+            # The new settings are numbered after those that the user passes in GIT_CONFIG_KEY_n.
             count = {"GIT_CONFIG_COUNT": self._environ.get("GIT_CONFIG_COUNT", "")}
             variables = with_settings(count, settings) | wrapper.install(self._environ, settings)
             if self._repositories:
-                variables |= _WITH_SYSTEM_GIT
+                variables |= _POETRY_SYSTEM_GIT
             yield variables
             calls = wrapper.calls()
-        used = self._report.fetched_repositories = fetched_sources(calls or ())
+        self._report_use(calls, relevant)
+
+    def _report_use(self, calls: Sequence[GitCall] | None, relevant: Set[str]) -> None:
+        """Report on the `relevant` locations, and on those that the command's git has used.
+
+        `calls` is None if the calls of git could not be logged.
+        """
+        fetched = fetched_sources(calls or ())
+        self._report.fetched_repositories = fetched
+        locations = set(relevant)
+        # A call such as `git fetch origin` shows no URL, so the clone is asked for its remotes.
         for clone in sorted(folders_that_fetch(calls or ()))[:MAX_SOURCES]:
-            named |= _remotes_of(Path(clone)) if self._repositories.keys() - named else set()
-        self._report_on(named | {x.location for x in (self._sources if calls is None else used)})
-        # Such as another branch of a repository in a tox.ini.
-        stored = {source.project for source in self._sources if self._sources[source]}
-        self._report.missing_commits += (x for x in used if x.project not in stored)
+            if self._repositories.keys() - locations:
+                locations |= _remotes_of(Path(clone))
+        possibly_used = self._sources if calls is None else fetched
+        self._add_to_report(locations | {source.location for source in possibly_used})
+        # git may have asked for more than was stored, such as another branch in a tox.ini.
+        stored = {source.project for source, commit in self._sources.items() if commit}
+        self._report.missing_commits += [
+            source for source in fetched if source.project not in stored
+        ]
 
     def _write_settings(self, path: Path) -> dict[str, str]:
         """Write git's configuration for the repositories; return the setting that includes it."""
@@ -132,7 +172,7 @@ class Redirects:
         """Return the repository that replaces the host of one dependency; None to use the host."""
         if source.location:
             self._add([source])
-            self._report_on({source.location})
+            self._add_to_report({source.location})
         return self._repositories.get(source.location)
 
     def _indirect_sources(self, projects: Sequence[str]) -> list[GitSource]:
@@ -143,12 +183,19 @@ class Redirects:
                 sources.append(self._node.indirect_source(project))
         return sources
 
-    def _add_all(self, sources: Iterable[GitSource]) -> None:
-        while new := [each for each in sources if each.location and each not in self._sources]:
+    def _add_with_dependencies(self, sources: Iterable[GitSource]) -> None:
+        """Add sources, and the git dependencies of their stored commits, up to MAX_SOURCES."""
+        while True:
+            new = [source for source in sources if source.location and source not in self._sources]
+            if not new:
+                return
             sources = self._add(new[: MAX_SOURCES - len(self._sources)])
 
     def _add(self, sources: Collection[GitSource]) -> list[GitSource]:
-        """Unpack what has to replace a host; return the git dependencies that it has in turn."""
+        """Unpack the stored commits of those sources whose host is unreachable.
+
+        Returns the git dependencies that these commits have in turn.
+        """
         stored = []
         for source in sources:
             self._sources[source] = None
@@ -157,45 +204,55 @@ class Redirects:
                     stored.append(source)
                 else:
                     self._report.missing_commits.append(source)
-        absent = stored if self._is_offline else unreachable(stored, self._environ)
-        for source in absent:
-            # An invalid archive must not spoil the other commits of its repository.
+        to_replace = stored if self._is_offline else unreachable(stored, self._environ)
+        for source in to_replace:
+            # Each archive is verified alone first, so that an invalid one does not spoil the other
+            # commits of its repository.
             with self._noting_errors(source):
                 self._sources[source] = self._commit_for(source)
-        required = []
-        for source in absent:
-            if (own := self._sources[source]) is None:
+        dependencies = []
+        for source in to_replace:
+            stored_commit = self._sources[source]
+            if stored_commit is None:
                 continue
-            same = (self._sources[x] for x in self._sources if x.location == source.location)
+            # A URL can be redirected to only one repository, so that gets all its commits.
             with self._noting_errors(source):
-                repository = self._node.unpacked(set(filter(None, same)))
+                repository = self._node.unpacked(self._commits_at(source.location))
                 self._repositories[source.location] = repository
-                # Without a lock file, only the repository itself names them.
-                search = ("grep", "-hIE", "git([+]| ?=)", own.commit, "--", *_WITH_REQUIREMENTS)
-                required += sources_in(git(repository, *search))
-        return required
+                # Without a lock file, only the commit's own files name its git dependencies.
+                search = ("grep", "-hIE", "git([+]| ?=)", stored_commit.commit)
+                dependencies += sources_in(git(repository, *search, "--", *_REQUIREMENT_FILES))
+        return dependencies
+
+    def _commits_at(self, location: str) -> set[StoredCommit]:
+        return {
+            commit
+            for source, commit in self._sources.items()
+            if commit and source.location == location
+        }
 
     def _commit_for(self, source: GitSource) -> StoredCommit:
         """Return a pinned commit, or the one that was recorded for a branch or a tag."""
         if source.commit:
             return self._node.find_valid(source)
         _, ref = self._node.find_ref(source)
-        return self._node.find_valid(source._replace(revision=ref.commit))._replace(ref=ref.name)
+        stored_commit = self._node.find_valid(source._replace(revision=ref.commit))
+        return stored_commit._replace(ref=ref.name)
 
     @contextmanager
     def _noting_errors(self, source: GitSource) -> Iterator[None]:
-        """Let the command run after an error: it may not need this repository."""
+        """Record an error and go on, because the command may not need this repository."""
         try:
             yield
         except DpipError as error:
             self._errors[source.location] = error.message
 
-    def _report_on(self, locations: Set[str]) -> None:
-        """Note for the user what has become of some repositories."""
+    def _add_to_report(self, locations: Set[str]) -> None:
+        """Record for the user which of these repositories were replaced, or could not be."""
         report = self._report
         report.stored_repositories |= self._repositories.keys() & locations
         report.repository_errors |= {
-            f"{x}: {self._errors[x]}" for x in self._errors.keys() & locations
+            f"{location}: {self._errors[location]}" for location in self._errors.keys() & locations
         }
         for source, stored in self._sources.items():
             if stored and source.location in report.stored_repositories and not source.commit:
@@ -207,8 +264,10 @@ def _remotes_of(folder: Path) -> set[str]:
     for top in (folder, *folder.parents):
         if os.path.exists(top / ".git"):  # noqa: PTH110 - this raises nothing
             with suppress(RepositoryUnusable):
-                lines = git(top / ".git", "config", "--get-regexp", r"^remote\..*\.url$")
-                return {GitSource(x.partition(" ")[2], "").location for x in lines.splitlines()}
+                output = git(top / ".git", "config", "--get-regexp", r"^remote\..*\.url$")
+                return {
+                    GitSource(line.partition(" ")[2], "").location for line in output.splitlines()
+                }
             break
     return set()
 
@@ -216,18 +275,21 @@ def _remotes_of(folder: Path) -> set[str]:
 def configuration(targets: Mapping[str, Path]) -> str:
     """Return a configuration file by which git reads each URL from a folder. Pure."""
     rules = []
-    for written, repository in targets.items():
-        base = written.rstrip("/").removesuffix(".git")
+    for written_url, repository in targets.items():
+        base = written_url.rstrip("/").removesuffix(".git")
         for url in (base, f"{base}.git"):
-            rules += [(repository.as_uri(), "insteadOf", url), (url, "pushInsteadOf", url)]
+            rules.append(_UrlRule(repository.as_uri(), "insteadOf", url))
+            # A push still goes to the host.
+            rules.append(_UrlRule(url, "pushInsteadOf", url))
     # A rule applies to all URLs that begin with its own, and the longest one counts. So `lamp-`,
     # `lamps` and so on are each replaced by themselves, which leaves `lamp-shade` to its host.
-    urls = {url for _, _, url in rules}
-    longer = {url + character for url in urls for character in _IN_NAMES}
-    rules += [(url, "insteadOf", url) for url in sorted(longer - urls)]
+    urls = {rule.url for rule in rules}
+    longer = {url + character for url in urls for character in _NAME_CHARACTERS}
+    rules += [_UrlRule(url, "insteadOf", url) for url in sorted(longer - urls)]
     # The value of a variable in a URL could otherwise end the line, and add a setting.
-    safe = [rule for rule in rules if not re.search(r'["\\\s]', rule[2])]
+    safe = [rule for rule in rules if not re.search(r'["\\\s]', rule.url)]
     sections = [f'[url "{target}"]\n{key} = "{url}"\n' for target, key, url in safe]
+    # Pruning is turned off only in the clones that have a redirected remote.
     sections += (
         f'[includeIf "hasconfig:remote.*.url:{url}"]\npath = {_NO_PRUNING}\n'
         for target, _, url in safe
@@ -240,13 +302,13 @@ def unreachable(sources: Collection[GitSource], environ: Mapping[str, str]) -> l
     """Return the sources whose host does not answer, or no longer has the repository."""
 
     def answers(url: str) -> bool:
-        quiet = as_user(environ) | {"GIT_ASKPASS": "", "SSH_ASKPASS_REQUIRE": "never"}
-        quiet = with_settings(quiet, {"credential.helper": ""})
+        without_prompts = as_user(environ) | {"GIT_ASKPASS": "", "SSH_ASKPASS_REQUIRE": "never"}
+        without_prompts = with_settings(without_prompts, {"credential.helper": ""})
         arguments = ("ls-remote", "--heads", "--", url, "HEAD")
         try:
-            git(Path(os.devnull), *arguments, environ=quiet, seconds=ANSWER_SECONDS)
+            git(Path(os.devnull), *arguments, environ=without_prompts, seconds=ANSWER_SECONDS)
         except RepositoryUnusable as error:
-            # The tool may have credentials, or may ask the user for them.
+            # A host that asks for credentials is up, and the tool or its user may have them.
             return bool(_WANTS_CREDENTIALS.search(error.message))
         return True
 
@@ -257,23 +319,27 @@ def unreachable(sources: Collection[GitSource], environ: Mapping[str, str]) -> l
 
 
 def missing_lines(report: ProxyReport, advice: str) -> list[str]:
-    """Return a line for each git dependency that a failed command could get from nowhere."""
-    used = {each.project for each in report.fetched_repositories}
+    """Return a message for each git dependency that is neither reachable nor stored."""
+    fetched = {source.project for source in report.fetched_repositories}
     # A project names a branch, and its lock file the commit. Only the latter matters then, unless
     # git was asked for the branch.
-    pinned = {each.location for each in report.missing_commits if each.commit}
+    pinned = {source.location for source in report.missing_commits if source.commit}
     pinned |= report.stored_repositories
     missing = [
-        each
-        for each in dict.fromkeys(report.missing_commits)
-        if each.commit or each.location not in pinned or each.project in used
+        source
+        for source in dict.fromkeys(report.missing_commits)
+        if source.commit or source.location not in pinned or source.project in fetched
     ]
     lines = []
     for source in unreachable(missing[:MAX_REQUESTS], os.environ):
-        what = "its default branch" if source.ref == "HEAD" else repr(source.ref)
-        what = f"its commit {source.commit}" if source.commit else what
+        if source.commit:
+            revision = f"its commit {source.commit}"
+        elif source.ref == "HEAD":
+            revision = "its default branch"
+        else:
+            revision = repr(source.ref)
         lines.append(
-            f"the git repository {source.plain_url} cannot be reached, and {what} is not stored;"
-            f" {advice}"
+            f"the git repository {source.plain_url} cannot be reached, and {revision} is not"
+            f" stored; {advice}"
         )
     return list(dict.fromkeys(lines))

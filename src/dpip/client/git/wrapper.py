@@ -1,11 +1,14 @@
-"""A script named `git` at the front of a command's PATH, which runs the real one.
+"""A shell script named `git` at the front of a command's PATH, which runs the real git.
 
-It does two things that variables cannot, because tox passes only a few of them on: it gives git
-the configuration with the stored repositories, and it notes the arguments of each call. These show
-which repositories a command has used, and which revisions (`fetched_sources`).
+`redirects.py` installs it while pip, uv or another tool runs. The script does two things:
+
+- It passes git the configuration that replaces unreachable hosts with stored repositories.
+  Environment variables are not enough for that, because tox passes only a few of them on.
+- It logs the arguments of each call. From the log, `fetched_sources` works out which repositories
+  and revisions the command has used.
 
 Windows has no such scripts. There, and if the temporary folder allows no programs, the command gets
-the configuration by variables alone, and nothing is noted.
+the configuration by environment variables alone, and nothing is logged.
 """
 
 from __future__ import annotations
@@ -25,11 +28,28 @@ if TYPE_CHECKING:
 
 MAX_LOG = 2**26
 """Bytes that are read of the calls. A project's tests may run git thousands of times."""
-_START = "dpip-git-call"
-_WITH_VALUE = frozenset(
-    {"-b", "--branch", "-c", "--config", "--depth", "--filter", "-j", "--jobs", "-o", "--origin"}
-    | {"--reference", "--reference-if-able", "--template", "--separate-git-dir", "-B"}
-    | {"--shallow-since", "--shallow-exclude"}
+_CALL_MARKER = "dpip-git-call"
+"""Begins each call in the log. The folder and the arguments follow, each ended by a null byte."""
+_OPTIONS_WITH_VALUE = frozenset(
+    {
+        "-b",
+        "--branch",
+        "-c",
+        "--config",
+        "--depth",
+        "--filter",
+        "-j",
+        "--jobs",
+        "-o",
+        "--origin",
+        "--reference",
+        "--reference-if-able",
+        "--template",
+        "--separate-git-dir",
+        "-B",
+        "--shallow-since",
+        "--shallow-exclude",
+    }
 )
 """The options of `git clone`, `git fetch` and `git checkout` whose value is the next argument."""
 _LEAVE_PATH = """rest=":$PATH:"
@@ -37,7 +57,8 @@ case "$rest" in *:"$own":*)
   rest="${rest%%:"$own":*}:${rest#*:"$own":}" && rest="${rest#:}" && PATH="${rest%:}"
 esac
 """
-"""The next `git` may be the shim of a version manager, which looks for git on the PATH again."""
+"""Shell code that removes the script's folder, `$own`, from PATH. The real `git` may be the shim of
+a version manager, which looks for git on PATH again and would find this script."""
 _IF_PRUNING = """case " $* " in *" fetch "*|*" pull "*|*" remote "*)
   case " $* " in *" --prune "*|*" remote prune "*) {command};; esac
   for word; do
@@ -45,8 +66,9 @@ _IF_PRUNING = """case " $* " in *" fetch "*|*" pull "*|*" remote "*)
   done
 esac
 """
-"""A stored repository lacks most branches, so pruning by it would delete them from a user's clone.
-Such a call goes to the host as it would without dpip. No package tool makes one."""
+"""Shell code that runs `command` if the call prunes branches, as `git fetch --prune` does. A stored
+repository lacks most branches, so pruning by it would delete them from a user's clone. Such a call
+therefore goes to the host, as it would without dpip. No package tool makes one."""
 
 
 class GitCall(NamedTuple):
@@ -56,15 +78,25 @@ class GitCall(NamedTuple):
     arguments: Sequence[str]
 
 
+class _ParsedCall(NamedTuple):
+    folder: str
+    """The real path of the folder in which git has worked, after any `-C`."""
+    subcommand: str
+    operands: list[str]
+    """The arguments after the subcommand, without options."""
+    branch: str
+    """The value of `--branch`, or ""."""
+
+
 class GitWrapper:
-    """The script, in a private `folder`: the arguments of git may have credentials."""
+    """The script and its log. `folder` must be private: git's arguments may have credentials."""
 
     def __init__(self, folder: Path) -> None:
         self._programs = folder / "bin"
         self._log = folder / "calls"
 
     def install(self, environ: Mapping[str, str], settings: Mapping[str, str]) -> dict[str, str]:
-        """Write the script, which gives git `settings`; return the variables that lead to it."""
+        """Write the script, which gives git `settings`; return the new PATH, or {} on failure."""
         program = find_program("git", absolute_search_path(environ))
         if os.name == "nt" or program is None:
             return {}
@@ -73,12 +105,12 @@ class GitWrapper:
         self._programs.mkdir()
         script = self._programs / "git"
         count = shlex.quote(environ.get("GIT_CONFIG_COUNT", "0"))
-        unchanged = f'export GIT_CONFIG_COUNT={count}; exec {shlex.quote(program)} "$@"'
+        run_without_settings = f'export GIT_CONFIG_COUNT={count}; exec {shlex.quote(program)} "$@"'
         script.write_text(
             "#!/bin/sh\n"
             f"own={shlex.quote(str(self._programs))}\n{_LEAVE_PATH}"
-            f"{_IF_PRUNING.format(command=unchanged)}"
-            f"""printf '%s\\0' {_START} "$PWD" "$@" 2> /dev/null >> {log}\n"""
+            f"{_IF_PRUNING.format(command=run_without_settings)}"
+            f"""printf '%s\\0' {_CALL_MARKER} "$PWD" "$@" 2> /dev/null >> {log}\n"""
             f'exec {shlex.join([program, *options])} "$@"\n',
             errors="surrogateescape",
         )
@@ -89,9 +121,9 @@ class GitWrapper:
         return {"PATH": f"{self._programs}{os.pathsep}{environ.get('PATH', os.defpath)}"}
 
     def calls(self) -> list[GitCall] | None:
-        """Return the calls so far, in order; None if they are not noted."""
+        """Return the logged calls of git, in order; None if the script could not be installed."""
         with suppress(OSError), self._log.open("rb") as log:
-            entries = os.fsdecode(log.read(MAX_LOG)).split(f"{_START}\0")[1:]
+            entries = os.fsdecode(log.read(MAX_LOG)).split(f"{_CALL_MARKER}\0")[1:]
             fields = (entry.removesuffix("\0").split("\0") for entry in entries)
             return [GitCall(folder, arguments) for folder, *arguments in fields]
         return None
@@ -100,7 +132,7 @@ class GitWrapper:
 def fetched_sources(calls: Iterable[GitCall]) -> list[GitSource]:
     """Return the repositories and revisions that calls of git have asked for. Pure.
 
-    Tools take three ways:
+    Tools fetch a revision in one of three ways:
 
         pip           git clone URL FOLDER, and then in that folder: git show-ref REVISION
         uv            git fetch URL +refs/heads/REVISION:refs/remotes/origin/REVISION
@@ -109,65 +141,75 @@ def fetched_sources(calls: Iterable[GitCall]) -> list[GitSource]:
     A clone in which no revision is asked for stands for the default branch.
     """
     sources: list[GitSource] = []
-    waiting: dict[str, GitSource] = {}
-    """By folder, the repositories whose revision is not known yet."""
+    awaiting_revision: dict[str, GitSource] = {}
+    """By folder, the repositories that were cloned or fetched, but whose revision is not known."""
     remotes: dict[str, GitSource] = {}
-    """By folder, those from which nothing has been fetched yet."""
+    """By folder, the remotes that were added, but from which nothing has been fetched yet."""
     for call in calls:
-        folder, command, values, branch = _parsed(call)
-        if command == "fetch" and values[:1] in ([], ["origin"]) and folder in remotes:
-            waiting[folder] = remotes.pop(folder)
-        match command, values:
+        folder, subcommand, operands, branch = _parse_call(call)
+        if subcommand == "fetch" and operands[:1] in ([], ["origin"]) and folder in remotes:
+            awaiting_revision[folder] = remotes.pop(folder)
+        match subcommand, operands:
             case "clone", [url, *rest]:
                 name = rest[0] if rest else url.rstrip("/").removesuffix(".git").split("/")[-1]
                 target = os.path.realpath(os.path.join(folder, name))  # noqa: PTH118
-                # The folder may have had another clone before.
-                sources += filter(None, [waiting.get(target)])
-                waiting[target] = GitSource(url, branch)
+                if target in awaiting_revision:
+                    # The folder had another clone before, in which no revision was asked for.
+                    sources.append(awaiting_revision[target])
+                awaiting_revision[target] = GitSource(url, branch)
             case "remote", ["add", "origin", url]:
                 remotes[folder] = GitSource(url, "")
             case ("fetch", ["origin", revision]) | (
                 "show-ref" | "checkout" | "switch" | "reset",
                 [revision],
             ):
-                if source := waiting.pop(folder, None):
+                if source := awaiting_revision.pop(folder, None):
                     name = _revision_in(revision).removeprefix("origin/")
                     sources.append(source._replace(revision=name))
             case "fetch", ["origin", *_]:
                 pass
             case "fetch", [url, *refspecs] if "*" not in "".join(refspecs):
-                sources += (GitSource(url, _revision_in(each)) for each in refspecs)
+                sources += (GitSource(url, _revision_in(refspec)) for refspec in refspecs)
             case "fetch", [url, *_]:
                 # For the short id of a commit, uv fetches all branches, and then looks it up.
-                waiting.setdefault(folder, GitSource(url, ""))
-            case "rev-parse", [name] if name.endswith("^0") and folder in waiting:
-                sources.append(waiting.pop(folder)._replace(revision=name.removesuffix("^0")))
-    sources += waiting.values()
+                awaiting_revision.setdefault(folder, GitSource(url, ""))
+            case "rev-parse", [name] if name.endswith("^0") and folder in awaiting_revision:
+                sources.append(
+                    awaiting_revision.pop(folder)._replace(revision=name.removesuffix("^0"))
+                )
+    sources += awaiting_revision.values()
     return [source for source in dict.fromkeys(sources) if source.location]
 
 
 def folders_that_fetch(calls: Iterable[GitCall]) -> set[str]:
     """Return the folders in which git may have asked a remote by its name, such as "origin"."""
-    parsed = map(_parsed, calls)
-    return {folder for folder, command, *_ in parsed if command in {"fetch", "pull", "remote"}}
+    parsed = map(_parse_call, calls)
+    return {call.folder for call in parsed if call.subcommand in {"fetch", "pull", "remote"}}
 
 
-def _parsed(call: GitCall) -> tuple[str, str, list[str], str]:
-    """Return the folder, the subcommand, its arguments without options, and its `--branch`."""
-    folder, branch, values = call.folder, "", list[str]()
-    rest = iter(call.arguments)
-    for argument in rest:
-        if argument == "--" and values[:1] in (["checkout"], ["reset"]):
+def _parse_call(call: GitCall) -> _ParsedCall:
+    folder, branch = call.folder, ""
+    positional: list[str] = []
+    remaining = iter(call.arguments)
+    for argument in remaining:
+        if argument == "--" and positional[:1] in (["checkout"], ["reset"]):
             break  # Paths follow.
         if argument == "-C":
-            folder = os.path.join(folder, next(rest, ""))  # noqa: PTH118
+            folder = os.path.join(folder, next(remaining, ""))  # noqa: PTH118
         elif argument.startswith("-"):
-            name, _, value = argument.partition("=")
-            value = next(rest, "") if argument in _WITH_VALUE else value
-            branch = value if name in {"-b", "--branch"} else branch
+            option, _, value = argument.partition("=")
+            if argument in _OPTIONS_WITH_VALUE:
+                value = next(remaining, "")
+            if option in {"-b", "--branch"}:
+                branch = value
         else:
-            values.append(argument)
-    return os.path.realpath(folder), values[0] if values else "", values[1:], branch
+            positional.append(argument)
+    return _ParsedCall(
+        folder=os.path.realpath(folder),
+        subcommand=positional[0] if positional else "",
+        operands=positional[1:],
+        branch=branch,
+    )
 
 
 def _revision_in(refspec: str) -> str:
