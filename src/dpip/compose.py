@@ -1,12 +1,16 @@
-"""The composition root: builds a node in four steps, each from what the earlier ones have made.
+"""The composition root: creates all parts of a node, dpip's caching server, and connects them.
 
-1. `Foundation`: the stores, and which names and files are private.
-2. `Index`, with the sources of packages that features have: uploads, the team, followed indexes.
-3. `NodeCore`, with the rules, filters and peers on the way of pages and files.
-4. `Node`, with the routes, operations and background tasks of each feature's service.
+The core of a node is a cache for a package index, and imports no feature. `build` adds the features
+to it (see `node/extensions.py`) in four steps, each of which uses the results of the earlier ones:
 
-So every object is complete when it is made. Besides the table of commands and the Python API, only
-this module names features. `tests/node/test_without_features.py` builds a node without any.
+1. `Foundation`: the databases and file stores, and which names and files are private.
+2. `Index`, with the sources of packages that features provide: uploads, the team server, and
+   *followed* indexes, which others have published on IPFS.
+3. `NodeCore`, with the rules, filters and peers that take part in serving pages and files.
+4. `Node`, with the routes, admin operations and background tasks of each feature's service.
+
+So every object is complete when it is created. Besides the table of commands and the Python API,
+only this module names features. `tests/node/test_without_features.py` builds a node without any.
 """
 
 from __future__ import annotations
@@ -54,13 +58,21 @@ class Features:
     """The services of the features that have a part in a running node."""
 
     guard: GuardService
+    """Blocks, the cooldown and malware feeds."""
     peers: PeersService
+    """Sharing downloads with other nodes."""
     published: PublishedService
+    """Publishing and following indexes on IPFS."""
     private: PrivateService
+    """Uploads of private packages."""
     team: TeamService
+    """Being a member of a team, or its server."""
     identity: IdentityService
+    """Signing in with OpenID Connect."""
     web: WebService
+    """The node's web page."""
     mirror: MirrorExplainer
+    """Explains failures that the rules of a mirror have caused."""
 
 
 class CompleteNode(Node):
@@ -74,34 +86,36 @@ class CompleteNode(Node):
 def build(
     settings: Settings, launch: Launch | None = None, supervisor: Supervisor | None = None
 ) -> CompleteNode:
-    """Build the node of a home. Raises UsageError and the errors of `Stores`.
+    """Build the node for the data directory in `settings`. It is not started yet.
+
+    Raises UsageError and the errors of `Stores`.
 
     `launch` says how the node was started, which it needs to reload its settings.
     `supervisor` decides when the background tasks run; by default, each on its own schedule.
     """
     # 1. The stores
-    stored = Stores(settings.home)
-    choose_team(settings, stored)
-    foundation = Foundation(settings, stored)
-    # The KOI-net node starts in the background, after the parts that use it have been built.
-    # Until then, `koi.node` is None.
+    stores = Stores(settings.home)
+    choose_team(settings, stores)
+    foundation = Foundation(settings, stores)
+    # KOI-net is the protocol by which nodes find each other and exchange events. Its client starts
+    # in the background, after the parts that use it are built. Until then, `koi.node` is None.
     koi = KoiConnection()
-    graph = PeerGraph(lambda: koi.node, with_team_settings(settings, stored.state))
+    peer_graph = PeerGraph(lambda: koi.node, with_team_settings(settings, stores.state))
 
     # 2. Where packages come from
     uploads = PrivateSource(foundation)
     team_source = TeamSource(foundation)
-    mirror = MirrorLayer(stored)
-    followed = FollowedLayer(foundation, graph, uploads.named.pages, team_source.index)
+    mirror = MirrorLayer(stores)
+    followed = FollowedLayer(foundation, peer_graph, uploads.named.pages, team_source.index)
     index = Index(
         foundation, named_sources=[uploads.named, team_source.named], layers=[mirror, followed]
     )
     defaults = DefaultIndexes(foundation, index)
 
-    # 3. The way of pages and files
+    # 3. How pages and files are served
     rules = GuardRules(foundation, index)
-    peer_sources = PeerSources(foundation, index, defaults, rules, graph)
-    identity_tokens = IdentityTokens(stored.state)
+    peer_sources = PeerSources(foundation, index, defaults, rules, peer_graph)
+    identity_tokens = IdentityTokens(stores.state)
     extensions = CacheExtensions(
         page_copies=team_source.copies,
         page_filters=[

@@ -1,4 +1,17 @@
-"""A node as an ASGI application: the table of routes, and what holds for all requests."""
+"""Builds the ASGI application of a node, dpip's caching server, with the table of all its routes.
+
+`Node` (`lifecycle.py`) serves it. The application has three groups of routes:
+
+- Package routes: the Simple API and the files for pip and uv, and `/upstream/<host>/<path>`. There
+  the *relay* (`relay/relay.py`) answers the requests that dpip's proxy has intercepted.
+- The routes that features add (`extensions.py`).
+- Routes for operators, and the admin API by which dpip's commands control the node.
+
+Each route names an `Access` rule, which `access/policy.py` enforces. It also has a function that
+builds its handler for a `View`: the packages that one kind of client may see. There is one view for
+*readers*, who may see private packages, and one for *strangers*, who are all other clients. The
+*owner* is the user who runs the node.
+"""
 
 from __future__ import annotations
 
@@ -66,15 +79,22 @@ if TYPE_CHECKING:
 
 
 class NodeApplication:
-    """Builds the handlers of a node. `asgi` answers for all its `routes`."""
+    """Builds the handlers of a node. `asgi` is the application, and `routes` is its table.
+
+    `core` has the caches and stores. `launch` says how the node was started, which it needs to
+    reload its settings.
+    """
 
     def __init__(self, core: NodeCore, extensions: ServerExtensions, launch: Launch) -> None:
         self._core = core
         self._extensions = extensions
         self._stats = RequestStats(traffic=core.traffic)
-        # `public_services` is read at each request, so a change needs nothing more.
+        # These settings can change without a restart, each with the function that applies it.
+        # `public_services` is read at each request, so its function has nothing to do.
         appliers = {("public_services",): lambda _: None, **extensions.live_settings}
         self._settings = LiveSettings(core.settings, launch, appliers)
+        # Other machines may change the rules, through a shared data directory or through the
+        # database of a team. These two objects notice that, and call `_reload`.
         self.shared_home = SharedHome(core, self._settings, self._reload)
         database = core.stored.state.database
         self.follower = DatabaseFollower(core, database, self._reload) if database else None
@@ -95,40 +115,47 @@ class NodeApplication:
         self._serve_file = policy.protect(Access.FILES, self._packages.archives)
         self.relay = build_relay(core, build_own_index(core, policy.readers, self._serve_file))
         self.routes = (*self._package_routes(), *extensions.routes, *self._owner_routes())
-        self.asgi = self._asgi()
+        self.asgi = self._build_asgi()
 
     def _package_routes(self) -> list[Route]:
         """Return the paths for package tools, each with its access rule."""
-        built = self._packages
+        handlers = self._packages
 
         def json_api(view: View) -> Endpoint:
             return build_own_index(self._core, view, self._serve_file).json.answer
 
         def upstream(view: View) -> Endpoint:
-            # Only the owner has a proxy, and the owner is a reader.
+            # Only the owner's commands have a proxy, and the owner is a reader. So a stranger's
+            # request never comes from a proxy.
             if view.is_reader:
                 return self.relay.answer
-            own = build_own_index(self._core, view, self._serve_file)
-            return partial(self.relay.answer_without_proxy, own)
+            own_index = build_own_index(self._core, view, self._serve_file)
+            return partial(self.relay.answer_without_proxy, own_index)
 
         return [
-            Route("/simple/{name:rest}", GET, Access.PROJECTS, built.project_pages),
-            Route("/private/{name:rest}", GET, Access.PROJECTS, built.private_index),
-            Route("/files/{key}/{filename:rest}", GET, Access.FILES, built.archives),
+            Route("/simple/{name:rest}", GET, Access.PROJECTS, handlers.project_pages),
+            Route("/private/{name:rest}", GET, Access.PROJECTS, handlers.private_index),
+            Route("/files/{key}/{filename:rest}", GET, Access.FILES, handlers.archives),
             Route("/upstream/{location:rest}", GET, Access.PROJECTS, upstream),
             Route("/simple", GET, Access.PROJECTS, lambda _: redirect_to_root),
-            Route("/packages/{key}/{filename:rest}", GET, Access.FILES, built.archives),
+            Route("/packages/{key}/{filename:rest}", GET, Access.FILES, handlers.archives),
             Route("/pypi/{name}/json", GET, Access.PROJECTS, json_api),
             Route("/pypi/{name}/{version}/json", GET, Access.PROJECTS, json_api),
-            Route("/integrity/{key}/{filename:rest}", GET, Access.FILE_FACTS, built.attestations),
+            Route(
+                "/integrity/{key}/{filename:rest}", GET, Access.FILE_FACTS, handlers.attestations
+            ),
         ]
 
     def _owner_routes(self) -> list[Route]:
         """Return the paths for the owner's commands, and for operators."""
         core, services = self._core, self._extensions.services
-        admin, metrics = self._admin(), partial(answer_metrics, core, self._stats, services)
-        health, ready = partial(answer_health, core, services), partial(answer_ready, core)
-        prove, sign_in = partial(answer_proof, core.owner), partial(open_page, core.owner)
+        admin = self._admin_endpoint()
+        metrics = partial(answer_metrics, core, self._stats, services)
+        health = partial(answer_health, core, services)
+        ready = partial(answer_ready, core)
+        prove = partial(answer_proof, core.owner)
+        sign_in = partial(open_page, core.owner)
+        # These handlers are the same for each view. `None` leaves the HTTP method to the handler.
         return [
             Route("/admin/{name}", None, Access.ADMIN, lambda _: admin),
             Route(f"/proof{AND_BELOW}", None, Access.ANYONE, lambda _: prove),
@@ -145,6 +172,7 @@ class NodeApplication:
             raise refusal(service, settings.public_services)
 
     async def _stranger_access(self) -> StrangerAccess | None:
+        """Describe for the owner's commands what strangers may use on this node."""
         return stranger_access(
             self._settings.current,
             self._extensions.owner_choices(),
@@ -158,11 +186,11 @@ class NodeApplication:
         for service in self._extensions.services:
             await service.reload()
 
-    def _admin(self) -> Endpoint:
-        """Build the admin API."""
+    def _admin_endpoint(self) -> Endpoint:
+        """Build the handler of `/admin/{name}`. `ipc/admin.py` defines the operations' names."""
         core, extensions = self._core, self._extensions
         refusals = Refusals(core, self._stats.recent, extensions.explainers)
-        live = self._settings
+        live_settings = self._settings
         repositories = RepositoryArchives(
             contents=core.stored.contents,
             catalog=core.stored.catalog,
@@ -176,8 +204,8 @@ class NodeApplication:
             core.stop.set()
 
         admin_handlers = [
-            LAUNCH.handled_by(live.launch),
-            NODE_SETTINGS.handled_by(live.in_force),
+            LAUNCH.handled_by(live_settings.launch),
+            NODE_SETTINGS.handled_by(live_settings.in_force),
             REPOSITORY.handled_by(repositories.find),
             PREFETCHED.handled_by(PrefetchedProjects(core).for_folder),
             REFUSAL.handled_by(refusals.latest),
@@ -189,7 +217,7 @@ class NodeApplication:
             STRANGER_ACCESS.handled_by(self._stranger_access),
             LOSSES.handled_by(core.losses.check),
             SERVERS.handled_by(lambda: asyncio.to_thread(core.stored.state.listed_servers)),
-            RELOAD_SETTINGS.handled_by(live.reload_settings),
+            RELOAD_SETTINGS.handled_by(live_settings.reload_settings),
             STOP.handled_by(stop),
             RELOAD.handled_by(self._reload),
             CHECK_FINDINGS.handled_by(core.losses.check_findings),
@@ -205,19 +233,20 @@ class NodeApplication:
         ]
         return partial(answer_admin, {handler.name: handler for handler in admin_handlers})
 
-    def _asgi(self) -> ASGIApp:
-        """Return the routes as one application, with what holds for all requests around each."""
+    def _build_asgi(self) -> ASGIApp:
+        """Return the routes as one application, with the middleware that all requests pass."""
         policy = self._policy
         access_control = AccessControl(self._core.settings)
         budget = ResponseBudget()
-        segments = frozenset(route.first_segment for route in self.routes)
+        first_segments = frozenset(route.first_segment for route in self.routes)
 
-        def serve(handler: Handler) -> ASGIApp:
+        def with_middleware(handler: Handler) -> ASGIApp:
+            # From the inside out: a request passes the last of these wrappers first.
             handler = policy.with_valid_credentials(handler, self.routes)
             if self.follower is not None:
                 handler = self.follower.around(handler)
             handler = partial(budget.answer, handler)
-            checked = partial(access_control.answer, handler)
-            return RequestMonitor(checked, self._stats, policy.is_owner, segments)
+            handler = partial(access_control.answer, handler)
+            return RequestMonitor(handler, self._stats, policy.is_owner, first_segments)
 
-        return router(self.routes, policy.protect_route, serve)
+        return router(self.routes, policy.protect_route, with_middleware)

@@ -1,8 +1,12 @@
-"""All that features can add to a node, as plain lists. `compose.py` fills them.
+"""The extension points of a node, dpip's caching server: all that a feature can add to it.
 
-A node with none of it is a cache: it relays the requests of package tools, and keeps pages and
-files. To add to a node, put something into one of these lists; the core needs no change for that.
-Sources of packages come earlier: they are arguments of `Index` (`index/index.py`).
+Without features, a node only answers the requests of pip and uv from their index, and keeps the
+project pages and files. Features such as teams, peers and blocks add behaviour by putting objects
+into the two dataclasses here. `compose.py` fills them in, so the core never imports a feature.
+
+Sources of packages are not listed here, because they are needed earlier: they are arguments of
+`Index` (`index/index.py`). *Upstream* is the index that the node caches, usually PyPI. *Peers* are
+other nodes that share their downloads with this one.
 """
 
 from __future__ import annotations
@@ -36,30 +40,31 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CacheExtensions:
-    """What features add to the way of pages and files. `NodeCore` is built from it."""
+    """What features add to the handling of pages and files. `NodeCore` is built from it."""
 
     # Pages
     page_copies: Sequence[PageCopies] = ()
-    """Who is asked for a page of upstream before upstream is."""
+    """Other caches of upstream's pages, such as a team server. They are asked before upstream."""
     page_filters: Sequence[PageFilter] = ()
-    """What adds files to a page on its way out, or removes some, in this order."""
+    """Filters that add files to a page or remove some before it is served. They run in order."""
 
     # Files
     file_sources: Sequence[BlobSource] = ()
-    """Who is asked for a file, in order, before its host is."""
+    """Sources that are asked for a file by its hash, in order, before it is fetched by its URL."""
     peers: Peers | None = None
-    """Who may ask for a file as soon as a page lists it."""
+    """Tells whether the node has peers, which may ask for a file as soon as a page lists it."""
     metadata_peers: MetadataPeers | None = None
-    """Who is asked for the metadata file of a wheel if its host does not send it."""
+    """Peers that are asked for a wheel's metadata file (PEP 658) if its host does not send it."""
     remote_files: Sequence[RemoteFiles] = ()
-    """Who has files that can still be offered while upstream is down."""
+    """Stores outside this node whose files a page can still offer while upstream is down."""
     file_names: FileNames | None = None
-    """Who is asked for the name of a locked file that its page does not list."""
+    """Finds the file name for a hash in a lock file, if the project's page does not list it."""
 
-    # Who may get what
+    # Access
     rules: ReleaseRules = field(default_factory=ReleaseRules)
+    """Decides which releases are refused, as by a block. The default allows all."""
     tokens: Sequence[TokenSource] = ()
-    """Who is asked, in order, whether a token is valid."""
+    """The issuers of access tokens. They are asked in order whether a client's token is valid."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,18 +74,18 @@ class ServerExtensions:
     # HTTP
     routes: Sequence[Route] = ()
     owner_choices: Callable[[], OwnerChoices] = OwnerChoices
-    """Returns what the owner has done so far that opens a route to strangers."""
+    """Returns the user's choices, such as adding a peer, that open routes to anonymous clients."""
     remote_blocks: Sequence[Callable[[Blockstore], Blockstore]] = ()
-    """What adds the IPFS blocks of another store to the node's."""
+    """Functions that wrap the node's IPFS block store, so that it finds another store's blocks."""
     before_packages: Sequence[Callable[[], Awaitable[None]]] = ()
-    """What is awaited before any page or file is served, and may refuse that."""
+    """Checks that are awaited before any page or file is served. They refuse by raising."""
 
-    # The admin API
+    # The admin API, by which dpip's commands control the node
     admin_handlers: Sequence[AdminHandler] = ()
     live_settings: LiveSettings = field(default_factory=dict)
     explainers: Sequence[Explainer] = ()
-    """Who may know why a command has failed."""
+    """Objects that are asked for the reason when a command has failed, such as a block."""
 
     # Background tasks
     services: Sequence[Service] = ()
-    """They start in this order, and close in the reverse one."""
+    """The services start in this order, and close in the reverse order."""

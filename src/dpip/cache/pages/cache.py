@@ -1,22 +1,28 @@
-"""The page cache: the one way from a request to a page, whichever way the request came in.
+"""The cache of project pages (`/simple/NAME/`). Each request for one calls `PageCache.get`.
 
-A request names a cache, which is an index, and a client, which has the credentials. From there on a
-tool behind the proxy and a client of `/simple/` take the same steps:
+The node, dpip's caching server, has one `PageCache` for each index. The pages are kept in the
+*catalog*, the node's database. A `PageClient` sends the requests to the index, and has the
+credentials. It is either the node's own client, or stands for a *tool*: a pip or uv whose request
+dpip's proxy has intercepted. Both kinds of request take the same steps:
 
-1. `freshness.py` decides whether the stored page will do.
-2. If not, the index is asked. All clients that would send the same request wait for one.
-3. Its answer confirms the stored page, replaces it, or is refused because its serial is older.
+1. `freshness.py` decides whether the stored page is recent enough.
+2. If not, the index is asked. Clients that would send the same request share a single one.
+3. The answer confirms the stored page, replaces it, or is refused because its serial (PyPI's
+   counter of changes) is older.
 4. If there is no answer in time, the stored page is served as stale (`cache/outages.py`).
 
-A tool (`PageClient.is_tool`) takes the node for the index, and so differs within these steps:
+A tool (`PageClient.is_tool`) believes that it talks to the index, so it is treated differently:
 
 - It gets the index's refusals and errors as they are, such as the 401 that makes it authenticate.
 - It waits as long as the host accepts connections, because it has a time-out of its own.
 - Its failures make no other client back off, because its own credentials or `--cert` may be the
   reason.
 
-The catalog is the only copy of a page. Each request reads it, so what a sync, a download or another
-process has written takes effect at once, and nothing has to be told to forget a page.
+No page is kept in memory here. Each request reads the catalog, so what a sync, a download or
+another process has written takes effect at once, and nothing has to be invalidated.
+
+*Upstream* is the node's default index, usually PyPI. A *followed* index is one on IPFS whose
+packages the node offers too, such as a *snapshot* (an offline bundle of packages).
 """
 
 from __future__ import annotations
@@ -85,7 +91,16 @@ class StoredAnswer(NamedTuple):
     content: PageContent | None
 
 
+class _Fallback(NamedTuple):
+    """A stored answer that can be served if the index fails, and the cache that has it."""
+
+    cache: PageCache
+    answer: StoredAnswer
+
+
 class _Running(NamedTuple):
+    """A request to the index that is under way. `began` is a value of `time.monotonic`."""
+
     task: asyncio.Task[Page]
     began: float
 
@@ -97,11 +112,12 @@ class _Failures(NamedTuple):
     last_at: float
     last_error: DpipError
     recoveries: int
+    """How often the host had recovered by then. The next recovery voids these failures."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Lookup:
-    """A request, and all that it can be answered with."""
+    """One call of `PageCache.get`: its arguments, and the stored answer if there is one."""
 
     request: PageRequest
     client: PageClient
@@ -116,7 +132,8 @@ class _Lookup:
     def is_patient(self) -> bool:
         """Whether to wait for an index that is only slow, rather than serve the stored page."""
         etag = self.stored.record.etag if self.stored else None
-        # With snapshots, a page that is not current may have their files in place of the index's.
+        # The index is "optional" if the node has snapshots. A page that is not current may then
+        # list the files of a snapshot in place of those of the index.
         is_unconfirmed = self.client.health.is_optional() and not self.client.is_current(etag)
         return self.client.is_tool or is_unconfirmed
 
@@ -152,7 +169,9 @@ class PageCache:
         self._tasks: set[asyncio.Task[Page]] = set()
         self._failures: dict[str, _Failures] = {}
         self._expired: set[str] = set()
+        """The projects whose stored page does not count as fresh, however recent it is."""
         self._expired_before = 0.0
+        """Nor does any page that was confirmed before this time."""
         self.requests = 0
         """Requests to the source since the node started, for the metrics."""
 
@@ -164,25 +183,26 @@ class PageCache:
     ) -> Page:
         """Return a page as its index has it, or had it. No filter has been applied.
 
-        `client` is a tool's, in place of the node's own. `others` have pages of the same index for
-        other credentials, which are better than none in an outage. Raises ProjectNotFound,
-        UpstreamUnavailable and UpstreamInvalid.
+        `client` is a tool's client; by default the node's own is used. `others` are caches of the
+        same index for other credentials, whose pages are better than none in an outage. Raises
+        ProjectNotFound, UpstreamUnavailable and UpstreamInvalid.
         """
         client, name = client or self.client, request.name
+        # An earlier answer for this project may still be waiting to be stored.
         await self._writes.finish(name)
         if not (client.index_url or client.policy.offline):
             # The node has just started, and pip has not yet said which index is upstream. Until
-            # then, the stored page of a former upstream would pass for one of this.
+            # then, the stored page of a former upstream would pass for a page of the present one.
             await client.prepare()
         if client is self.client and client.policy.offline and self.client.is_readable_offline:
-            # A followed index may have the page in the home, as after the import of a snapshot.
+            # A followed index may have the page on the local disk, as an imported snapshot does.
             with contextlib.suppress(DpipError):
-                await self._update(self._look_up(request, client))
+                await self._fetch_and_store(self._look_up(request, client))
         lookup = self._look_up(request, client, others)
-        known = self._state(lookup)
-        match decide(request, known, self._now(), client.policy):
+        state = self._state(lookup)
+        match decide(request, state, self._now(), client.policy):
             case FreshnessDecision.FRESH:
-                return self._page(lookup.stored)
+                return self._stored_page(lookup.stored)
             case FreshnessDecision.ABSENT:
                 raise ProjectNotFound(f"there is no project {name!r}")
             case FreshnessDecision.ASK:
@@ -192,15 +212,15 @@ class PageCache:
                 error = UpstreamUnavailable(
                     f"project {name!r} is not stored, and upstream is unavailable",
                     hint=last_error.hint,
-                    retry_after=retry_after(request, known, self._now(), client.policy),
+                    retry_after=retry_after(request, state, self._now(), client.policy),
                 )
                 return self._after_failure(lookup, last_error, otherwise=error)
             case FreshnessDecision.OFFLINE:
-                unknown = ProjectNotFound(
+                not_stored = ProjectNotFound(
                     f"project {name!r} is not stored, and the node is offline",
                     hint="install or prefetch it once while you are connected",
                 )
-                return self._during_outage(lookup, otherwise=unknown)
+                return self._during_outage(lookup, otherwise=not_stored)
 
     # What is stored
 
@@ -210,27 +230,29 @@ class PageCache:
         return _Lookup(request, client, self.last_answer(request.name, client), others)
 
     def last_answer(self, name: str, client: PageClient) -> StoredAnswer | None:
-        """Return the last answer about a page, if it counts for a client."""
+        """Return the index's last stored answer about a page, unless it is invalid for a client."""
         record = self.catalog.page_record(name)
         if record is None:
             return None
         if record.source != self._source:
-            # The name has got a route since, or has lost one.
+            # The user has since routed the name to another source, or has removed its route.
             return None
         if not record.is_from(client.index_url):
             # Upstream was another index then, as before a change of `index-url` in pip.conf.
             return None
         if record.confirmed_at < self.client.valid_since:
-            # A closed index has been followed since. If it has the name, upstream's page is wrong.
+            # The user has since followed a closed index, which is the only source of its projects.
+            # If it has this name, upstream's page must not be served.
             return None
         if record.absent:
             # A 401 or a redirect that a tool has got does not mean that the index lacks the name.
-            counts = client.is_tool or record.http_status in _NOT_FOUND
-            return StoredAnswer(record, None) if counts else None
+            is_valid = client.is_tool or record.http_status in _NOT_FOUND
+            return StoredAnswer(record, None) if is_valid else None
         content = self.catalog.content(name)
         return None if content is None else StoredAnswer(record, content)
 
     def _state(self, lookup: _Lookup) -> PageState:
+        """Collect the facts from which `freshness.decide` tells whether to ask the index."""
         client, health = lookup.client, lookup.client.health
         state = PageState(
             is_index_answering=health.is_answering,
@@ -243,7 +265,8 @@ class PageCache:
             return state
         record, content = lookup.stored
         is_expired = lookup.name in self._expired or record.confirmed_at < self._expired_before
-        # Such a page was put together during an outage, which may have ended before a restart.
+        # A page from the team's bucket was put together during an outage. It is never fresh,
+        # because the outage may have ended before the node was restarted.
         is_expired = is_expired or is_from_bucket(record.sender)
         if content is None:
             return replace(
@@ -257,14 +280,14 @@ class PageCache:
         max_age = head.max_age if head else 0.0
         return replace(state, stored=True, confirmed_at=record.confirmed_at, index_max_age=max_age)
 
-    def _page(self, stored: StoredAnswer | None) -> Page:
+    def _stored_page(self, stored: StoredAnswer | None) -> Page:
         assert stored is not None and stored.content is not None, "a page is stored"  # noqa: PT018
         return Page(stored.record.name, stored.content, self.catalog.index_url)
 
     # Asking the index
 
     async def _ask(self, lookup: _Lookup) -> Page:
-        """Return the page with which the index answers; the stored one if it does not in time."""
+        """Ask the index for a page. Return the stored page if it fails or is too slow."""
         client = lookup.client
         has_fallback = self._fallback(lookup) is not None
         no_response = NoResponse(f"the index does not respond for {lookup.name!r}", retry_after=0)
@@ -274,12 +297,12 @@ class PageCache:
         if has_fallback:
             await self._wait_for(task, lookup)
         else:
-            # A client that leaves does not cancel a request that others may wait for.
+            # Not `await task`: a client that disconnects must not cancel a shared request.
             await asyncio.wait([task])
         if not task.done():
             if not client.health.is_unresponsive(patient=lookup.is_patient):
-                # The index answers others, so its files can be downloaded.
-                return replace(self._page(lookup.stored), is_stale=True)
+                # Only this request is slow. That is no outage: files can still be downloaded.
+                return replace(self._stored_page(lookup.stored), is_stale=True)
             # The connection may be dead, so the next request gets a new one.
             self._running.pop((lookup.name, client.key), None)
             return self._during_outage(lookup, otherwise=no_response)
@@ -300,19 +323,22 @@ class PageCache:
             is_retry = lookup.client.is_tool and now - running.began > self._timeouts.shared_request
             if not is_retry:
                 return running.task
-        running = _Running(asyncio.create_task(self._update(lookup), name=lookup.name), now)
+        running = _Running(
+            asyncio.create_task(self._fetch_and_store(lookup), name=lookup.name), now
+        )
         self._running[key] = running
         self._tasks.add(running.task)
         running.task.add_done_callback(lambda _: self._on_done(lookup, running))
         return running.task
 
     async def _wait_for(self, task: asyncio.Task[Page], lookup: _Lookup) -> None:
+        """Wait for a request to the index, but only as long as this kind of client should."""
         client = lookup.client
         if client.is_tool:
             # Without dpip, `pip install --timeout 60` would wait for a slow index, too.
             await client.health.wait_for(task, None)
             return
-        # The time that it takes to ask pip which index is upstream is not the index's.
+        # `prepare` may ask pip which index is upstream. That must not count towards the time-out.
         await client.prepare()
         await client.health.wait_for(
             task, None if lookup.is_patient else self._timeouts.stored_page
@@ -326,16 +352,16 @@ class PageCache:
             del self._running[name, client.key]
         if task.cancelled():
             return
-        error, took = task.exception(), time.monotonic() - running.began
+        error, seconds = task.exception(), time.monotonic() - running.began
         if not isinstance(error, DpipError) or _is_answer(lookup, error):
             self._failures.pop(name, None)
         elif not client.is_tool:
-            before, recoveries = self._failures.get(name), client.health.recoveries
-            number = before.number + 1 if before and before.recoveries == recoveries else 1
+            previous, recoveries = self._failures.get(name), client.health.recoveries
+            number = previous.number + 1 if previous and previous.recoveries == recoveries else 1
             self._failures[name] = _Failures(
                 number=number, last_at=self._now(), last_error=error, recoveries=recoveries
             )
-        elif isinstance(error, NoResponse) and took > self._timeouts.slow_page:
+        elif isinstance(error, NoResponse) and seconds > self._timeouts.slow_page:
             # A tool's failure may be due to its own settings, so it makes no other client back off.
             # But the other pages of its install need not wait as long.
             client.health.note_unresponsive()
@@ -344,9 +370,13 @@ class PageCache:
 
     def _after_failure(self, lookup: _Lookup, error: DpipError, *, otherwise: DpipError) -> Page:
         """Return the stored page after a request has failed with `error`, or raise `otherwise`."""
-        if (start := error.context.get(ONLY_FILES_AT)) and (stored := self._fallback(lookup)):
-            content = stored[1].content
-            if content and not all(file.url.startswith(start) for file in content.project.files):
+        # A followed index that has this project can demand that the stored page has only its own
+        # links. That page may be upstream's, from before the followed index had the project.
+        url_prefix = error.context.get(ONLY_FILES_AT)
+        if url_prefix and (fallback := self._fallback(lookup)):
+            content = fallback.answer.content
+            files = content.project.files if content else ()
+            if not all(file.url.startswith(url_prefix) for file in files):
                 raise otherwise
         if isinstance(error, UpstreamUnavailable):
             return self._during_outage(lookup, otherwise=otherwise)
@@ -357,7 +387,9 @@ class PageCache:
         if lookup.client.is_tool and not is_older_page:
             # The tool may understand what the node does not.
             raise otherwise
-        return replace(self._page(lookup.stored), is_stale=True, is_newer_than_index=is_older_page)
+        return replace(
+            self._stored_page(lookup.stored), is_stale=True, is_newer_than_index=is_older_page
+        )
 
     def _during_outage(self, lookup: _Lookup, *, otherwise: DpipError) -> Page:
         """Return the last page of an index that cannot be asked, or repeat its last refusal."""
@@ -370,44 +402,49 @@ class PageCache:
             raise IndexRefusal(lookup.name, response, is_stale=True)
         return Page(lookup.name, content, cache.catalog.index_url, is_stale=True, is_outage=True)
 
-    def _fallback(self, lookup: _Lookup) -> tuple[PageCache, StoredAnswer] | None:
+    def _fallback(self, lookup: _Lookup) -> _Fallback | None:
         """Return the best stored answer: a page rather than a refusal, and then the latest."""
         answers = [(self, lookup.stored)]
         answers += [
             (cache, cache.last_answer(lookup.name, lookup.client)) for cache in lookup.others
         ]
-        # After a refusal, a tool goes on to its next index, as it did before the outage.
+        # A stored refusal is of use only to a tool, which then goes on to its next index, as it did
+        # before the outage.
         usable = [
-            (cache, stored)
+            _Fallback(cache, stored)
             for cache, stored in answers
             if stored is not None and (stored.content is not None or lookup.client.is_tool)
         ]
-        return max(
-            usable,
-            key=lambda pair: (not pair[1].record.absent, pair[1].record.confirmed_at),
-            default=None,
-        )
+
+        def preference(fallback: _Fallback) -> tuple[bool, float]:
+            record = fallback.answer.record
+            return not record.absent, record.confirmed_at
+
+        return max(usable, key=preference, default=None)
 
     # Storing the answer
 
-    async def _update(self, lookup: _Lookup) -> Page:
+    async def _fetch_and_store(self, lookup: _Lookup) -> Page:
         """Ask the index, and store its answer."""
         name, client, stored = lookup.name, lookup.client, lookup.stored
-        known = None
+        # With the stored page's ETag or date, the index can answer "304 Not Modified".
+        validators = None
         if stored and stored.content and client.can_use(stored.content):
-            # After a write has failed, the validators are those of the page before.
-            known = None if self.catalog.is_unsaved(name) else stored.record.validators
+            # If the last write has failed, the stored validators belong to an earlier page.
+            validators = None if self.catalog.is_unsaved(name) else stored.record.validators
             if contradicts_quarantine(self.catalog, stored.record):
-                # Only a whole page can begin or end a quarantine.
-                known = None
+                # The stored page disagrees with the node's record of a quarantine (PEP 792). Only
+                # a whole page can begin or end one, so a 304 would not help.
+                validators = None
         was_expired = name in self._expired
-        # An `expire` from now on is about a change that this answer may lack.
+        # The mark is cleared before the request, and not after it. A call of `expire` in between
+        # is about a change that the answer may lack, so its mark has to stay.
         self._expired.discard(name)
         self.requests += 1
         source = self.client.source
         answer: Fetched | ProjectNotFound
         try:
-            answer = await client.fetch(name, known)
+            answer = await client.fetch(name, validators)
         except ProjectNotFound as error:
             answer = error
         except BaseException:
@@ -417,37 +454,43 @@ class PageCache:
         if client is self.client and source is not self.client.source:
             # The followed indexes have changed while the request was under way. That replaces the
             # source, and may have closed this name.
-            return await self._update(self._look_up(lookup.request, client))
+            return await self._fetch_and_store(self._look_up(lookup.request, client))
         if isinstance(answer, ProjectNotFound):
             await self._store_refusal(lookup, answer)
             raise answer
-        page = await (self._store_answer if answer.is_modified else self._confirm)(lookup, answer)
+        if answer.is_modified:
+            page = await self._store_answer(lookup, answer)
+        else:
+            page = await self._confirm(lookup, answer)
         if answer.stale:
-            # The index is a node that cannot reach its own index, and may hide files meanwhile.
+            # The index is another dpip node that cannot reach its own upstream. It may leave files
+            # out meanwhile, so the next request asks again.
             self._expired.add(name)
         cookies = answer.response.cookies if answer.response else ()
         return replace(page, is_stale=answer.stale, is_outage=answer.is_outage, cookies=cookies)
 
     async def _confirm(self, lookup: _Lookup, fetched: Fetched) -> Page:
-        """Store that a page has not changed."""
+        """Record that the index has answered "304 Not Modified", and return the stored page."""
         stored = lookup.stored
         if stored is None or stored.content is None:
             raise UpstreamUnavailable(
                 f"upstream answers 304 for {lookup.name!r}, which is not stored", retry_after=0
             )
-        with _unless_disk_fails(lookup.name):
+        with _ignoring_disk_errors(lookup.name):
             await asyncio.wrap_future(self.catalog.confirm_page(stored.record, self._now()))
-        answer = fetched.response
-        is_uncacheable = answer and "cache-control" in answer.headers and not answer.max_age
+        response = fetched.response
+        is_uncacheable = response and "cache-control" in response.headers and not response.max_age
         head = stored.content.head if lookup.client.policy.obeys_index else None
         if is_uncacheable and head and head.max_age:
             # The stored page keeps its old headers, by which it would now be fresh again.
             self._expired.add(lookup.name)
-        # A download may have added to the page meanwhile, or an event may have replaced it.
+        # A download may have added to the page meanwhile, or a peer may have sent a newer one.
         content = self.catalog.content(lookup.name) or stored.content
         if content.version != stored.content.version:
-            confirmed = stored.content.response
-            if confirmed is not None and _is_for_other_tool(content, lookup.client, confirmed):
+            confirmed_response = stored.content.response
+            if confirmed_response is not None and _was_overwritten(
+                content, lookup.client, confirmed_response
+            ):
                 content = stored.content
         return Page(lookup.name, content, self.catalog.index_url)
 
@@ -467,7 +510,8 @@ class PageCache:
             if self.catalog.page_record(name) is None and not is_urgent:
                 # There is nothing to compare the page with, so the tool need not wait for it.
                 write = partial(self._store_first, lookup, fetched.response, now)
-                # The files that are downloaded meanwhile would not be stored under their sender.
+                # A page that another node has passed on (its `sender`) is written without delay.
+                # Otherwise, files that are downloaded meanwhile would not be attributed to it.
                 postpone = client.may_postpone and not fetched.response.sender
                 self._writes.add(name, write, len(fetched.response.body), postpone=postpone)
                 return page
@@ -475,17 +519,18 @@ class PageCache:
             if not client.is_page(fetched):
                 return page
         self._refuse_if_older(self.last_answer(name, client), fetched)
-        with _unless_disk_fails(name):
+        with _ignoring_disk_errors(name):
             await self._store(name, fetched, now)
-        content, sent = self.catalog.content(name), fetched.response
-        if sent is not None and _is_for_other_tool(content, client, sent):
-            content = _ReceivedContent(name, sent, self.catalog)
+        # The page is read back, because storing it adds what the catalog already knew.
+        content, response = self.catalog.content(name), fetched.response
+        if response is not None and _was_overwritten(content, client, response):
+            content = _ReceivedContent(name, response, self.catalog)
         if content is None:
             raise ProjectNotFound(f"there is no project {name!r}")
         page = Page(name, content, self.catalog.index_url)
         if not client.is_tool or fetched.project is None:
             return page
-        if _yanked(await page.decode()) - _yanked(fetched.project):
+        if _yanked_filenames(await page.decode()) - _yanked_filenames(fetched.project):
             # `store_page` has kept a yank that this answer lacks. The tool would get another page
             # without dpip, so its user is told.
             return replace(page, is_newer_than_index=True)
@@ -503,7 +548,8 @@ class PageCache:
             return
         if not _has_older_serial(stored.record, fetched.project):
             return
-        # Serials begin anew if an index stops forwarding a name, and has a project of its own.
+        # A page with new files is accepted in spite of its serial. Serials begin anew if an index
+        # stops forwarding a name to PyPI, and hosts a project of that name itself.
         listed = {file.filename for file in stored.content.project.files}
         if all(file.filename in listed for file in fetched.project.files):
             name = stored.record.name
@@ -526,18 +572,18 @@ class PageCache:
         cache = self
         if isinstance(error, IndexRefusal):
             response = error.response
-            if not (client.may_store(response) and _replaces(error, lookup.stored)):
+            if not (client.may_store(response) and _replaces_stored_answer(error, lookup.stored)):
                 return
             location = response.headers.get("location", "")
             absent = absent._replace(http_status=error.status, location=location)
             if error.status not in _NOT_FOUND and self.catalog.index_url == OWN_INDEX:
-                # Others read the node's own index, and would take this for a deleted project. So
-                # it goes to the first of `others`: upstream's cache for tools with other
-                # credentials.
+                # Other clients read this cache too, and would take a 401, a 403 or a redirect for
+                # a deleted project. So the refusal is stored in the first of `others`, which is
+                # upstream's cache for tools with other credentials.
                 cache = lookup.others[0]
-                if not _replaces(error, cache.last_answer(name, client)):
+                if not _replaces_stored_answer(error, cache.last_answer(name, client)):
                     return
-        with _unless_disk_fails(name):
+        with _ignoring_disk_errors(name):
             await asyncio.wrap_future(cache.catalog.put_absence(absent))
 
     # Changes that no request has caused
@@ -545,7 +591,7 @@ class PageCache:
     async def refresh(self, name: str) -> None:
         """Ask the source now, even if the stored page is fresh."""
         if (running := self._running.get((name, self.client.key))) is not None:
-            # It may have started before the caller's change.
+            # That request may have started before the caller's change, so it must not be joined.
             await asyncio.wait([running.task])
         await self._ask(self._look_up(PageRequest(name), self.client))
 
@@ -596,16 +642,17 @@ class PageCache:
                     yield entry
             except DpipError as error:
                 if started:
+                    # Part of the list has been sent, so it is too late for the stored one.
                     raise
                 log.warning("using the stored project list: %s", error.message)
             else:
                 return
-        last = ""
-        while names := self.catalog.page_names(after=last):
+        last_name = ""
+        while names := self.catalog.page_names(after=last_name):
             for name, serial, source in names:
                 if source == self._source:
                     yield ProjectEntry(name, serial)
-            last = names[-1][0]
+            last_name = names[-1][0]
 
     async def close(self) -> None:
         """Cancel running requests to the source."""
@@ -616,7 +663,7 @@ class PageCache:
 
 
 class _ReceivedContent:
-    """A response that is not in the catalog, or not yet."""
+    """The `PageContent` of a response that is not in the catalog, or not yet."""
 
     def __init__(self, name: str, response: PageResponse, catalog: Catalog) -> None:
         self._name = name
@@ -638,8 +685,10 @@ def _is_answer(lookup: _Lookup, error: DpipError) -> bool:
     return isinstance(error, ProjectNotFound)
 
 
-def _is_for_other_tool(stored: PageContent | None, client: PageClient, own: PageResponse) -> bool:
-    """Return whether another answer has taken the place of a tool's `own` in the catalog.
+def _was_overwritten(
+    stored: PageContent | None, client: PageClient, response: PageResponse
+) -> bool:
+    """Return whether another tool's answer has replaced this tool's `response` in the catalog.
 
     The catalog has one page for each project of an index. But two tools may ask at the same moment
     and get different answers: one JSON and one HTML, or each what its credentials may see.
@@ -650,10 +699,10 @@ def _is_for_other_tool(stored: PageContent | None, client: PageClient, own: Page
         # The other tool has got 404.
         return True
     # A page without a response has the yanks that a peer has reported. These are for all tools.
-    return stored.response is not None and stored.response.body != own.body
+    return stored.response is not None and stored.response.body != response.body
 
 
-def _yanked(project: Project) -> set[str]:
+def _yanked_filenames(project: Project) -> set[str]:
     return {file.filename for file in project.files if file.yanked is not None}
 
 
@@ -662,8 +711,8 @@ def _has_older_serial(stored: PageRecord, project: Project) -> bool:
     return is_older(stored.serial, project.last_serial, empty=is_empty)
 
 
-def _replaces(refusal: IndexRefusal, stored: StoredAnswer | None) -> bool:
-    """Return whether the refusal of a tool takes the place of what is stored."""
+def _replaces_stored_answer(refusal: IndexRefusal, stored: StoredAnswer | None) -> bool:
+    """Return whether an index's refusal of a tool's request replaces the stored answer."""
     if refusal.status not in _LASTING_REFUSALS:
         return False
     if stored is None:
@@ -686,7 +735,7 @@ def _replaces(refusal: IndexRefusal, stored: StoredAnswer | None) -> bool:
 
 
 @contextlib.contextmanager
-def _unless_disk_fails(name: str) -> Iterator[None]:
+def _ignoring_disk_errors(name: str) -> Iterator[None]:
     """Log an error of the catalog: a full disk must not keep a client from its page."""
     try:
         yield

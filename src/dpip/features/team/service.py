@@ -1,7 +1,9 @@
-"""A team in a running node: what the feature adds to the node's routes, tasks and admin API.
+"""Adds the team feature to a running node (dpip's caching server): routes, tasks and admin API.
 
-A node has two roles here. It may be a member of a team (`as_member.py`), and it is the server of
-those whom it has invited (`as_server.py`). This module joins the two.
+In a team, one node is the *team server*. The other nodes, its *members*, follow its rules, such as
+blocks and the cooldown, and get private packages from it. A node can have both roles: it may be a
+member of a team (`as_member.py`), and it is the server of the nodes that it has invited
+(`as_server.py`). `TeamService` combines the two roles, and `compose.py` adds it to the node.
 """
 
 from __future__ import annotations
@@ -47,9 +49,9 @@ if TYPE_CHECKING:
 
 
 class TeamService(Service, Explainer):
-    """Both roles in a team. `key` returns the node's key once it has started.
+    """The node's two roles in a team. `key` returns its signing key once the node has started.
 
-    On a node that is no member, `index` and `as_member` are None.
+    On a node that is no member, `as_member` is None, and so is `index`, the team server's index.
     """
 
     def __init__(
@@ -66,10 +68,12 @@ class TeamService(Service, Explainer):
         self.as_server = ServerRole(core, guard, identity_tokens, key)
         self.as_member: MemberRole | None = None
         self.before_packages: list[Callable[[], Awaitable[None]]] = []
+        """Checks that the node awaits before it serves any page or file."""
         if source.index is not None:
             self.as_member = MemberRole(core, source.index, guard)
             self.before_packages.append(self.as_member.membership.require_rules)
         self.routes = [self.as_server.route]
+        # The queries and changes that dpip's commands can send to the node.
         self.admin_handlers = [
             TEAM_KEY.handled_by(self.as_server.key_id),
             WHO_HAS.handled_by(self.as_server.who_has),
@@ -93,14 +97,19 @@ class TeamService(Service, Explainer):
             self.as_member.start()
 
     async def aclose(self) -> None:
-        """Save who was seen, and close the connection to the team server."""
+        """Save when each member was last seen, and close the connection to the team server."""
         await self.as_server.aclose()
         if self.as_member is not None:
             await self.as_member.aclose()
 
     async def reload(self) -> None:
-        """Apply the rules that another machine of a shared home has got from the team."""
+        """Apply the team's rules after another process has changed the node's stored state.
+
+        Several machines can share one data directory (the *home*). Only one of them, the primary,
+        opens its databases; a secondary takes the team's rules over from the primary.
+        """
         settings = self._core.settings
+        # The setting names no team, but the rules of one are still in force.
         may_have_left = not settings.team and self._guard.policy.team_serial
         if not (self._core.stored.home.is_secondary or may_have_left):
             return
@@ -117,7 +126,7 @@ class TeamService(Service, Explainer):
             await self.as_member.membership.reload()
 
     def improve(self, refusal: Refusal) -> Refusal:
-        """Return the refusal of one of the team's names, with what to do about it."""
+        """Add advice to the reason for a failed request, if it was for a package of the team."""
         if self.as_member is None:
             return refusal
         return self.as_member.improve(refusal)
@@ -127,7 +136,7 @@ class TeamService(Service, Explainer):
         core = self._core
         members = await self.as_server.listed_members()
         return TeamOverview(
-            member_of=await self._member_of(),
+            member_of=await self._membership_status(),
             members=members,
             removed=await asyncio.to_thread(self.as_server.removed_people),
             servers=await self.as_server.listed_servers(),
@@ -138,24 +147,24 @@ class TeamService(Service, Explainer):
         )
 
     async def current_overview(self) -> TeamOverview:
-        """Return `overview`; on a member, after it has asked for the rules."""
-        await self._ask_for_rules()
+        """Return `overview`. A member first asks the team server for the current rules."""
+        await self._refresh_rules()
         return await self.overview()
 
     async def status(self) -> TeamStatus | None:
         """Ask the team server for the rules, and describe the team; None if this is no member."""
-        await self._ask_for_rules()
-        return await self._member_of()
+        await self._refresh_rules()
+        return await self._membership_status()
 
     async def _packages(self) -> TeamPackages:
-        await self._ask_for_rules()
+        await self._refresh_rules()
         return await list_team_packages(self._core)
 
-    async def _ask_for_rules(self) -> None:
+    async def _refresh_rules(self) -> None:
         if self.as_member is not None:
             await self.as_member.membership.refresh()
 
-    async def _member_of(self) -> TeamStatus | None:
+    async def _membership_status(self) -> TeamStatus | None:
         if self.as_member is None:
             return None
         return await self.as_member.describe()

@@ -1,17 +1,25 @@
-"""The relay: requests of a package tool behind the proxy, sent on to the host that the tool named.
+"""The relay: answers a package tool's request in the place of the host that the tool has asked.
+
+dpip runs pip or uv behind a local proxy. When the tool requests `https://pypi.org/simple/lamp/`,
+the proxy sends that to the node, dpip's caching server, as `/upstream/pypi.org/simple/lamp/`. The
+part after `/upstream/` is called the *location*. A header says how the tool would have connected.
 
 Through dpip a command must give the same result as without it. So the node sends the tool's own
 request (target, Accept, User-Agent, credentials), connects as the tool would, and returns the
-host's status and bytes. On the way it keeps pages and files, for outages and for the next time.
-This module decides who answers:
+host's status and bytes. Meanwhile it stores pages and files, for outages and for the next time.
+This module only decides which handler gets a request:
 
-    a page     `pages.py`; one of --find-links also `link_pages.py`
-    a file     `files/`
-    JSON API   `json_api.py`
-    the rest   gets the status PASS_THROUGH: the proxy asks the host itself. Blocked files never do.
+    a project page   `pages.py`; for a page of --find-links also `link_pages.py`
+    a file           `files/`
+    the JSON API     `json_api.py`
+    anything else    NotForPackages is raised. Its status, PASS_THROUGH, tells the proxy to ask the
+                     host itself. That never happens for a file that the user has blocked.
 
-The node's own index answers (`host_paths.py`) only where a rule of the user's demands it: for a
-name that has another source, and for the public index if the user has put something in its place.
+The node also has an index of its own, in which each project name has exactly one *source*: private
+uploads, a team server, an index that the user has routed the name to, or else *upstream*, which is
+usually PyPI. This *own index* (`host_paths.py`) answers in a host's place only if the user has
+asked for that: for a name whose source is not upstream, and for all names if the user has replaced
+the public index, for example with a mirror or with a *snapshot* (an offline bundle of packages).
 """
 
 from __future__ import annotations
@@ -62,14 +70,15 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Relay:
-    """Answers `/upstream/<host>/<path>`; only the owner's proxy may name any host."""
+    """Answers `/upstream/<host>/<path>`. Only the proxy of the node's owner may name any host."""
 
     owner: Owner
     index: Index
     defaults: DefaultIndexes
+    """The indexes that tools use by default: upstream, and the public index."""
     rules: ReleaseRules
     own: HostPaths
-    """The node's own index in the place of a host, as readers see it."""
+    """The node's own index under the paths of a host, including private packages."""
     own_pages: Pages
     connections: ToolConnections
     pages: RelayedPages
@@ -82,27 +91,32 @@ class Relay:
 
     async def answer(self, http: Request, location: str) -> Response:
         """Answer a request for a location. Raises NotForPackages to leave it to the host."""
-        context = header(http, RELAY.encode())
-        if context is None and not location and has_token(self.owner, http):
-            # The URL of upstream may have a token in its path.
+        context_header = header(http, RELAY.encode())
+        if context_header is None and not location and has_token(self.owner, http):
+            # `/upstream/` itself describes the default indexes. Only the owner may see that,
+            # because the URL of upstream may have a token in its path.
             return uncached_json(await self.defaults.describe(self.own_pages.upstream))
-        if context is None or not has_token(self.owner, http):
+        if context_header is None or not has_token(self.owner, http):
             return await self.answer_without_proxy(self.own, http, location)
         request = None
         try:
-            # The node may have been restarted while a tool runs.
+            # A command loads these when it starts, but the node may have been restarted since.
             await self.defaults.load()
-            request = ToolRequest(http, msgspec.json.decode(context, type=RelayContext))
+            request = ToolRequest(http, msgspec.json.decode(context_header, type=RelayContext))
             if not location:
                 # A command asks for `/upstream/` itself before it starts its proxy.
                 return uncached_json(await self.start.prepare(request.context.indexes))
-            # Only the owner's commands may name hashes: peers are asked for them.
+            # The hashes in the command's lock file. They are accepted only here, from the owner's
+            # proxy, because other nodes are asked for the files with these hashes.
             http.scope[LOCKED_FILES] = request.locked
-            # Pages are stored when the node is idle, which it is not while it sends a file.
+            # New pages are written to disk when the node is idle. This marks it as busy until the
+            # whole response has been sent.
             resources(http).enter_context(self.own_pages.writes.answering())
             request = await self.pages.links.as_direct_request(request)
             return await self._with_cache_control(request, await self._answer(request))
         except (NotForPackages, msgspec.DecodeError) as error:
+            # The proxy will ask the host itself, so this is the last chance to refuse a blocked
+            # file: `check_filename` raises an error for one.
             await self.rules.wait_until_loaded()
             filename = location.rstrip("/").rpartition("/")[2]
             url, indexes = (request.url, request.context.indexes) if request else ("", ())
@@ -110,7 +124,11 @@ class Relay:
             raise NotForPackages(str(error)) from None
 
     async def answer_without_proxy(self, own: HostPaths, http: Request, location: str) -> Response:
-        """Answer for a listed host, or else from the node's `own` index as the caller sees it."""
+        """Answer a client that asks the node directly, as uv does after `dpip setup`.
+
+        Such a client may name only a source of the node, or a host in the setting `public_hosts`.
+        For any other location, `own` answers: the node's own index as this client may see it.
+        """
         for source in self.index.named_sources.values():
             if path := source.path_at(location):
                 if not own.is_reader:
@@ -124,7 +142,10 @@ class Relay:
         await self.connections.aclose()
 
     async def _with_cache_control(self, request: ToolRequest, response: Response) -> Response:
-        """Set Cache-Control when only a lock file gives the hash, which may be wrong."""
+        """Keep a tool from caching a file under a URL that may really have other content.
+
+        The node finds a file by the hash that the command gives, and that hash may be wrong.
+        """
         context = request.context
         # The public index never replaces a file, and the digest in its URL refutes a wrong hash.
         is_checked = not context.sha256 or DigestPath.of(request.url) is not None
@@ -133,32 +154,46 @@ class Relay:
         ):
             await self.direct_urls.limit_caching(request, response)
         elif context.sha256 and not context.read_from:
+            # The command has read no page of the project, so only its lock file gives the hash.
             response.headers["cache-control"] = "no-cache"
         return response
 
     async def _for_named_source(self, http: Request, source: NamedSource, path: str) -> Response:
-        """Answer for a source such as the team server: this one has the token and stored files."""
+        """Answer a request for the URL of one of the node's sources, such as the team server.
+
+        The node answers in its place, because it has the token for it and may have stored files.
+        `path` is `/files/KEY/FILENAME`, `/simple/NAME/` or `/private/NAME/`.
+        """
         if path.startswith("/files/"):
             key, _, filename = path.removeprefix("/files/").partition("/")
             return await self.own.serve_file(http, key, filename)
-        own, routes = self.own_pages, self.index.routes
-        _, index, name = path.split("/", 2)
-        is_private = index == "private"
+        _, index_name, name = path.split("/", 2)
+        is_private_index = index_name == "private"
         if not self.index.is_private(normalize(name.removesuffix("/"))):
-            # The name may have become private since the token was revoked.
+            # If the source has revoked the node's token, the node no longer learns which names are
+            # private. This one may have become private since, so the request is refused then.
             source.check_access()
-        pages = PrivateIndex(own, routes, source.name) if is_private else ExtendedPages(own, routes)
-        response = await own.rendered.answer(pages, http, name, with_placeholders=is_private)
+        pages: PrivateIndex | ExtendedPages
+        if is_private_index:
+            pages = PrivateIndex(self.own_pages, self.index.routes, source.name)
+        else:
+            pages = ExtendedPages(self.own_pages, self.index.routes)
+        # A placeholder is a made-up wheel by which a page tells a tool why a release is withheld.
+        response = await self.own_pages.rendered.answer(
+            pages, http, name, with_placeholders=is_private_index
+        )
         response.headers[OWN_SOURCE] = source.name
         return response
 
     async def _answer(self, request: ToolRequest) -> Response:
+        """Pass a request from the owner's proxy to the handler for its kind of URL."""
         for source in self.index.named_sources.values():
             if path := source.path_of(f"{request.context.scheme}://{request.location}"):
                 return await self._for_named_source(request.http, source, path)
         if request.context.is_direct:
             return await self.files.answer(request, WayIn.DIRECT_URL, self.own)
         if request.project:
+            # The URL ends in the name of a wheel or an sdist.
             return await self.files.answer(request, WayIn.INDEX, self.own)
         if (address := self.pages.address_in(request)) is not None:
             return await self._page_or_snapshot(request, address)
@@ -167,16 +202,20 @@ class Relay:
         raise NotForPackages(f"{request.location[:200]!r} is neither a page nor a package")
 
     async def _page_or_snapshot(self, request: ToolRequest, address: PageAddress) -> Response:
+        """Return a project's page. If its host cannot give it, a snapshot may have the project."""
         try:
             if address.name == LINKS:
+                # A page of --find-links belongs to no project, and so has no source to check.
                 return await self.pages.answer(request, address)
             is_private = self.index.is_private(address.name)
             if is_private and not await self.pages.may_ask(request, address):
-                # The page is not from the index that the tool has asked, so its user is told.
+                # The page will not be from the index that the tool has asked. A header says so, and
+                # the command tells its user.
                 return await naming_routed(self._page(request, address), address.name)
             return await self._page(request, address)
         except OtherSource:
-            # A kind of ProjectNotFound, but the result of a rule, and not of an outage.
+            # This subclass of ProjectNotFound is the result of a rule and not of an outage, so no
+            # snapshot may answer instead.
             raise
         except (NotForPackages, UpstreamUnavailable, ProjectNotFound):
             if (response := await self.snapshots.page(request, address.name, self.own)) is None:
@@ -184,40 +223,52 @@ class Relay:
             return response
 
     async def _page(self, request: ToolRequest, address: PageAddress) -> Response:
-        """Return a page from the one source that its name has."""
-        is_default = address.root in self.defaults.roots
-        if is_default and self.defaults.replaces(address.root):
+        """Return a project's page from the source of its name. Raises OtherSource.
+
+        `address.root` is the URL of the index that the tool has asked.
+        """
+        is_default_index = address.root in self.defaults.roots
+        if is_default_index and self.defaults.replaces(address.root):
             return await self._own_page(request, address)
         if address.root == self.index.upstream.root and self.own.has_uploads_for(
             request.http, request.location, address.name
         ):
+            # Files were uploaded to this public project, and only the own index lists them.
             return await self.own.answer(request.http, request.location)
         if await self.pages.may_ask(request, address):
+            # The usual case: the index that the tool has asked answers.
             return await self.pages.answer(request, address)
+
+        # The name has another source. Asking this index would invite dependency confusion.
         takes_any_source = agent_of(request.http).takes_any_source
-        if is_default or request.context.is_own_command or takes_any_source:
-            # The name has another source, so the node's own index answers. `host_links.py` refuses
-            # tools such as `uv lock`, which would write down the wrong index for it.
+        if is_default_index or request.context.is_own_command or takes_any_source:
+            # The node's own index answers from the right source. `host_links.py` refuses tools such
+            # as `uv lock`, which would write down the wrong index for the name.
             return await self.own.answer(request.http, self.own.location_of_page(address.name))
-        # A lock file would name this index, where a stranger may own the name if it is public.
+        # The tool may write this extra index into a lock file. So a snapshot may answer for it only
+        # if it could be the name's real source. On a public host, a stranger may own the name.
         is_public_host = self.defaults.is_public_url(address.url)
         may_be_source = self.index.is_private(address.name) and not is_public_host
-        if may_be_source and (
-            response := await self.snapshots.private_page(request, address.name, self.own)
-        ):
-            return response
+        if may_be_source:
+            response = await self.snapshots.private_page(request, address.name, self.own)
+            if response:
+                return response
         raise OtherSource(f"{address.name!r} has another source than {address.root}")
 
     async def _own_page(self, request: ToolRequest, address: PageAddress) -> Response:
-        """Return the page of the node's own index, which the user has put in the tool's place."""
+        """Return a page of the node's own index, with which the user has replaced a default one."""
         http = request.http
         has_uploads = self.own.has_uploads_for(http, request.location, address.name)
         if request.url != address.url or self.index.is_private(address.name) or has_uploads:
             return await self.own.answer(http, request.location)
         page = await self.own_pages.get(page_request(http, address.name, request.context.started))
         is_listed_elsewhere = partial(self.pages.is_on_extra_index, request, page)
-        for layer in self.index.layers if request.context.extra_indexes else ():
-            page = await layer.yield_to(page, is_listed_elsewhere)
+        if request.context.extra_indexes:
+            # A layer, such as a snapshot, changes upstream's pages. It must not displace the
+            # releases that the command would get from its extra indexes.
+            for layer in self.index.layers:
+                page = await layer.yield_to(page, is_listed_elsewhere)
         if (response := unchanged_response(request, page)) is not None:
+            # Nothing has changed the page, so the tool gets the host's own bytes.
             return relayed_page(request, page, response)
         return await self.own.respond(self.own.request(http, request.location), page)

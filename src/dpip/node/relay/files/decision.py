@@ -1,28 +1,48 @@
-"""Decides about a requested file: its hash, who may have it, its sources, and why. Pure.
+"""Plans how the node, dpip's caching server, answers a request for a wheel or an sdist.
 
-Clients ask for a URL, but the store and other nodes know files by their hash. So whoever says which
-hash a URL has decides which bytes the client gets. In the order in which they count:
+`decide` takes the request (`FileQuery`) and what is known about the file (`FileState`). It returns
+a `FilePlan`: the file's hash, who may have it, the sources to try in order, and a reason for the
+log. `serving.py` carries the plan out, and `model.py` documents each field. This module does no
+I/O. Some facts cost a request, and most files do not need them. So `decide` may return a `Lookup`
+in place of a plan; the caller then finds that fact out, and calls `decide` again.
 
-1. The caller, as in a lock file. The file is then found even if its host has deleted it, and it
-   does not wait for its page. What one caller says changes nothing for others.
+For example, pip installs from a lock file, and requests a wheel whose hash is in that file. The
+plan is: send the stored file with that hash; else ask peers for it; else download it from the URL;
+and if that fails, let pip ask the host itself.
+
+Terms:
+
+    the proxy    intercepts the requests of a tool that dpip runs for the node's owner. Callers
+                 without the proxy ask the node directly, and may be anybody.
+    upstream     the index that the node caches, usually PyPI
+    own index    the index that the node serves itself, in which each name has one source: upstream
+                 or, for a *private* name, uploads, a team server or another index
+    peers        other nodes, which share public files by their hash
+    snapshot     an offline bundle of packages, which can stand in for a host that is down
+    followed     said of an index on IPFS whose packages the node offers too. If that index is
+                 *closed*, no other index may be asked for its projects.
+
+Clients ask for a URL, but the store and peers know files by their hash. So whoever says which hash
+a URL has decides which bytes the client gets. The hash is taken from the first of these:
+
+1. The caller, as from a lock file. The file is then found even if its host has deleted it, and the
+   project's page is not needed. The hash that one caller gives changes nothing for others.
 2. The URL itself: those of PyPI contain a digest.
-3. A page that lists the URL. `file_claims.py` says how far a page is believed.
+3. A project page that lists the URL. `file_claims.py` says how far a page is trusted.
 4. For a direct URL without a hash, the last download, if the host says that nothing has changed.
 
-Three rules keep private things private:
+Three rules keep private packages private:
 
-- Other nodes hear of a file only if it is upstream's, or if anybody could download it.
+- Peers are asked for a file only if it is upstream's, or if anybody could download it.
 - A private name is never sent to PyPI, or to another index than its source.
-- A hash is no permission. Without the proxy, a caller gets only what the host would give anybody.
+- Knowing a hash gives no right to the file. Without the proxy, a caller gets only what the host
+  would give to anybody.
 
-Some facts cost a request, and most files do not need them. So `decide` may return a `Lookup` in
-place of a plan; its caller then finds that out, and asks again.
+The user's blocks are checked before and while a file is sent, because a block may name a hash that
+only the download reveals, or may be added during it. The plan says which index's rules apply. If
+no index lists a file, its name is also checked here, before its host gets a request.
 
-Blocks are checked before and while a file is sent, because a block may name a hash that only the
-download shows, or may be made during it. The plan says whose rules apply. Where no index vouches
-for a file, its name is also checked here, before its host hears of it.
-
-`tests/node/test_file_decision.py` has the table of all ways and situations.
+`tests/node/test_file_decision.py` has a table of all kinds of requests and situations.
 """
 
 from __future__ import annotations
@@ -54,33 +74,34 @@ NOT_RELAYED = "this node relays no such file"
 _NO_METADATA = "the index offers no metadata file"
 
 
-def decide(query: FileQuery, known: FileState) -> FilePlan | Lookup:
+def decide(query: FileQuery, state: FileState) -> FilePlan | Lookup:
     """Return how to answer a request for a file, or what has to be found out first."""
-    if known.refusal is not None:
-        return _refuse(known.refusal)
-    if known.closed_index_error is not None:
-        # The project may be one of that index, so no host may hear of it.
-        return replace(_refuse(known.closed_index_error), steps=_snapshots(query))
+    if state.refusal is not None:
+        return _refuse(state.refusal)
+    if state.closed_index_error is not None:
+        # A closed index could not be asked whether it has the project. If it does, the name must
+        # not be sent to any other host.
+        return replace(_refuse(state.closed_index_error), steps=_snapshot_steps(query))
     if query.way.has_proxy and (reason := _why_own_index(query)):
-        return FilePlan(steps=(SourceKind.OWN_INDEX, *_snapshots(query)), reason=reason)
+        return FilePlan(steps=(SourceKind.OWN_INDEX, *_snapshot_steps(query)), reason=reason)
     match query.way:
         case WayIn.INDEX:
-            return _of_index(query, known)
+            return _plan_for_index_link(query, state)
         case WayIn.DIRECT_URL:
-            return _of_direct_url(query, known)
+            return _plan_for_direct_url(query, state)
         case WayIn.PYPI:
-            return _of_pypi(query, known)
+            return _plan_for_pypi_client(query, state)
         case WayIn.LISTED_HOST:
-            return _of_listed_host(query, known)
+            return _plan_for_listed_host(query, state)
         case WayIn.MEMBER:
-            return _for_member(query, known)
+            return _plan_for_team_member(query, state)
 
 
-# Which hash? For a tool behind the proxy
+# Finding the hash, for a tool behind the proxy
 
 
 def _why_own_index(query: FileQuery) -> str:
-    """Return why a tool has the link from the node's own index; "" if it has it from the host."""
+    """Return why the node's own index has to serve a link; "" if the link is really the host's."""
     if not query.project:
         return ""
     if query.is_nodes_link:
@@ -89,138 +110,159 @@ def _why_own_index(query: FileQuery) -> str:
         # The command has no extra index here that could be the source of the name.
         return "its project is private"
     if query.is_private and query.is_own_command:
-        # dpip's commands get the node's page from any index but the project's own.
+        # dpip's own commands get the node's page for a private name, whichever index they ask. Only
+        # the index to which the name is routed answers them itself.
         return "" if query.route in query.indexes else "its project is private"
-    # Other indexes may have their files on the same host as the one that is replaced.
+    # The command's extra indexes may have their files on the same host as the replaced index.
     if query.is_replaced and not query.url.startswith(query.indexes):
         return "the node's own index takes the place of its index"
     return ""
 
 
-def _of_index(query: FileQuery, known: FileState) -> FilePlan | Lookup:
-    if query.has_quarantine and Lookup.QUARANTINE not in known.done:
-        # An install from a lock file requests no page, and only a page ends a quarantine.
+def _plan_for_index_link(query: FileQuery, state: FileState) -> FilePlan | Lookup:
+    """Plan for a URL that a tool has from a project page or from a lock file."""
+    if query.has_quarantine and Lookup.QUARANTINE not in state.done:
+        # The index has quarantined the project (PEP 792). Only a new page can show that this has
+        # ended, and an install from a lock file requests none, so the node fetches it.
         return Lookup.QUARANTINE
-    if not _has_usable_hash(query, known):
-        return _by_digest(query, known) or _by_page(query, known)
-    if query.is_at_pypi and Lookup.HASH_AND_DIGEST not in known.done:
+    if not _has_usable_hash(query, state):
+        return _by_digest(query, state) or _by_page(query, state)
+    if query.is_at_pypi and Lookup.HASH_AND_DIGEST not in state.done:
         return Lookup.HASH_AND_DIGEST
-    if _needs_page(query, known):
-        return _by_page(query, known)
-    return replace(_by_callers_hash(query, known), fetches_page_later=True)
+    if _needs_page(query, state):
+        return _by_page(query, state)
+    return replace(_by_callers_hash(query, state), fetches_page_later=True)
 
 
-def _has_usable_hash(query: FileQuery, known: FileState) -> bool:
+def _has_usable_hash(query: FileQuery, state: FileState) -> bool:
+    """Return whether the file may be looked up by the hash that the caller gives."""
     if query.is_private and query.is_at_pypi:
-        # A hash is no permission to ask PyPI for a private name.
+        # Even with a hash, PyPI must not be asked for a private name.
         return False
-    # For a wrong hash, the tool gets the true file and reports the difference, as without dpip.
-    return bool(query.sha256) and not query.is_metadata and not known.is_hash_refuted
+    # A hash that is proven wrong is ignored. The tool then gets the true file and reports the
+    # mismatch, as it would without dpip.
+    return bool(query.sha256) and not query.is_metadata and not state.is_hash_refuted
 
 
-def _needs_page(query: FileQuery, known: FileState) -> bool:
+def _needs_page(query: FileQuery, state: FileState) -> bool:
     """Return whether the page of a file has to be read although the caller gives its hash."""
     # A tool that has read the page may have chosen the file from there, and not from its lock.
     if query.has_read_page or query.rules_need_page:
         return True
-    # Upstream's files are shared whichever host it has, but only its page says which these are:
-    # a company's server has other repositories too.
-    return query.is_at_default_host and not known.is_stored and not is_for_anybody(query)
+    # Peers may be asked for upstream's files even if its host is not public. But only upstream's
+    # page shows which files those are, because a company's server has other repositories too.
+    return query.is_at_default_host and not state.is_stored and not is_for_anybody(query)
 
 
-def _by_callers_hash(query: FileQuery, known: FileState) -> FilePlan:
-    if query.only_stored and not known.is_stored:
+def _by_callers_hash(query: FileQuery, state: FileState) -> FilePlan:
+    """Plan to find the file by the hash that the caller gives."""
+    if query.only_stored and not state.is_stored:
         return _leave_to_tool(query, "it is not stored")
     # A file that upstream has deleted is still upstream's, so peers are asked for it.
-    file = known.deleted or _record(query, query.sha256)
-    return _plan(query, _download(query, file, HashSource.CALLER))
+    file = state.deleted or _record_by_url(query, query.sha256)
+    return _plan_with_fallbacks(query, _download(query, file, HashSource.CALLER))
 
 
-def _by_digest(query: FileQuery, known: FileState) -> FilePlan | Lookup | None:
+def _by_digest(query: FileQuery, state: FileState) -> FilePlan | Lookup | None:
     """Decide by the digest in a URL of PyPI. None means that the page has to give the hash."""
     if not query.digest_key or query.has_read_page or query.rules_need_page:
         return None
     if query.is_private or not is_for_anybody(query):
         return None
-    if Lookup.COPY_BY_DIGEST not in known.done:
+    if Lookup.COPY_BY_DIGEST not in state.done:
         return Lookup.COPY_BY_DIGEST
-    if known.is_copy_private:
-        # The same bytes have been uploaded since.
+    if state.is_copy_private:
+        # The stored file with this digest has since been uploaded as a private package.
         return None
-    if not known.copy_by_digest:
-        # More sources know a file by its SHA-256, and a shared bucket knows no other name.
-        if query.has_bucket or query.only_stored or known.is_on_stored_page:
+    if not state.copy_by_digest:
+        # The file is not stored. The digest in the URL is a BLAKE2b, but more sources know a file
+        # by its SHA-256, and a shared bucket knows it by nothing else. So the page is preferred.
+        if query.has_bucket or query.only_stored or state.is_on_stored_page:
             return None
-        if Lookup.STORED_PAGE not in known.done:
+        if Lookup.STORED_PAGE not in state.done:
             return Lookup.STORED_PAGE
-    file = _record(query, known.copy_by_digest or query.digest_key)
+    file = _record_by_url(query, state.copy_by_digest or query.digest_key)
     download = _download(query, file, HashSource.URL)
-    # The page may lead to another copy. It also shows whether the SHA-256 is blocked, before a
-    # tool may ask the host. And a stranger must get the error that a private name would get.
+    # If the download fails, the page is tried next, for three reasons. Its SHA-256 may lead to
+    # another copy. That hash must be checked against the blocks before a tool may ask the host.
+    # And an anonymous caller must get the same error as for a private name.
     steps = download, SourceKind.PAGE
-    return replace(_plan(query, download), steps=steps, fetches_page_later=True)
+    return replace(_plan_with_fallbacks(query, download), steps=steps, fetches_page_later=True)
 
 
-def _by_page(query: FileQuery, known: FileState) -> FilePlan | Lookup:
-    if Lookup.PAGE not in known.done:
+def _by_page(query: FileQuery, state: FileState) -> FilePlan | Lookup:
+    """Plan by the entry that the project's page has for the URL."""
+    if Lookup.PAGE not in state.done:
         return Lookup.PAGE
-    listing = known.listing
-    if _has_usable_hash(query, known):
-        if listing is None and Lookup.DELETION not in known.done:
+    listing = state.listing
+    if _has_usable_hash(query, state):
+        if listing is None and Lookup.DELETION not in state.done:
             return Lookup.DELETION
-        if listing is None or not _is_wanted_file(query, listing):
-            return _by_callers_hash(query, known)
+        if listing is None or not _should_send_listed_file(query, listing):
+            return _by_callers_hash(query, state)
         # The tool checks this hash itself, so the host need not confirm it.
         listing = replace(listing, trust=ClaimDecision.USE)
     if listing is None:
-        return _unlisted(query)
-    return _metadata(query, known, listing) if query.is_metadata else _listed(query, listing)
+        return _plan_for_unlisted_file(query)
+    return (
+        _plan_for_metadata(query, state, listing)
+        if query.is_metadata
+        else _plan_for_listed_file(query, listing)
+    )
 
 
-def _is_wanted_file(query: FileQuery, listing: Listing) -> bool:
+def _should_send_listed_file(query: FileQuery, listing: Listing) -> bool:
     """Return whether the entry of a page is the file to send to a caller who gives a hash."""
     if listing.file.sha256 is None:
         return False
-    # If the two differ, a page that the tool has read wins: it would refuse any other file.
-    is_read = query.has_read_page and listing.trust is ClaimDecision.USE
-    return is_read or listing.file.sha256 == query.sha256
+    # If the two hashes differ and the tool has read the page, the page wins: the tool would refuse
+    # any other file.
+    tool_trusts_page = query.has_read_page and listing.trust is ClaimDecision.USE
+    return tool_trusts_page or listing.file.sha256 == query.sha256
 
 
-def _listed(query: FileQuery, listing: Listing) -> FilePlan:
+def _plan_for_listed_file(query: FileQuery, listing: Listing) -> FilePlan:
+    """Plan for a file that a page lists, according to how far that page is trusted."""
     file = listing.file
     if listing.trust is ClaimDecision.USE:
-        shared = file
+        file_to_fetch = file
         if not file.is_shareable and file.key == file.sha256 and is_for_anybody(query):
             # The index is not upstream, but anybody could download its file, as from PyTorch's.
-            shared = file._replace(index_url=PUBLIC_URLS, url=query.url)
-        download = _download(query, shared, HashSource.PAGE)
-        return _plan(query, replace(download, index_url=file.index_url, rules_of=file.index_url))
+            file_to_fetch = file._replace(index_url=PUBLIC_URLS, url=query.url)
+        download = _download(query, file_to_fetch, HashSource.PAGE)
+        return _plan_with_fallbacks(
+            query, replace(download, index_url=file.index_url, rules_of=file.index_url)
+        )
+    # The page's hash is not enough to send a stored file for this URL, so the host is asked.
     download = _download(query, listing.file_as_listed or file, HashSource.PAGE, must_ask_host=True)
-    plan = _plan(query, download)
+    plan = _plan_with_fallbacks(query, download)
     if listing.trust is ClaimDecision.REVALIDATE:
         # The host may have replaced the file. In an outage, the stored copy is better than none.
         return replace(plan, steps=(download, SourceKind.STALE_COPY, *plan.steps[1:]))
     return plan
 
 
-def _metadata(query: FileQuery, known: FileState, listing: Listing) -> FilePlan:
+def _plan_for_metadata(query: FileQuery, state: FileState, listing: Listing) -> FilePlan:
     """Decide about the metadata file of a wheel (PEP 658). Each index has its own."""
     file = listing.file
-    # The node's pages offer the metadata of each wheel. During an outage, so does any page for a
-    # tool that locks. That outage may not have shown yet on the host of the files.
+    # `file.sidecar` says that the index offers a metadata file. But the node may have promised one
+    # that the index lacks, and then reads it from the wheel. Its own pages do so for each wheel.
+    # During an outage, so does any page for a tool that writes a lock file, and the host of the
+    # files may not have been seen to fail yet.
     is_on_nodes_page = query.has_nodes_page and file.index_url == OWN_INDEX
     is_offered_by_node = is_on_nodes_page or (query.locks_all_files and not file.sidecar)
     if not (
-        file.sidecar or is_offered_by_node or known.is_host_down or listing.has_stored_metadata
+        file.sidecar or is_offered_by_node or state.is_host_down or listing.has_stored_metadata
     ):
         return _leave_to_tool(query, _NO_METADATA)
-    may_be_at_host = file.sidecar or not known.is_host_down
-    relays = may_be_at_host and not is_offered_by_node and not query.only_stored
-    download = _download(query, file, HashSource.PAGE, must_ask_host=_must_hide_copy(query, known))
-    return _plan(query, replace(download, relays_metadata=relays))
+    may_be_at_host = file.sidecar or not state.is_host_down
+    asks_host = may_be_at_host and not is_offered_by_node and not query.only_stored
+    download = _download(query, file, HashSource.PAGE, must_ask_host=_must_hide_copy(query, state))
+    return _plan_with_fallbacks(query, replace(download, relays_metadata=asks_host))
 
 
-def _unlisted(query: FileQuery) -> FilePlan:
+def _plan_for_unlisted_file(query: FileQuery) -> FilePlan:
+    """Plan for a file that has no usable hash and is on no page. The node does not fetch it."""
     # A tool that is offline itself gets 504 from its proxy, as from any cache.
     if query.is_offline and not query.only_stored:
         return _missing_offline(query)
@@ -228,101 +270,109 @@ def _unlisted(query: FileQuery) -> FilePlan:
         # PyPI must not learn a private name, nor send a stranger's file under it.
         return _refuse(FileNotFound(f"{query.project!r} has another source than PyPI"))
     # A tool may have kept an extra index's page from before the name was private.
-    is_chosen = query.way is WayIn.DIRECT_URL or query.has_explicit_index
-    if query.is_private and not is_chosen and query.route not in query.indexes:
+    is_chosen_by_user = query.way is WayIn.DIRECT_URL or query.has_explicit_index
+    if query.is_private and not is_chosen_by_user and query.route not in query.indexes:
         return _refuse(FileNotFound(f"{query.project!r} has another source than this index"))
     return _leave_to_tool(query, "no page lists it")
 
 
-def _of_direct_url(query: FileQuery, known: FileState) -> FilePlan | Lookup:
+def _plan_for_direct_url(query: FileQuery, state: FileState) -> FilePlan | Lookup:
+    """Plan for a URL that is a requirement, as in `lamp @ URL`, or a link of `--find-links`."""
     if query.project and query.is_at_pypi:
         # The files of PyPI are judged by their pages, however a command names them.
-        return _of_index(query, known)
+        return _plan_for_index_link(query, state)
     if not is_valid_filename(query.filename):
         return _leave_to_tool(query, "its URL has no name under which it can be stored")
-    if Lookup.BLOCK not in known.done:
+    if Lookup.BLOCK not in state.done:
         return Lookup.BLOCK
-    if not _has_usable_hash(query, known):
-        return _by_last_download(query, known)
-    return _of_index(query, known) if query.project else _by_callers_hash(query, known)
+    if not _has_usable_hash(query, state):
+        return _by_last_download(query, state)
+    return _plan_for_index_link(query, state) if query.project else _by_callers_hash(query, state)
 
 
-def _by_last_download(query: FileQuery, known: FileState) -> FilePlan | Lookup:
-    """Decide about a file for which nobody can vouch but its host."""
-    if Lookup.LAST_DOWNLOAD not in known.done:
+def _by_last_download(query: FileQuery, state: FileState) -> FilePlan | Lookup:
+    """Plan for a URL without a known hash: reuse its last download if that is still current."""
+    if Lookup.LAST_DOWNLOAD not in state.done:
         return Lookup.LAST_DOWNLOAD
-    if known.host_error:
-        return _leave_to_tool(query, known.host_error)
-    if known.last_download is not None and not _must_hide_copy(query, known):
-        file = _record(query, known.last_download.sha256)
-        return _plan(query, _download(query, file, HashSource.LAST_DOWNLOAD))
+    if state.host_error:
+        return _leave_to_tool(query, state.host_error)
+    if state.last_download is not None and not _must_hide_copy(query, state):
+        file = _record_by_url(query, state.last_download.sha256)
+        return _plan_with_fallbacks(query, _download(query, file, HashSource.LAST_DOWNLOAD))
     if query.only_stored and query.way.has_proxy:
         return _leave_to_tool(query, "it is not stored")
     if query.is_offline:
         return _missing_offline(query)
-    return _plan(query, _download(query, _record(query, ""), HashSource.NOBODY, must_ask_host=True))
+    return _plan_with_fallbacks(
+        query, _download(query, _record_by_url(query, ""), HashSource.NOBODY, must_ask_host=True)
+    )
 
 
-# Which hash? For anybody who asks the node in the place of a host
+# Finding the hash, for a caller without the proxy
 
 
-def _of_pypi(query: FileQuery, known: FileState) -> FilePlan | Lookup:
+def _plan_for_pypi_client(query: FileQuery, state: FileState) -> FilePlan | Lookup:
+    """Plan for a caller that asks the node in the place of PyPI, as uv does after `dpip setup`."""
     is_pypi_itself = query.has_pypi_upstream and not query.is_replaced
-    if is_pypi_itself and (decision := _by_digest(query, known)):
+    if is_pypi_itself and (decision := _by_digest(query, state)):
         return decision
     return FilePlan(steps=(SourceKind.OWN_INDEX,), reason="the node's own index answers for PyPI")
 
 
-def _of_listed_host(query: FileQuery, known: FileState) -> FilePlan | Lookup:
+def _plan_for_listed_host(query: FileQuery, state: FileState) -> FilePlan | Lookup:
+    """Plan for a caller that asks the node in the place of a host in `public_hosts`."""
     if query.is_nodes_link:
         return FilePlan(steps=(SourceKind.OWN_INDEX,), reason="only a followed index has it")
-    if Lookup.NAME not in known.done:
+    if Lookup.NAME not in state.done:
         return Lookup.NAME
-    if query.is_private or known.is_closed:
+    if query.is_private or state.is_closed:
         return FilePlan(steps=(SourceKind.OWN_INDEX,), reason="its project has another source")
     # Upstream may be on this host too, perhaps beside other indexes.
-    may_be_upstreams = known.is_on_upstreams_page or query.is_restricted or query.is_replaced
+    may_be_upstreams = state.is_on_upstreams_page or query.is_restricted or query.is_replaced
     if query.is_at_default_host and may_be_upstreams:
         return FilePlan(steps=(SourceKind.OWN_INDEX,), reason="it may be a file of upstream")
     # The page comes first, because it may end a quarantine.
     for lookup in (Lookup.PAGE, Lookup.BLOCK):
-        if lookup not in known.done:
+        if lookup not in state.done:
             return lookup
-    listing = known.listing
+    listing = state.listing
     if query.is_metadata:
         if listing is None or not (listing.file.sidecar or query.locks_all_files):
-            return replace(_refuse(FileNotFound(_NO_METADATA)), steps=_snapshots(query))
-        return _metadata(query, known, listing)
+            return replace(_refuse(FileNotFound(_NO_METADATA)), steps=_snapshot_steps(query))
+        return _plan_for_metadata(query, state, listing)
     if listing is None or listing.file.sha256 is None:
-        return _by_last_download(query, known)
+        return _by_last_download(query, state)
     file = listing.file._replace(index_url=PUBLIC_URLS, url=query.url)
-    must_ask_host = listing.trust is not ClaimDecision.USE or _must_hide_copy(query, known)
-    return _plan(query, _download(query, file, HashSource.PAGE, must_ask_host=must_ask_host))
+    must_ask_host = listing.trust is not ClaimDecision.USE or _must_hide_copy(query, state)
+    return _plan_with_fallbacks(
+        query, _download(query, file, HashSource.PAGE, must_ask_host=must_ask_host)
+    )
 
 
-def _for_member(query: FileQuery, known: FileState) -> FilePlan | Lookup:
-    if Lookup.NAME not in known.done:
+def _plan_for_team_member(query: FileQuery, state: FileState) -> FilePlan | Lookup:
+    """Plan for a caller that gives both a URL and a hash, as the node of a team's member does."""
+    if Lookup.NAME not in state.done:
         return Lookup.NAME
-    if query.is_private or known.is_closed or not _has_usable_hash(query, known):
+    if query.is_private or state.is_closed or not _has_usable_hash(query, state):
         return _refuse(FileNotFound(NOT_RELAYED))
-    # Upstream may be a mirror, and the node's only way to PyPI. But if it needs credentials, its
-    # files must not become public ones at the member.
+    # The own index is tried first, because upstream may be a mirror and the node's only access to
+    # PyPI. But not if upstream needs credentials: the member would treat its files as public.
     asks_own_index = query.is_at_default_host and not query.is_restricted
     if asks_own_index and query.is_replaced:
         reason = "the node's own index takes the place of its index"
         return FilePlan(steps=(SourceKind.OWN_INDEX,), reason=reason)
     # The own index checks blocks itself, and knows when a quarantine has ended.
-    if not asks_own_index and Lookup.BLOCK not in known.done:
+    if not asks_own_index and Lookup.BLOCK not in state.done:
         return Lookup.BLOCK
-    file = _record(query, query.sha256)
+    file = _record_by_url(query, query.sha256)
     download = _download(
-        query, file, HashSource.CALLER, must_ask_host=_must_hide_copy(query, known)
+        query, file, HashSource.CALLER, must_ask_host=_must_hide_copy(query, state)
     )
-    plan = _plan(query, download)
+    plan = _plan_with_fallbacks(query, download)
     return replace(plan, steps=(SourceKind.OWN_INDEX, download)) if asks_own_index else plan
 
 
-# Who may have it?
+# Who may have the file
 
 
 def is_for_anybody(query: FileQuery) -> bool:
@@ -342,9 +392,9 @@ def _why_not_for_anybody(query: FileQuery) -> str:
     return ""
 
 
-def _must_hide_copy(query: FileQuery, known: FileState) -> bool:
-    """Return whether the host has to send a stored file, to prove that anybody may have it."""
-    return known.is_copy_private and not query.way.has_proxy
+def _must_hide_copy(query: FileQuery, state: FileState) -> bool:
+    """Return whether a stored file must be downloaded again, as proof that it is public."""
+    return state.is_copy_private and not query.way.has_proxy
 
 
 def has_other_credentials(query: FileQuery, file: FileRecord) -> bool:
@@ -356,7 +406,7 @@ def has_other_credentials(query: FileQuery, file: FileRecord) -> bool:
     return has_signature or (query.has_credentials and not query.has_nodes_credentials)
 
 
-def _record(query: FileQuery, key: str) -> FileRecord:
+def _record_by_url(query: FileQuery, key: str) -> FileRecord:
     """Return the record of a file that no page vouches for: a public one, or else the owner's."""
     if is_for_anybody(query):
         index_url = PUBLIC_URLS
@@ -366,6 +416,7 @@ def _record(query: FileQuery, key: str) -> FileRecord:
 
 
 def _audience(query: FileQuery, file: FileRecord) -> Audience:
+    """Return who may have a file after its download. Readers may see private packages."""
     # PyPI ignores credentials, so what its own page lists is public however it was requested.
     if not file.is_shareable and file.index_url != query.pypi_index:
         return Audience.OWNER
@@ -374,19 +425,24 @@ def _audience(query: FileQuery, file: FileRecord) -> Audience:
     return Audience.EVERYBODY
 
 
-# From where, and why?
+# The sources of the file, and the reason for the log
 
 
 def _download(
     query: FileQuery, file: FileRecord, hash_source: HashSource, *, must_ask_host: bool = False
 ) -> Download:
+    """Return the step that gets a file from the store, else from peers, else from its host.
+
+    With `must_ask_host`, a stored file with the same hash is not sent.
+    """
     sources = [] if must_ask_host else [SourceKind.STORE]
     if not _why_no_peers(query, file, must_ask_host=must_ask_host):
         sources.append(SourceKind.PEERS)
     if not query.is_offline:
         sources.append(SourceKind.HOST)
     is_by_hash = hash_source in {HashSource.CALLER, HashSource.URL}
-    # What upstream says about a file, such as that it is deleted, is with the node's own index.
+    # What upstream says about a file, such as that it is deleted, is stored under the node's own
+    # index. So the rules of that index apply to a file of upstream that was found without a page.
     is_upstreams = is_by_hash and query.is_at_default_host and query.way is not WayIn.MEMBER
     return Download(
         file=file,
@@ -404,6 +460,7 @@ def _download(
 
 
 def _why_no_peers(query: FileQuery, file: FileRecord, *, must_ask_host: bool) -> str:
+    """Return why peers must not be asked for a file; "" if they may be."""
     if query.is_private:
         # Even a request for its hash would tell peers that this node uses the file.
         return "its project is private"
@@ -417,33 +474,36 @@ def _why_no_peers(query: FileQuery, file: FileRecord, *, must_ask_host: bool) ->
     return ""
 
 
-def _plan(query: FileQuery, download: Download) -> FilePlan:
+def _plan_with_fallbacks(query: FileQuery, download: Download) -> FilePlan:
+    """Return a plan that tries a download, and then what may stand in if that fails."""
     reason = download.hash_source.value
     must_ask_host = SourceKind.STORE not in download.sources
-    if why := _why_no_peers(query, download.file, must_ask_host=must_ask_host):
-        reason += f"; {why}"
+    if why_no_peers := _why_no_peers(query, download.file, must_ask_host=must_ask_host):
+        reason += f"; {why_no_peers}"
     elif must_ask_host:
         reason += "; the stored copy is not known to be from this URL"
     if not query.way.has_proxy:
         # If a page gives the hash, no other file of this name may take its place.
-        fallbacks = _snapshots(query) if download.hash_source is HashSource.NOBODY else ()
+        fallbacks = _snapshot_steps(query) if download.hash_source is HashSource.NOBODY else ()
     else:
-        # The host may want credentials, or be slower than the node's time-out.
-        fallbacks = () if query.is_offline else (*_snapshots(query), SourceKind.TOOL)
+        # The tool may succeed where the node has failed: the host may want credentials, or be
+        # slower than the node's time-out.
+        fallbacks = () if query.is_offline else (*_snapshot_steps(query), SourceKind.TOOL)
     return FilePlan(steps=(download, *fallbacks), reason=reason)
 
 
-def _snapshots(query: FileQuery) -> tuple[SourceKind, ...]:
+def _snapshot_steps(query: FileQuery) -> tuple[SourceKind, ...]:
     return (SourceKind.SNAPSHOT,) if query.has_snapshots else ()
 
 
 def _leave_to_tool(query: FileQuery, reason: str) -> FilePlan:
-    return FilePlan(steps=(*_snapshots(query), SourceKind.TOOL), reason=reason)
+    """Return a plan in which the node fetches nothing, and the tool's proxy asks the host."""
+    return FilePlan(steps=(*_snapshot_steps(query), SourceKind.TOOL), reason=reason)
 
 
 def _missing_offline(query: FileQuery) -> FilePlan:
     error = NotStored(f"{query.filename} is not stored, and the node is offline")
-    return FilePlan(steps=_snapshots(query), reason="the node is offline", error=error)
+    return FilePlan(steps=_snapshot_steps(query), reason="the node is offline", error=error)
 
 
 def _refuse(error: DpipError) -> FilePlan:
