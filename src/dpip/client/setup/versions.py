@@ -18,7 +18,7 @@ from dpip import __version__
 from dpip.base.system.places import environment_of
 from dpip.base.system.programs import absolute_search_path, find_program
 from dpip.base.threads import in_parallel
-from dpip.client.environments.target_environment import known_version
+from dpip.client.environments.target_environment import version_from_files
 from dpip.tools import TOOLS
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ def find_versions(python: Path | None, environ: Mapping[str, str]) -> Versions:
     tools = dict(in_parallel(tasks, len(TOOLS)))
     if of_pip:
         tools["pip"] = of_pip
-    numbers = known_version(python) if python else ()
+    numbers = version_from_files(python) if python else ()
     return Versions(
         dpip=__version__,
         dpip_python=f"{platform.python_implementation()} {platform.python_version()}",
