@@ -20,10 +20,11 @@ from tests.resolver.indexes import (
 from dpip.base.http.errors import Unreachable
 from dpip.resolver import names
 from dpip.resolver.markers import environment
-from dpip.resolver.resolve import run_session
+from dpip.resolver.resolve import add_hints
 from dpip.resolver.search.facts import FactRequest
 from dpip.resolver.search.request import ALL, FormatControl, ReleaseControl, ResolveRequest
 from dpip.resolver.search.result import Impossible, Solution
+from dpip.resolver.search.session import run_search
 
 
 def scenarios(*, universal: bool) -> list[Path]:
@@ -123,8 +124,9 @@ def test_explanation_does_not_wait_for_an_index_that_fails_now() -> None:
         world.give(known, needed)
 
     request = ResolveRequest(given("a<2", "a>=2"), LINUX)
-    outcome = run_session(request, known, fetch)
+    outcome = run_search(request, known, fetch)
     assert isinstance(outcome, Impossible)
+    outcome = add_hints(outcome, request, known, fetch, seconds=0)
     assert outcome.explanation.hints == (
         "relax a<2 (the command line)",
         "relax a>=2 (the command line)",

@@ -6,6 +6,7 @@ The steps, in order:
    versions.
 2. After the resolve, `with_kept_versions` solves again if pins have moved, and `moved_pins` finds
    those that still have. `about_held_upgrades` names the pins that stand in the way of an upgrade.
+   `loses_unlisted` says whether cached pages may be to blame for a change.
    `with_hashes` computes the hashes that the index does not list.
 3. `with_kept_hashes` and `moved_commits` compare the solution with the earlier file.
 4. `portable` and `option_lines` write paths and URLs so that they work on other machines.
@@ -24,6 +25,7 @@ from dpip.resolver.formats.pylock import render as as_pylock
 from dpip.resolver.kept_hashes import moved_commits, with_kept_hashes
 from dpip.resolver.kept_versions import about_held_upgrades, moved_pins, with_kept_versions
 from dpip.resolver.missing_hashes import with_hashes
+from dpip.resolver.unlisted_pins import loses_unlisted
 
 __all__ = [
     "EarlierLock",
@@ -31,6 +33,7 @@ __all__ = [
     "as_json",
     "as_pylock",
     "as_requirements",
+    "loses_unlisted",
     "moved_commits",
     "moved_pins",
     "option_lines",

@@ -1,6 +1,6 @@
 """The resolver: fetches facts from indexes, and runs the solver on them.
 
-The search does no I/O: it runs until it lacks a fact, and says which. `run_session` is the loop
+The search does no I/O: it runs until it lacks a fact, and says which. `run_search` is the loop
 that fetches these and lets it go on. `Resolver` owns the parts that do the fetching:
 
     facts (`fetcher.py`) ─┬─ indexes ──────────── project pages
@@ -100,6 +100,8 @@ class Resolver:
         self.request: ResolveRequest | None = None
         """The caller's latest request. Its rules on files also hold for build requirements."""
         self._directory = directory
+        self._progress = progress
+        self._has_confirmed = False
         self._built: dict[str, Path] = {}
         self.transport = transport or Transport(
             (*config.indexes, *config.credentials),
@@ -120,6 +122,7 @@ class Resolver:
         facts: FactFetcher | None = None,
         *,
         with_hints: bool = True,
+        confirms_failure: bool = False,
         on_conflict: Callable[[Explanation], object] = lambda _first: None,
     ) -> Solution | Impossible:
         """Return the solution, or the explanation why there is none.
@@ -130,18 +133,27 @@ class Resolver:
             request: The requirements, the target environment and the options.
             facts: The source of pages and metadata. Default: that of this run.
             with_hints: Whether a failure suggests what to change, which may take seconds more.
+            confirms_failure: Whether to call `confirm_pages` before failing, and to solve again if
+                a page has changed. Set it if a failure ends the command, and not for a mere trial.
             on_conflict: Called with the first conflict at once, before the search for hints.
         """
         if facts is None:
             self.request, facts = request, self.facts
-        hashed = HashedFacts(request, facts, self.downloads)
+        hashed, start = HashedFacts(request, facts, self.downloads), monotonic()
         try:
-            outcome = run_session(
-                request, hashed, hashed.fetch, with_hints=with_hints, on_conflict=on_conflict
-            )
+            outcome = run_search(request, hashed, hashed.fetch)
         except DpipError as error:
+            # The release may have got a wheel meanwhile, which needs no build.
+            if confirms_failure and isinstance(error, BuildFailed) and self.confirm_pages():
+                return self.solve(request, with_hints=with_hints, on_conflict=on_conflict)
             raise with_requirement_chain(error, request, facts.records()) from error.__cause__
         if isinstance(outcome, Impossible):
+            seconds = monotonic() - start
+            if confirms_failure and self.confirm_pages():
+                return self.solve(request, with_hints=with_hints, on_conflict=on_conflict)
+            if with_hints:
+                on_conflict(outcome.explanation)
+                outcome = add_hints(outcome, request, hashed, hashed.fetch, seconds)
             explanation = self._naming_hiding_indexes(outcome.explanation)
             hints = (*self._about_dropped_files(request, (), facts), *explanation.hints)
             return Impossible(replace(explanation, hints=hints))
@@ -152,6 +164,24 @@ class Resolver:
             # take a download, which is left to callers that need it.
             return with_hashes(outcome, self.downloads, is_on_disk)
         return outcome
+
+    def confirm_pages(self) -> bool:
+        """Check the pages read so far with their indexes, and return whether any has changed.
+
+        If so, it is worth solving again: from now on, all pages are current. Only the first call
+        makes requests, and none does when offline. Raises DpipError if an index fails.
+        """
+        if self._has_confirmed:
+            return False
+        self._has_confirmed = True
+        current = self.indexes.confirmed()
+        if current is None:
+            return False
+        # A fact never changes, so the new pages need a new fetcher.
+        self.facts.close()
+        self.indexes = current
+        self.facts = self.readers.open_facts(self._progress)
+        return True
 
     def _about_dropped_files(
         self, request: ResolveRequest, pins: Sequence[Pin], facts: FactFetcher
@@ -388,29 +418,23 @@ def _build_request(
     )
 
 
-def run_session(
+def add_hints(
+    outcome: Impossible,
     request: ResolveRequest,
     facts: Facts,
     fetch: Callable[..., None],
-    *,
-    with_hints: bool = True,
-    on_conflict: Callable[[Explanation], object] = lambda _first: None,
-) -> Solution | Impossible:
-    """Run the search, and fetch the facts that it needs, until there is a result.
+    seconds: float,
+) -> Impossible:
+    """Return a failure with what the user can change. `seconds` is how long its search has taken.
 
-    `fetch` is called with a FactRequest; for hints, also with the most seconds that it may take.
+    `fetch` is called with a FactRequest, and with the most seconds that it may take.
     """
-    start = monotonic()
-    outcome = run_search(request, facts, fetch)
-    if isinstance(outcome, Solution) or not with_hints:
-        return outcome
     from dpip.resolver.search import diagnosis  # noqa: PLC0415 - rarely needed
 
-    on_conflict(outcome.explanation)
     # A hint is found by solving again with a changed request, which takes about as long as the
     # search did. So hints get as much time as that has taken, within two limits.
     timeouts, now = Timeouts.from_environment(), monotonic()
-    end = now + min(max(timeouts.hints, now - start), timeouts.longest_hints)
+    end = now + min(max(timeouts.hints, seconds), timeouts.longest_hints)
 
     def fetch_for_hints(needed: FactRequest) -> None:
         nonlocal end

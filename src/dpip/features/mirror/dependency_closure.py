@@ -61,7 +61,10 @@ def find_closure(
     places = IndexConfig((upstream.index_url,), connection=upstream.connection, routes=routes)
     engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
     with contextlib.closing(engine):
-        return _find(engine, config, installs)
+        closure, problems = _find(engine, config, installs)
+        if problems and engine.confirm_pages():
+            return _find(engine, config, installs)
+        return closure, problems
 
 
 def _find(

@@ -25,7 +25,7 @@ from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.run_resolver import (
     open_resolver,
 )
-from dpip.resolver.errors import CannotWrite
+from dpip.resolver.errors import BuildFailed, CannotWrite
 from dpip.resolver.inputs import is_project, is_script
 from dpip.resolver.markers.environment import admits
 
@@ -78,13 +78,25 @@ def run(args: argparse.Namespace) -> int:
             engine.facts.prefetch(given.names())
             # The node alone has its private packages.
             on_node = f"{given.node.url}/" if given.node else None
-            wheels = WheelReader(engine, include=args.include, local_url=on_node)
-            request = partial(_request, given, lock)
-            planner = PackPlanner(engine, wheels, request, program, pythons)
-            plan = planner.plan(platforms, others_if_pure=platforms == [None] and not args.platform)
-            if lock is not None:
-                lock.check_sources(wheels.from_indexes)
-                lock.check_commits(wheels.from_git)
+
+            def make_plan() -> PackPlan:
+                wheels = WheelReader(engine, include=args.include, local_url=on_node)
+                request = partial(_request, given, lock)
+                planner = PackPlanner(engine, wheels, request, program, pythons)
+                others_if_pure = platforms == [None] and not args.platform
+                plan = planner.plan(platforms, others_if_pure=others_if_pure)
+                if lock is not None:
+                    lock.check_sources(wheels.from_indexes)
+                    lock.check_commits(wheels.from_git)
+                return plan
+
+            try:
+                plan = make_plan()
+            except (CannotPack, BuildFailed):
+                # Only now, and not for each Python without a solution: most programs have some.
+                if not engine.confirm_pages():
+                    raise
+                plan = make_plan()
             body = archive.pack(plan, system_packages=bool(given.inputs.excluded))
     except CannotPack as error:
         if lock is not None and not error.hint:

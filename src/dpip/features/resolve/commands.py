@@ -67,6 +67,7 @@ from dpip.resolver.locking import (
     as_json,
     as_pylock,
     as_requirements,
+    loses_unlisted,
     moved_commits,
     portable,
     read_earlier_lock,
@@ -244,9 +245,7 @@ def run(args: argparse.Namespace) -> int:
             # Making the request takes time, in which the first pages can arrive.
             engine.facts.prefetch(given.names())
             request = _request(given, earlier, args)
-            outcome = engine.solve(request, on_conflict=partial(_print_conflict, args))
-            if not isinstance(outcome, Impossible):
-                outcome = _with_kept_pins(outcome, earlier, request, engine, args)
+            outcome = _solve(request, earlier, engine, args)
         if isinstance(outcome, Impossible):
             _explain(_naming_pip_settings(outcome.explanation, given), args)
             if reason := reason_of_node(outcome.explanation, engine, given):
@@ -332,15 +331,19 @@ def _warn_of_uv_settings(given: CommandInputs, args: argparse.Namespace) -> str:
     return f"warning: {line}\n"
 
 
-def _with_kept_pins(
-    solution: Solution,
-    earlier: EarlierLock,
-    request: ResolveRequest,
-    engine: Resolver,
-    args: argparse.Namespace,
-) -> Solution:
+def _solve(
+    request: ResolveRequest, earlier: EarlierLock, engine: Resolver, args: argparse.Namespace
+) -> Solution | Impossible:
+    """Return the solution that keeps the most of the `earlier` pins, or why there is none."""
+    on_conflict = partial(_print_conflict, args)
+    outcome = engine.solve(request, confirms_failure=True, on_conflict=on_conflict)
+    if isinstance(outcome, Impossible):
+        return outcome
     solve = partial(engine.solve, with_hints=False)
-    solution = with_kept_versions(solution, earlier, request, solve)
+    solution = with_kept_versions(outcome, earlier, request, solve)
+    # The output file may be from another machine, which has seen newer pages.
+    if loses_unlisted(solution, earlier, request, engine.indexes.seen()) and engine.confirm_pages():
+        return _solve(request, earlier, engine, args)
     upgraded = {parse_dependency(each).name for each in args.upgrade_package}
     warnings = about_held_upgrades(solution, upgraded, earlier, request, solve)
     return replace(solution, warnings=(*solution.warnings, *warnings))

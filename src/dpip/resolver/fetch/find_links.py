@@ -26,9 +26,15 @@ if TYPE_CHECKING:
 
 
 class FindLinks:
-    """Files from --find-links. Each location is read once per run, on first use."""
+    """Files from --find-links. Each location is read once per run, on first use.
 
-    def __init__(self, places: Iterable[str], transport: Transport) -> None:
+    With `refresh`, a cache in between must check each page with its host.
+    """
+
+    def __init__(
+        self, places: Iterable[str], transport: Transport, *, refresh: bool = False
+    ) -> None:
+        self._refresh = refresh
         self._places = tuple(places)
         self._transport = transport
         self._lock = threading.Lock()
@@ -87,6 +93,8 @@ class FindLinks:
         if name.endswith(ARCHIVE_SUFFIXES):
             return [FileRow(name, url)]
         accepted = {"Accept": "text/html", "Accept-Encoding": "gzip"}
+        if self._refresh:
+            accepted["Cache-Control"] = "max-age=0"
         return self._from_html(
             get(self._transport, url, accepted, page_parser.MAX_PAGE), without_credentials(url)
         )

@@ -152,6 +152,12 @@ class PageFiles(Sequence["tuple[CandidateFile, ...]"]):
     def __len__(self) -> int:
         return len(self._page.files)
 
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, PageFiles) and self._page == other._page
+
+    def __hash__(self) -> int:
+        return hash(self._page.name)
+
     def __getitem__(self, at: int) -> tuple[CandidateFile, ...]:  # type: ignore[override]
         """Return the files of one version. Slices are not supported."""
         if at not in self._kept:

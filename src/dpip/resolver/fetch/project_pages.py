@@ -4,15 +4,21 @@ Freshness follows the server's Cache-Control (RFC 9111); without it, each run re
 With several indexes, an `IndexRule` decides; by default, a project belongs to the first index that
 has it. Under every rule, names that a routing table routes elsewhere are not requested at all, and
 a `page_key` with an index is looked up there and nowhere else. Files from --find-links are added.
+
+A fresh page may lack a release that is a minute old. `confirmed` is for a run that would fail
+because of that.
 """
 
 from __future__ import annotations
 
 import threading
+from functools import partial
 from hashlib import sha256
 from math import inf
 from typing import TYPE_CHECKING
 from urllib.parse import quote
+
+from msgspec.structs import replace
 
 from dpip.base.cache_directory import MAX_LIFETIME, is_fresh
 from dpip.base.errors import UsageError
@@ -22,6 +28,7 @@ from dpip.base.http.errors import HttpFailure, NotOffline
 from dpip.base.http.pip_config import is_at_public_index, is_public_index
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, index_root, without_credentials
+from dpip.base.threads import in_parallel
 from dpip.resolver.config import IndexConfig, RelayKind
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.cache import CachedPage
@@ -47,6 +54,7 @@ _PARSING = threading.Semaphore(1)
 NOT_FOUND = b""
 """Digest and record of a page that does not exist, which is cached too."""
 _ABSENT = CachedPage(etag=None, modified=None, fresh_until=0, digest=NOT_FOUND, record=NOT_FOUND)
+MAX_CONFIRMED_AT_ONCE = 50
 PRIVATE = "it is private, or routed to another index"
 
 
@@ -63,10 +71,12 @@ class ProjectPages:
         self._transport = transport
         self._cache = cache
         self._now = now
-        self.find_links = FindLinks(config.find_links, transport)
+        self.find_links = FindLinks(config.find_links, transport, refresh=config.refresh)
         self._headers = {**_HEADERS, "Cache-Control": "max-age=0"} if config.refresh else _HEADERS
         self._kept: dict[str, ProjectPage | UnavailableFact] = {}
         """Each build has a resolve of its own, which must not request these again."""
+        self._seen: dict[str, ProjectPage | UnavailableFact] = {}
+        """All that was returned, also from the cache."""
         self._hidden: dict[str, tuple[str, list[str]]] = {}
         self._lock = threading.Lock()
         self.fresh_until = inf
@@ -89,7 +99,7 @@ class ProjectPages:
             self._note_expiry(cached)
             if cached.record != NOT_FOUND:
                 records[index] = cached.record
-        return self._merged(name, source, records)
+        return self._note_seen(key, self._merged(name, source, records))
 
     def project(self, key: str) -> ProjectPage | UnavailableFact:
         """Return a project from the indexes that the rule chooses, by requests if needed.
@@ -97,7 +107,30 @@ class ProjectPages:
         Raises Unreachable, HttpFailure or BadAnswer if an index fails. It does not continue with
         the next index then, because an outage must not change the result.
         """
-        return self._kept.setdefault(key, self._fetch(*split_page_key(key)))
+        page = self._kept.setdefault(key, self._fetch(*split_page_key(key)))
+        return self._note_seen(key, page)
+
+    def seen(self) -> dict[str, ProjectPage | UnavailableFact]:
+        """Return the projects that have been read so far, by their `page_key`."""
+        with self._lock:
+            return dict(self._seen)
+
+    def confirmed(self) -> ProjectPages | None:
+        """Check the pages read so far with their indexes; return a new reader if any has changed.
+
+        Even a page that was just downloaded is checked: it may have come from the cache of a node
+        or of a team's server. Returns None without a request when offline, or if each request has
+        asked for that check already. Raises the errors of `project`.
+        """
+        if self._config.offline or self._config.refresh:
+            return None
+        config = replace(self._config, refresh=True)
+        current = ProjectPages(config, self._transport, self._cache, self._now)
+        before = self.seen()
+        after = in_parallel([partial(current.project, x) for x in before], MAX_CONFIRMED_AT_ONCE)
+        if all(map(_is_same, before.values(), after)):
+            return None
+        return current
 
     def hiding_index(self, name: str) -> tuple[str, list[str]] | None:
         """Return the index that has provided a project, and those that were not asked therefore."""
@@ -250,9 +283,21 @@ class ProjectPages:
         self._cache.put_page(key, fresh)
         return fresh
 
+    def _note_seen(
+        self, key: str, page: ProjectPage | UnavailableFact
+    ) -> ProjectPage | UnavailableFact:
+        with self._lock:
+            return self._seen.setdefault(key, page)
+
     def _note_expiry(self, cached: CachedPage) -> None:
         with self._lock:
             self.fresh_until = min(self.fresh_until, cached.fresh_until)
+
+
+def _is_same(old: ProjectPage | UnavailableFact, new: ProjectPage | UnavailableFact) -> bool:
+    if isinstance(old, ProjectPage) and isinstance(new, ProjectPage):
+        return old.versions == new.versions and old.files == new.files
+    return old == new
 
 
 def _without_local(page: page_parser.ParsedPage) -> page_parser.ParsedPage:
