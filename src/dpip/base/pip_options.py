@@ -99,6 +99,30 @@ class PipSetting(NamedTuple):
         return _SWITCHES.get(self.value.lower())
 
 
+def extra_indexes_in_force(
+    configured: Iterable[str], in_files: Iterable[tuple[str, str]]
+) -> list[str]:
+    """Return the extra indexes that pip asks once it has read its requirements files.
+
+    In such a file, `--index-url` turns off all indexes that were named before it: in earlier lines,
+    in earlier or included files, on the command line, and in pip's settings. Anywhere else it only
+    replaces the main index. uv has no such rule. The source is `handle_option_line` in pip's
+    `req_file.py`.
+
+    Args:
+        configured: The extra indexes in pip's settings and on its command line.
+        in_files: The options in the files, such as ("--index-url", URL), in the order in which pip
+            reads them. Others than `--index-url` and `--extra-index-url` are passed over.
+    """
+    extra = list(configured)
+    for option, url in in_files:
+        if option == "--index-url":
+            extra.clear()
+        elif option == "--extra-index-url":
+            extra.append(url)
+    return extra
+
+
 def combine(sections: Iterable[Mapping[str, str]]) -> list[PipSetting]:
     """Return the settings that count, in pip's order. Of the `sections`, the last has priority."""
     settings: list[PipSetting] = []

@@ -65,7 +65,9 @@ def _loses_files(old: EarlierPin, pin: Pin) -> bool:
     return bool(locked - listed and listed - locked)
 
 
-def _is_listed(old: EarlierPin, page: ProjectPage | UnavailableFact, request: ResolveRequest) -> bool:
+def _is_listed(
+    old: EarlierPin, page: ProjectPage | UnavailableFact, request: ResolveRequest
+) -> bool:
     """Return whether a page has a pinned version, with a file that can be installed."""
     from dpip.resolver.stored import matching_versions  # noqa: PLC0415 - slow, rarely needed
 

@@ -83,7 +83,7 @@ def test_a_pin_from_another_machine_stays(resolve: Resolve, output: str) -> None
     resolve("lamp")
     resolve.index.add("lamp", wheel("lamp", "2.0"))
     resolve(f"lamp {ELSEWHERE} -o {output}")
-    path = Path(output.split()[0])
+    path = Path(output.split(maxsplit=1)[0])
     locked = path.read_text()
     assert "moves" not in resolve(f"lamp -o {output}").err
     assert path.read_text() == locked

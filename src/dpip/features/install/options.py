@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from dpip.base.pip_options import ALIASES, NEGATIONS, combine
+from dpip.base.pip_options import ALIASES, NEGATIONS, combine, extra_indexes_in_force
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -133,14 +133,16 @@ class PipOptions(NamedTuple):
 
     def indexes(self, default: str) -> list[str]:
         """Return the URLs of the indexes, in pip's order."""
-        main, extra = default, list[str]()
+        if self.get("no-index"):
+            return []
+        configured, in_files = [], []
         for each in self.given:
-            if each.name == "extra-index-url":
-                extra.append(each.value)
-            elif each.name == "index-url":
-                # In a requirements file, it replaces all indexes that were named before.
-                main, extra = each.value, [] if each.place == "file" else extra
-        return [] if self.get("no-index") else list(dict.fromkeys([main, *extra]))
+            if each.place == "file":
+                in_files.append((f"--{each.name}", each.value))
+            elif each.name == "extra-index-url":
+                configured.append(each.value)
+        extra = extra_indexes_in_force(configured, in_files)
+        return list(dict.fromkeys([self.get("index-url", default), *extra]))
 
 
 def parse_arguments(arguments: Sequence[str]) -> PipOptions:

@@ -38,6 +38,7 @@ from dpip.features.prefetch.reading.tasks import (
     PrefetchRequest,
     folders_in,
     read_projects,
+    with_tasks_of_uv_pip,
     with_trials,
 )
 from dpip.features.prefetch.recordings import forget_recordings, load_recordings, save_recording
@@ -118,11 +119,12 @@ def run(args: argparse.Namespace) -> int:
             "no lock file, requirements file or pyproject.toml found",
             hint="name the folders with your projects",
         )
+    tasks = with_tasks_of_uv_pip(read.tasks)
     if args.check:
         fetched = FetchedPlans()
-        answers, notes = _with_team(_check(read.tasks, loaded, args), loaded, args)
+        answers, notes = _with_team(_check(tasks, loaded, args), loaded, args)
     else:
-        fetched, answers = _prefetch(read.tasks, loaded, args)
+        fetched, answers = _prefetch(tasks, loaded, args)
         notes = [_about_downloads(fetched)]
 
     result = {
@@ -192,6 +194,8 @@ def _build(
     tasks: Sequence[InstallTask], loaded: Settings, features: ToolAdditions, *, quiet: bool
 ) -> FetchedPlans:
     """Record a trial install of each project; return what was fetched beforehand."""
+    # A file that has tasks for both pip and uv needs only one trial.
+    tasks = [task for task in tasks if not task.needs.indexes.is_for_uv_pip]
     # An earlier trial would hide which builds are in question.
     tasks = [replace(task, recordings=()) for task in tasks if not task.project.is_additions]
     fetched = fetch(tasks, loaded, quiet=quiet, for_this_home=True)

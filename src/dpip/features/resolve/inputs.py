@@ -50,7 +50,7 @@ from dpip.resolver.search.facts import Requirement
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.pip_options import PipSetting
@@ -113,6 +113,9 @@ def read_inputs(
     # `--no-build` is for files that the user does not trust.
     files = ProjectFiles(read_other=read_other, confines_includes=options.no_build)
     own_inputs = _inputs(options, files)
+    # The output repeats these after its `--index-url`, where pip would obey all of them.
+    own_inputs.extra_index_urls = own_inputs.extra_indexes_of_pip()
+    own_inputs.warnings += _about_turned_off_indexes(own_inputs, options)
     pip_settings = install_settings(settings.load().url, os.environ, configured_environment())
     if lock_file:
         pip_settings = tuple(each for each in pip_settings if not _is_constraint(each, lock_file))
@@ -144,6 +147,19 @@ def read_inputs(
     return CommandInputs(
         options, inputs, own_inputs, config, node, uses_upstream, files, pip_settings
     )
+
+
+def _about_turned_off_indexes(inputs: Inputs, options: ResolveOptions) -> Iterator[str]:
+    """Yield a warning for each extra index in the files that is ignored as by pip, unlike by uv."""
+    if inputs.no_index or options.no_index:
+        return
+    for url in inputs.turned_off_indexes():
+        if url != inputs.index_url and url not in options.extra_index_url:
+            yield (
+                f"--extra-index-url {shown_location(inputs.written.get(url, url))} is ignored,"
+                " because for pip a later --index-url turns it off; to use both indexes, put"
+                " --index-url first"
+            )
 
 
 def _is_constraint(setting: PipSetting, path: str) -> bool:
@@ -226,6 +242,9 @@ def _add_files(options: ResolveOptions, reader: ProjectReader) -> None:
     if (options.extra or options.all_extras) and not any(map(is_project, options.requirements)):
         raise UsageError("--extra and --all-extras need a project", hint="add -r pyproject.toml")
     extras = " ".join(options.extra).replace(",", " ").split()
+    # pip reads these first, which decides whose `--index-url` turns off the other's indexes.
+    for path in options.constraint:
+        reader.add_requirements_file(path, constraints=True)
     for path in options.requirements:
         if is_project(path):
             reader.add_project(path, None if options.all_extras else extras)
@@ -233,8 +252,6 @@ def _add_files(options: ResolveOptions, reader: ProjectReader) -> None:
             reader.add_script(path)
         else:
             reader.add_requirements_file(path)
-    for path in options.constraint:
-        reader.add_requirements_file(path, constraints=True)
     for text in options.group:
         reader.add_group(*split_group(text))
     for path in options.requirements_from_script:

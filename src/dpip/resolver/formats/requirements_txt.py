@@ -20,6 +20,7 @@ from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.hashes import checked_digest
 from dpip.base.http.urls import is_on_web, shown_location, without_secrets
+from dpip.base.pip_options import extra_indexes_in_force
 from dpip.base.requirement_lines import VARIABLE
 from dpip.resolver.formats import requirement as requirement_line
 from dpip.resolver.locations import check_fragment, expand_variables, file_url, fragment
@@ -28,7 +29,7 @@ from dpip.resolver.search.facts import Requirement
 from dpip.resolver.search.request import ALL, UserRequirement
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from dpip.resolver.search.facts import PackageSource
     from dpip.resolver.search.index_rule import IndexStrategy
@@ -92,7 +93,9 @@ class Inputs(msgspec.Struct):
     index_url: str | None = None
     """The last `--index-url`; None if there was none."""
     extra_index_urls: list[str] = []
-    """The values of `--extra-index-url`, which may have credentials."""
+    """All values of `--extra-index-url`, as uv uses them. They may have credentials."""
+    index_lines: list[tuple[str, str]] = []
+    """Each `--index-url` and `--extra-index-url` with its value, in order: that matters to pip."""
     find_links: list[str] = []
     """Folders or web pages with files."""
     written: dict[str, str] = {}
@@ -180,8 +183,10 @@ class Inputs(msgspec.Struct):
         match option:
             case "--index-url":
                 self.index_url = value
+                self.index_lines.append((option, value))
             case "--extra-index-url":
                 self.extra_index_urls.append(value)
+                self.index_lines.append((option, value))
             case "--trusted-host":
                 self.trusted_hosts.append(value)
             case "--no-binary":
@@ -198,6 +203,26 @@ class Inputs(msgspec.Struct):
                 self.no_index = True
             case "--require-hashes" | "--no-require-hashes":
                 self.require_hashes = option == "--require-hashes"
+
+    def turned_off_indexes(self) -> list[str]:
+        """Return the extra indexes in the files that pip does not ask, although uv does."""
+        in_force = extra_indexes_in_force((), self.index_lines)
+        named = [url for option, url in self.index_lines if option == "--extra-index-url"]
+        return [url for url in dict.fromkeys(named) if url not in in_force]
+
+    def extra_indexes_of_pip(self, configured: Sequence[str] = ()) -> list[str]:
+        """Return the extra indexes that pip asks: those of these inputs, then `configured` ones.
+
+        Args:
+            configured: The extra indexes in pip's settings.
+        """
+        lines = self.index_lines
+        if self.index_url:
+            # If a project has named it, there is no line. It replaces pip's settings all the same.
+            lines = [("--index-url", self.index_url), *lines]
+        in_force, turned_off = extra_indexes_in_force(configured, lines), self.turned_off_indexes()
+        own = [url for url in self.extra_index_urls if url not in turned_off]
+        return own + [url for url in configured if url in in_force and url not in own]
 
 
 def parse_requirement(
@@ -339,7 +364,8 @@ class RequirementsReader(msgspec.Struct):
         elif (listed := list(parse_options(line)))[0][0] == "--editable":
             into.append(self._requirement(listed[0][1], listed[1:], origin, editable=True))
         else:
-            for option, written in listed:
+            # Within one line, pip applies `--index-url` first, so it turns off none of that line.
+            for option, written in sorted(listed, key=lambda each: each[0] != "--index-url"):
                 self._option(option, written, origin)
 
     def _requirement(

@@ -38,7 +38,8 @@ def read_pip_settings(
         environ: The environment variables, for references such as `${TOKEN}` in those files.
     """
     inputs = Inputs()
-    for setting in settings:
+    # pip reads files after all its settings, so the options in a constraints file come last.
+    for setting in sorted(settings, key=lambda each: each.name == "constraint"):
         if setting.effect == "obeyed":
             reader = RequirementsReader(
                 files.includes(), str(Path.cwd()), environ, inputs, os.path.exists
@@ -101,10 +102,6 @@ def with_pip_settings(own: Inputs, pip: Inputs) -> Inputs:
         pip: The result of `read_pip_settings`.
     """
     choices = _choices(own, pip)
-    extra_index_urls = list(own.extra_index_urls)
-    if not own.index_url:
-        # For pip, `--index-url` in a file replaces all indexes that were named before.
-        extra_index_urls += pip.extra_index_urls
     exclude_newer = own.exclude_newer
     if exclude_newer is None:
         exclude_newer = pip.exclude_newer
@@ -113,7 +110,7 @@ def with_pip_settings(own: Inputs, pip: Inputs) -> Inputs:
         requirements=own.requirements + pip.requirements,
         constraints=own.constraints + pip.constraints,
         index_url=own.index_url or pip.index_url,
-        extra_index_urls=extra_index_urls,
+        extra_index_urls=own.extra_indexes_of_pip(pip.extra_indexes_of_pip()),
         no_index=own.no_index or pip.no_index,
         find_links=own.find_links + pip.find_links,
         trusted_hosts=own.trusted_hosts + pip.trusted_hosts,

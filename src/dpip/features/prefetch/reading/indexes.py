@@ -75,9 +75,7 @@ def with_indexes_of_tool(
     ]
     match tool.index_choice:
         case IndexChoice.BEST_VERSION:
-            if of_file.default:
-                # For pip, `--index-url` in a file replaces all indexes that were named before.
-                of_pip = ()
+            of_pip = [x for x in of_pip if index_root(x) not in of_file.turned_off_in_settings]
             indexes, more = _as_pip(indexes, folder, of_pip)
         case IndexChoice.BY_STRATEGY:
             indexes = _as_uv(indexes, project, more)
@@ -95,6 +93,22 @@ def with_indexes_of_tool(
     if tool.project_file:
         more += [each.url for each in project_indexes(folder) if each.for_all_names]
     return replace(indexes, for_builds=index_roots(more))
+
+
+def indexes_of_uv_pip(of_pip: IndexSettings) -> IndexSettings:
+    """Return where `uv pip` looks for a file that has indexes `only_for_uv`, given pip's."""
+    # `_as_pip` has reversed them.
+    indexes = replace(of_pip, extra=of_pip.extra[::-1], is_for_uv_pip=True)
+    return _with_rule_of_uv_pip(indexes, "first-index")
+
+
+def _with_rule_of_uv_pip(indexes: IndexSettings, strategy: str) -> IndexSettings:
+    return replace(
+        indexes,
+        of_tool=ToolIndexes(IndexRule(strategy)),
+        extra=index_roots([*indexes.only_for_uv, *indexes.extra]),
+        only_for_uv=(),
+    )
 
 
 def _as_uv(indexes: IndexSettings, project: LocalProject, more: Sequence[str]) -> IndexSettings:
@@ -130,7 +144,7 @@ def _as_pip(
     )
     strategy = uv_strategy(folder, os.environ, for_uv_pip=True)
     if strategy or has_extra_index:
-        indexes = replace(indexes, of_tool=ToolIndexes(IndexRule(strategy or "first-index")))
+        indexes = _with_rule_of_uv_pip(indexes, strategy or "first-index")
     else:
         # Among equal files, pip takes that of its last index.
         indexes = replace(indexes, of_tool=ToolIndexes(PIP_RULE), extra=indexes.extra[::-1])

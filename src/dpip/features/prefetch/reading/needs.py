@@ -129,6 +129,12 @@ class IndexSettings:
     """Those that are only for the packages that have them as their source."""
     named_as_extra: frozenset[str] = frozenset()
     """The values of --extra-index-url."""
+    only_for_uv: tuple[str, ...] = ()
+    """Extra indexes in the file that a later --index-url turns off for pip, but not for uv."""
+    turned_off_in_settings: frozenset[str] = frozenset()
+    """The extra indexes in pip's settings that the file turns off."""
+    is_for_uv_pip: bool = False
+    """Whether these are the indexes of `uv pip`, for a file that also has a task for pip."""
     link_pages: tuple[str, ...] = ()
     """The URLs in --find-links."""
     no_index: bool = False

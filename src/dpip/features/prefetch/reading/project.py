@@ -60,7 +60,7 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
     if not (needs.has_packages or needs.concerns):
         return None
 
-    indexes = with_indexes_of_tool(project, needs.indexes, pip.extra_index_urls)
+    indexes = with_indexes_of_tool(project, needs.indexes, pip.extra_indexes_of_pip())
     ignored = dict(ignored_settings(path, os.environ))
     remote_texts = files.remote_texts | pip_files.remote_texts
     concerns = [*needs.concerns, *map(_about_remote_file, remote_texts)]

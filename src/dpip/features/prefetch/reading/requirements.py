@@ -7,8 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from msgspec import structs
-
 from dpip.base.http.urls import index_root
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.reading.index_rules import index_roots
@@ -61,8 +59,6 @@ def needs_of_requirements(
     built = []
     if is_project(path) and is_package(path, files):
         built.append(path.parent.absolute())
-    # `indexes.py` adds the extra indexes of pip, in their order.
-    pip = structs.replace(pip, extra_index_urls=[])
     try:
         read = read_everything(path, files, target, with_archives=True, pip=pip)
     except DynamicProject as error:
@@ -79,7 +75,7 @@ def needs_of_requirements(
         requirements=_requirements(project, files, parts, target),
         local_archives=tuple(map(Path, everything.local_wheels)),
         not_from_index=frozenset(everything.excluded),
-        indexes=_indexes(parts),
+        indexes=_indexes(parts, pip.extra_indexes_of_pip()),
         concerns=tuple(_concerns(project, files, target, everything)),
     )
     needs = with_builds(needs, [*built, *local_projects], files)
@@ -114,17 +110,24 @@ def _requirements(
     return replace(found, parts=tuple(named), production=production, extras=extras)
 
 
-def _indexes(parts: Sequence[Inputs]) -> IndexSettings:
+def _indexes(parts: Sequence[Inputs], of_pip: Sequence[str]) -> IndexSettings:
     everything = parts[0]
+    only_for_uv = everything.turned_off_indexes()
+    turned_off = set(of_pip).difference(everything.extra_index_urls)
+    # `indexes.py` adds the extra indexes in pip's settings, in their order.
+    only_in_settings = set(of_pip).difference(url for _, url in everything.index_lines)
+    extra = [url for url in everything.extra_index_urls if url not in only_in_settings]
     sources = [source.index for inputs in parts for source in inputs.sources]
     indexes = IndexSettings(
         default=index_root(everything.index_url or "") or "",
         sources=frozenset(index_roots(sources)),
-        named_as_extra=frozenset(index_roots(everything.extra_index_urls)),
+        named_as_extra=frozenset(index_roots([*only_for_uv, *extra])),
+        only_for_uv=index_roots(only_for_uv),
+        turned_off_in_settings=frozenset(index_roots(turned_off)),
         strategy=everything.index_strategy,
-        credentials=credentials_in(sources),
+        credentials=credentials_in([*sources, *only_for_uv]),
     )
-    return with_extra_indexes(indexes, [*everything.extra_index_urls, everything.index_url or ""])
+    return with_extra_indexes(indexes, [*extra, everything.index_url or ""])
 
 
 def _concerns(

@@ -20,7 +20,7 @@ from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain
 from dpip.features.prefetch.reading import conda
 from dpip.features.prefetch.reading.files import RemoteIncludes
-from dpip.features.prefetch.reading.indexes import credentials_in
+from dpip.features.prefetch.reading.indexes import credentials_in, indexes_of_uv_pip
 from dpip.features.prefetch.reading.needs import (
     IndexSettings,
     InstallTask,
@@ -133,6 +133,19 @@ def read_projects(
         )
     unread = _unread(request.places, tasks, found.scripts, recordings)
     return ReadProjects(tuple(tasks), unread, found.skipped)
+
+
+def with_tasks_of_uv_pip(tasks: Sequence[InstallTask]) -> list[InstallTask]:
+    """Add a task for each file for which `uv pip` asks indexes that pip does not.
+
+    This is not for snapshots. They answer for any index, so pip would see uv's packages too.
+    """
+    added = []
+    for task in tasks:
+        if task.needs.indexes.only_for_uv:
+            needs = replace(task.needs, indexes=indexes_of_uv_pip(task.needs.indexes))
+            added.append(replace(task, needs=needs))
+    return [*tasks, *added]
 
 
 def project_of_requirement(requirement: str) -> LocalProject:
