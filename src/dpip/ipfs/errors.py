@@ -17,6 +17,10 @@ class Unavailable(IpfsError):
     """A source did not answer, or cannot answer now."""
 
 
+class RateLimited(Unavailable):
+    """A gateway has answered 429: it takes no more requests for a while."""
+
+
 class ArchiveUnreadable(Unavailable):
     """A block is part of an archive that cannot be read now, such as one in a remote store."""
 

@@ -13,8 +13,9 @@ from urllib.parse import urlsplit
 import pytest
 from tests.features.published.following.test_following import ask, get, run
 from tests.ipfs.trees import has_all
-from tests.node.nodes import node
+from tests.node.nodes import dpip, node
 from tests.ports import free_port
+from tests.simple.fixture_index import wheel
 from tests.timeouts import expiring
 from tests.waiting import until
 
@@ -54,6 +55,8 @@ class Gateway(ThreadingHTTPServer):
         directory.set("file", self.file.cid, self.file.tsize)
         self.root = directory.write().cid
         self.record = head(self.root)
+        self.limited: set[str] = set()
+        """The CIDs and names for which it answers 429."""
         self.asked: list[tuple[str, str | None]] = []
 
 
@@ -67,6 +70,8 @@ class Handler(BaseHTTPRequestHandler):
         if first == "moved":
             status, target = 301, self.path.removeprefix("/moved")
             location = f"http://any.localhost:{self.server.server_port}{target}"
+        elif last in self.server.limited:
+            status, body = 429, b"slow down"
         elif first.isdigit():
             status, body = int(first), b"out of \x1border\nmore"
         elif first == "ipfs":
@@ -111,6 +116,43 @@ def test_failures_have_their_reason_and_exit_code(gateway: Gateway, tmp_path: Pa
     assert "invalid signature" in refreshed(tmp_path, f"{NAME}@{gateway.url}", code=1)
     gateway.record = head(CID.of(b"absent"))
     assert "index-unavailable" in refreshed(tmp_path, f"{NAME}@{gateway.url}", code=1)
+
+
+@pytest.mark.parametrize("refused", ["the record", "the root"])
+def test_after_a_rate_limit_the_same_command_works_later(
+    gateway: Gateway, tmp_path: Path, refused: str
+) -> None:
+    index = f"{NAME}@{gateway.url}/404+{gateway.url}"
+    gateway.limited.add(NAME if refused == "the record" else str(gateway.root))
+    assert refreshed(tmp_path, index, code=1).endswith("run the command again in a few minutes")
+    gateway.limited.clear()
+    assert refreshed(tmp_path, index) == f"/ipfs/{gateway.root}"
+
+
+@pytest.mark.process
+def test_an_install_that_meets_a_rate_limit_works_later(gateway: Gateway, tmp_path: Path) -> None:
+    lamp = wheel("lamp", "1.0")
+    file = put_file(gateway.store, lamp.content)
+    link = f'<a href="{lamp.filename}#sha256={lamp.sha256}">{lamp.filename}</a>'
+    page = put_file(gateway.store, link.encode())
+    project, root = Directory(gateway.store), Directory(gateway.store)
+    project.set(lamp.filename, file.cid, file.tsize)
+    project.set("index.html", page.cid, page.tsize)
+    written = project.write()
+    root.set("lamp", written.cid, written.tsize)
+    gateway.record = head(root.write().cid)
+    home = tmp_path / "home"
+    refreshed(home, f"only:{NAME}@{gateway.url}")
+
+    install = ("install", "lamp", "--retries", "0", "--target", str(tmp_path / "target"))
+    with node(home):
+        gateway.limited.add(str(file.cid))
+        failed = dpip(*install, DPIP_HOME=str(home))
+        assert "run the command again in a few minutes" in failed.stderr
+        assert "name a gateway" not in failed.stderr
+        gateway.limited.clear()
+        done = dpip(*install, DPIP_HOME=str(home))
+        assert done.returncode == 0, done.stderr
 
 
 def test_redirect_to_a_subdomain_after_a_failing_gateway(gateway: Gateway, tmp_path: Path) -> None:

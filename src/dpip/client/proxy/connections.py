@@ -25,6 +25,7 @@ from dpip.client.proxy.node_requests import (
     is_content,
     note_answer_of_host,
     note_answer_of_node,
+    note_status,
     request_for_node,
     url_of,
 )
@@ -168,6 +169,8 @@ class _Requests:
                 own_response(307, "connect again", f"Location: {url_of(place)}{path}")
             )
             return False
+        if response.status:
+            note_status(proxy, place, path, response.status)
         if is_content(request.method, response.status):
             if request.is_from_git:
                 proxy.report.repositories.add(place[1])

@@ -18,6 +18,7 @@ from dpip.client.proxy.node_requests import (
     is_content,
     note_answer_of_host,
     note_answer_of_node,
+    note_status,
     request_for_node,
 )
 from dpip.ipc.relay_protocol import PASS_THROUGH
@@ -69,7 +70,8 @@ class NodeRelay:
         return True
 
     def note_answer_of_host(self, method: str, response: Response) -> None:
-        """Note content that is not cached."""
+        """Note that a host has answered itself, and content that is not cached."""
+        note_status(self._proxy, origin(response.url), urlsplit(response.url).path, response.status)
         if is_content(method, response.status):
             was_for_node = self._is_for_node(response.url)
             note_answer_of_host(self._proxy, origin(response.url), was_for_node=was_for_node)

@@ -20,6 +20,7 @@ from dpip.ipc.relay_protocol import (
     LOCKED_HASHES,
     OLDER_PAGE,
     OLDER_RELEASE,
+    OWN_ERROR,
     OWN_SOURCE,
     RELAY,
     ROUTED,
@@ -63,6 +64,8 @@ def request_for_node(
     if node.is_at(place):
         return path, headers
 
+    # Until `note_status` hears better. After a time-out, the tool has left without any response.
+    proxy.report.unanswered.add(_without_query(place, path))
     # What the node needs to ask the host as the tool would have done travels in headers.
     read_from, named = proxy.expected(url_of(place) + path)
     urls = proxy.extra.get(place, {})
@@ -96,6 +99,7 @@ def note_answer_of_node(proxy: Proxy, place: Origin, path: str, answer: NodeAnsw
     """Note which archives and indexes the command uses, and what the user must be told."""
     report, url = proxy.report, url_of(place) + path
     _note_warnings(report, OWN_NODE if proxy.node.is_at(place) else place[1], answer.headers)
+    note_status(proxy, place, path, answer.status, is_own_error=OWN_ERROR in answer.headers)
     name = unquote(path.partition("?")[0].rpartition("/")[2])
     if (answer.method, answer.status) == ("GET", 200) and name.endswith(ARCHIVE_SUFFIXES):
         report.archives.add(name)
@@ -108,6 +112,20 @@ def note_answer_of_node(proxy: Proxy, place: Origin, path: str, answer: NodeAnsw
             report.read_by_pip.add(project)
     elif answer.status in REDIRECTS:
         proxy.note_redirect(url, answer.headers.get("location", ""))
+
+
+def note_status(
+    proxy: Proxy, place: Origin, path: str, status: int, *, is_own_error: bool = False
+) -> None:
+    """Note the response of the node or of a host, unless it may mean that the host is blocked."""
+    # A firewall says 403, and so does the node for a blocked release.
+    is_refused_by_node = is_own_error and status < 500
+    if status < 400 or status == 404 or is_refused_by_node:
+        proxy.report.unanswered.discard(_without_query(place, path))
+
+
+def _without_query(place: Origin, path: str) -> str:
+    return url_of(place) + path.partition("?")[0]
 
 
 def _note_warnings(report: ProxyReport, host: str, headers: Mapping[str, str]) -> None:

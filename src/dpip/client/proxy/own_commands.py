@@ -17,6 +17,7 @@ from dpip.base.http.urls import index_root, origin, without_credentials
 from dpip.base.invitation import Invitation
 from dpip.cache.upstream_index import is_upstream
 from dpip.client import control
+from dpip.client.blocked_pypi import mirror_hint
 from dpip.client.command.locked_hashes import LockedHashes
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.node_link import NodeLink
@@ -159,6 +160,10 @@ class OwnRelay(NodeRelay):
         return [
             line.removeprefix("warning: ").partition("; `--no-node`")[0] for line in noted.lines()
         ]
+
+    def mirror_hint(self) -> str:
+        """Return the advice for a failed command that could not reach PyPI; may be empty."""
+        return mirror_hint(self._proxy.report)
 
     def wait_for_pages(self) -> None:
         """Wait until the relayed pages are in the catalog. The node sends them before that."""

@@ -69,6 +69,8 @@ class ProxyReport:
         """Hosts for which a tool has not accepted the certificate of the proxy."""
         self.node_errors: set[str] = set()
         """Why the node could not be reached."""
+        self.unanswered: set[str] = set()
+        """URLs, without their query, whose request has failed or was still waiting at the end."""
         self.missing = ""
         """What a failed command has lacked without a network, and how to get it."""
         self.has_rules = False

@@ -126,6 +126,8 @@ def run(args: argparse.Namespace) -> int:
     else:
         fetched, answers = _prefetch(tasks, loaded, args)
         notes = [_about_downloads(fetched)]
+        if fetched.mirror_hint:
+            sys.stderr.write(f"hint: {printable(fetched.mirror_hint)}\n")
 
     result = {
         "files": [file.filename for file in fetched.downloaded],

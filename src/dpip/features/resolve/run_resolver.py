@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.cache_directory import FILE_NAME, default_directory
+from dpip.base.errors import DpipError
 from dpip.base.http.errors import HttpFailure
 from dpip.base.system import machines
 from dpip.client.environments.target_environment import (
@@ -103,8 +104,10 @@ def open_resolver(
         try:
             resolver = Resolver(config, cache, directory, began, progress, stored_repository=stored)
             yield stack.enter_context(closing(resolver))
-        except HttpFailure as error:
-            if given.node is not None:
+        except DpipError as error:
+            if relay is not None and (hint := relay.mirror_hint()):
+                error.hint = hint
+            elif relay is not None and isinstance(error, HttpFailure):
                 from dpip.client.run.failure import failure_reason  # noqa: PLC0415 - rarely needed
 
                 error.hint = failure_reason(began) or error.hint
@@ -164,6 +167,10 @@ def reason_of_node(explanation: Explanation, resolver: Resolver, given: CommandI
     """Return why the home's node lacks or withholds what a failed resolve needs; may be empty."""
     if given.node is None:
         return ""
+    from dpip.client.proxy.own_commands import OwnRelay  # noqa: PLC0415 - slow
     from dpip.client.run.failure import no_solution_reason  # noqa: PLC0415 - rarely needed
 
+    relay = resolver.config.relay
+    if isinstance(relay, OwnRelay) and (hint := relay.mirror_hint()):
+        return hint
     return no_solution_reason(explanation.text(), resolver.now)

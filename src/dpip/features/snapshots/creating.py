@@ -320,7 +320,9 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
         plan = alone.with_concerns(about_yanked(task, alone, yanked))
         verdict = verdict_on(plan, _SOURCES[args.format], brings_python=args.with_python)
         installs.append(JudgedInstall(task, plan, verdict))
-    verdicts.refuse_if_incomplete(installs, has_store_failed=bool(fetched.not_stored))
+    verdicts.refuse_if_incomplete(
+        installs, has_store_failed=bool(fetched.not_stored), mirror_hint=fetched.mirror_hint
+    )
     _warn_of_excluded(args.exclude, installs)
     _mention_yanked(Plan.sum(fetched.plans))
 

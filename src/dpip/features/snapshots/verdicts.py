@@ -55,7 +55,9 @@ def overall(installs: Iterable[JudgedInstall]) -> Completeness:
     return max((each.verdict.completeness for each in installs), default=Completeness.COMPLETE)
 
 
-def refuse_if_incomplete(installs: Sequence[JudgedInstall], *, has_store_failed: bool) -> None:
+def refuse_if_incomplete(
+    installs: Sequence[JudgedInstall], *, has_store_failed: bool, mirror_hint: str = ""
+) -> None:
     """Raise IncompleteSnapshot, unless only some of the found files have hidden dependencies.
 
     A search also finds files that nobody installs, such as a setup.py beside the requirements.
@@ -72,6 +74,8 @@ def refuse_if_incomplete(installs: Sequence[JudgedInstall], *, has_store_failed:
     hints = []
     if has_store_failed:
         hints.append("see `dpip doctor`")
+    elif mirror_hint:
+        hints.append(mirror_hint)
     elif all(task.downloads for task, _ in problems):
         hints.append("without --with-python, the snapshot contains only the packages")
     elif any(not x.remedy and x not in task.needs.concerns for task, x in problems):

@@ -25,6 +25,7 @@ from ..errors import (
     IpfsError,
     LimitExceeded,
     NotFound,
+    RateLimited,
     Unavailable,
 )
 from .connections import ConnectionPool, HttpRequest
@@ -184,6 +185,8 @@ class GatewayClient(Blockstore):
         }
         # One byte more tells a body that is too large from one that just fits.
         answer = self._http.send(HttpRequest(method, target, headers), limit + 1)
+        if answer.status == 429:
+            raise RateLimited(f"{self.url} responded with status 429{_reason(answer)}")
         if answer.status != 200:
             error = NotFound if answer.status in NOT_FOUND_STATUSES else Unavailable
             raise error(f"{self.url} responded with status {answer.status}{_reason(answer)}")
@@ -303,6 +306,8 @@ def _main_error(problems: Sequence[IpfsError]) -> IpfsError:
         return ContentMismatch(reasons)
     if isinstance(others[0], LimitExceeded):
         return LimitExceeded(reasons)
+    if any(isinstance(problem, RateLimited) for problem in others):
+        return RateLimited(reasons)
     return Unavailable(reasons)
 
 

@@ -14,6 +14,7 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.handlers.responses import NOT_CACHED, ErrorResponse
 from dpip.base.http.urls import without_urls
+from dpip.ipc.relay_protocol import OWN_ERROR
 from dpip.simple.repository import CredentialsRequired, status_of
 from dpip.simple.server import agent_of
 
@@ -35,6 +36,7 @@ def error_response(error: DpipError, *, for_owner: bool) -> ErrorResponse:
     if _has_urls(error) and not for_owner:
         message, hint = without_urls(message), without_urls(hint)
     headers = {"content-type": "application/json", **NOT_CACHED, **error.headers}
+    headers[OWN_ERROR] = error.slug
     if isinstance(error, CredentialsRequired):
         headers["www-authenticate"] = 'Basic realm="dpip"'
     if error.retry_after is not None:

@@ -54,6 +54,8 @@ class FetchedPlans:
     """What the node has failed to store meanwhile, and why. The plans have these concerns too."""
     limits_of_locking: tuple[str, ...] = ()
     """Why a tool may fail to change its lock file offline. Installs are not affected."""
+    mirror_hint: str = ""
+    """What to do if the plans have problems because PyPI is out of reach; else empty."""
 
     @property
     def commits(self) -> list[RecordedCommit]:
@@ -100,12 +102,14 @@ def fetch(
         plans = [downloads.checked(plan, records) for plan in plans]
         downloaded = downloads.arrived(records, began)
         notes = downloads.limits_of_locking(Plan.sum(for_locking).files)
+        has_problems = any(each.is_problem for plan in plans for each in plan.concerns)
+        hint = downloads.mirror_hint() if has_problems else ""
     not_stored = tuple(control.admin(settings.home).post(END_COMMAND, since=began))
     # First, because a long list of problems is cut off, and this is their reason.
     plans = [Plan(concerns=tuple(map(missing, not_stored))) + plan for plan in plans]
     if for_this_home:
         keep(settings.home, tasks, list(map(add, plans, for_locking)), is_final=True)
-    return FetchedPlans(tuple(plans), records, downloaded, not_stored, notes)
+    return FetchedPlans(tuple(plans), records, downloaded, not_stored, notes, hint)
 
 
 def plan_without_wheels(
@@ -180,6 +184,10 @@ class _Downloads:
             except DpipError as error:
                 reasons.append(error.message)
         return tuple(reasons)
+
+    def mirror_hint(self) -> str:
+        """Return the advice for requests that could not reach PyPI; may be empty."""
+        return self._client.relay.mirror_hint()
 
     def records_of(self, files: Iterable[CandidateFile]) -> dict[CandidateFile, FileRecord]:
         """Return the files that are stored, and whose pages are."""

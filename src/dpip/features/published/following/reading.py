@@ -64,7 +64,7 @@ def opened(settings: Settings, address: str) -> Iterator[Blockstore]:
         except Unavailable as error:
             if network is None:
                 raise
-            raise IndexUnavailable(str(error), hint="") from None
+            raise IndexUnavailable.because(error, str(error), hint="") from None
 
 
 def fetch(
@@ -121,7 +121,8 @@ def fetch_errors(what: str) -> Iterator[None]:
         try:
             yield
         except (NotFound, Unavailable, ContentMismatch) as error:
-            raise IndexUnavailable(
+            raise IndexUnavailable.because(
+                error,
                 f"cannot store all of {what}: {error}",
                 hint="name a gateway that has all of it: ADDRESS@URL",
             ) from None
@@ -136,7 +137,8 @@ def check_root(settings: Settings, followed: Subscription) -> None:
         try:
             unixfs.get(store, unixfs.split(path)[0])
         except IpfsError as error:
-            raise IndexUnavailable(f"cannot read the index {followed.label}: {error}") from None
+            message = f"cannot read the index {followed.label}: {error}"
+            raise IndexUnavailable.because(error, message) from None
 
 
 def keep_index(

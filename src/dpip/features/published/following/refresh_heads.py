@@ -24,13 +24,13 @@ from dpip.base.http.urls import without_credentials
 from dpip.base.system.files import write_atomically
 from dpip.base.system.processes import DETACHED
 from dpip.features.published.following.merged import SavedListings
-from dpip.features.published.following.subscribed import NoHead
+from dpip.features.published.following.subscribed import RATE_LIMIT_HINT, NoHead
 from dpip.features.published.indexes import LINK, Subscription
 from dpip.features.published.ipfs_content import records
 from dpip.features.published.remotes import open_remotes
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs import CID, ipns
-from dpip.ipfs.errors import IpfsError
+from dpip.ipfs.errors import IpfsError, RateLimited
 from dpip.ipfs.ipns import DnsLinks, parse_name
 from dpip.ipfs.remote import in_thread
 from dpip.store.team_config import settings_in_force
@@ -147,11 +147,13 @@ def _search_name(settings: Settings, followed: Subscription, peers: Remote | Non
     # Peers announce each head, but only once: perhaps before this home followed the index.
     more = [peers] if peers is not None and (known is None or known.expires <= now) else []
     remotes = open_remotes(settings, followed.urls)
+    is_rate_limited = False
     for answer in [in_thread(partial(ask, remote)) for remote in (*remotes, *more)]:
         try:
             verified += answer.result()
         except IpfsError as error:
             reasons.append(str(error))
+            is_rate_limited |= isinstance(error, RateLimited)
     for remote in remotes:
         remote.close()
     best = ipns.best([*verified, *filter(None, [followed.head(settings.home)])])
@@ -161,7 +163,9 @@ def _search_name(settings: Settings, followed: Subscription, peers: Remote | Non
         return best
     why = "; ".join(reasons) or ("dpip is offline" if settings.offline else "it has no gateway")
     hint = f"name a running gateway that has the index: `dpip index use {followed.label}@URL`"
-    if settings.kubo:
+    if is_rate_limited:
+        hint = RATE_LIMIT_HINT
+    elif settings.kubo:
         # The daemon does not hand out an expired record, so the last root is not known here.
         hint += (
             ". If the publisher is gone, ask a follower for the root's CID, which `dpip index list`"

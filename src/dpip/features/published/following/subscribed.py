@@ -20,7 +20,15 @@ from dpip.features.published import project_page
 from dpip.features.published.project_page import SCHEME
 from dpip.features.published.tree import JSON_PAGE, PAGE
 from dpip.ipfs import unixfs
-from dpip.ipfs.errors import ContentMismatch, InvalidPath, IpfsError, NoLink, NotFound, Unavailable
+from dpip.ipfs.errors import (
+    ContentMismatch,
+    InvalidPath,
+    IpfsError,
+    NoLink,
+    NotFound,
+    RateLimited,
+    Unavailable,
+)
 from dpip.ipfs.remote import in_thread
 from dpip.simple.client import Fetched, FileStream, Range
 from dpip.simple.codecs import HtmlListReader
@@ -53,6 +61,8 @@ MAX_ROOT_PAGE = 100 * MAX_PROJECTS
 CACHE = 16 * 2**20
 """Bytes of remote directory and page blocks that are cached in memory."""
 
+RATE_LIMIT_HINT = "the gateway limits the rate of requests; run the command again in a few minutes"
+
 
 class NoHead(UpstreamUnavailable):
     """No signed record of a followed index is known yet."""
@@ -66,6 +76,13 @@ class IndexUnavailable(UpstreamUnavailable):
 
     slug = "index-unavailable"
     default_hint = "name a gateway that has it: `dpip index use INDEX@URL`"
+
+    @classmethod
+    def because(cls, cause: IpfsError, message: str, **details: Any) -> IndexUnavailable:
+        """Return the error for a failure of the gateways. `details` are as for any DpipError."""
+        if isinstance(cause, RateLimited):
+            details["hint"] = RATE_LIMIT_HINT
+        return cls(message, **details)
 
 
 class PublishedIndex:
@@ -315,6 +332,7 @@ def _map_errors(missing: type[DpipError] = FileNotFound) -> Iterator[None]:
     except (InvalidPath, NoLink) as error:
         raise missing(str(error)) from None
     except (NotFound, Unavailable, ContentMismatch) as error:
-        raise IndexUnavailable(f"a followed index is unavailable: {error}", retry_after=0) from None
+        message = f"a followed index is unavailable: {error}"
+        raise IndexUnavailable.because(error, message, retry_after=0) from None
     except IpfsError as error:
         raise UpstreamInvalid(f"the published index is malformed: {error}") from None

@@ -1,0 +1,186 @@
+"""A lock file has PyPI's URLs, pip.conf names a mirror, and the network blocks PyPI."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import sys
+import threading
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import pytest
+from pip._internal.models.index import PyPI
+from tests.node.nodes import dpip_process
+from tests.ports import free_port
+from tests.programs import require
+from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.simple.public_index import PublicIndex
+
+pytestmark = pytest.mark.process
+LAMP = wheel("lamp", "1.0")
+PYTHON = "{}.{}".format(*sys.version_info)
+ADVICE = re.compile(r"`dpip (config set index_url \S+)`")
+
+
+@dataclass
+class Firewall(PublicIndex):
+    """The company's proxy, with PyPI behind it."""
+
+    connect_status: int = 200
+    """Its answer to CONNECT. With 0, there is none until the test ends."""
+    ended: threading.Event = field(default_factory=threading.Event)
+
+    def handler(self) -> type[IndexHandler]:
+        firewall, base = self, super().handler()
+
+        def connect(handler: IndexHandler) -> None:
+            if firewall.connect_status == 200:
+                vars(base)["do_CONNECT"](handler)
+            elif firewall.connect_status:
+                handler.send(firewall.connect_status, "text/html", b"<h1>Access denied</h1>")
+            else:
+                firewall.ended.wait()
+
+        return type("Handler", (base,), {"do_CONNECT": connect})
+
+
+@dataclass
+class Laptop:
+    pypi: Firewall
+    mirror: FixtureIndex
+    environ: dict[str, str]
+
+    def block_pypi(self, way: str) -> None:
+        proxies = [name for name in self.environ if name.lower() in {"http_proxy", "https_proxy"}]
+        match way:
+            case "refused":
+                self.environ |= dict.fromkeys(proxies, f"http://127.0.0.1:{free_port()}")
+            case "no DNS":
+                self.environ |= dict.fromkeys(proxies, "http://proxy.invalid:3128")
+            case "time-out":
+                self.pypi.connect_status = 0
+                self.environ |= {"UV_HTTP_TIMEOUT": "1", "DPIP_UPSTREAM_TIMEOUT": "1"}
+            case "proxy 403" | "proxy 407":
+                self.pypi.connect_status = int(way.removeprefix("proxy "))
+            case "403 page":
+                self.pypi.switches.status = 403
+            case "intercepted":
+                del self.environ["SSL_CERT_FILE"], self.environ["REQUESTS_CA_BUNDLE"]
+
+    def run(self, command: str, *, fails: bool = False) -> str:
+        done = dpip_process(*shlex.split(command), **self.environ)
+        assert bool(done.returncode) == fails, done.stdout + done.stderr
+        return done.stderr
+
+    def command(self, name: str) -> str:
+        """Write the files for one of the `COMMANDS`, and return its arguments."""
+        url = self.pypi._file_url(LAMP)
+        if name in {"install URL", "resolve URL"}:
+            Path("requirements.txt").write_text(f"lamp @ {url}#sha256={LAMP.sha256}")
+        elif name == "install pylock":
+            Path("pylock.toml").write_text(
+                'lock-version = "1.0"\ncreated-by = "uv"\n'
+                '[[packages]]\nname = "lamp"\nversion = "1.0"\n'
+                f'wheels = [{{url = "{url}", hashes = {{sha256 = "{LAMP.sha256}"}}}}]'
+            )
+        else:
+            Path("pyproject.toml").write_text(
+                '[project]\nname = "room"\nversion = "1"\ndependencies = ["lamp"]\n'
+                'requires-python = ">=3.11"'
+            )
+            Path("uv.lock").write_text(
+                'version = 1\nrequires-python = ">=3.11"\n'
+                '[[package]]\nname = "lamp"\nversion = "1.0"\n'
+                f'source = {{registry = "{PyPI.simple_url}"}}\n'
+                f'wheels = [{{url = "{url}", hash = "sha256:{LAMP.sha256}"}}]\n'
+                '[[package]]\nname = "room"\nversion = "1"\nsource = {virtual = "."}\n'
+                'dependencies = [{name = "lamp"}]\n'
+                '[package.metadata]\nrequires-dist = [{name = "lamp"}]'
+            )
+        if name == "uv sync":
+            return f"run -- {require('uv')} sync --frozen --python {sys.executable}"
+        return COMMANDS[name]
+
+
+COMMANDS = {
+    "uv sync": "",
+    "snapshot": f"snapshot create --python {PYTHON} -o ../room.car",
+    "prefetch": f"prefetch --python {PYTHON}",
+    "install pylock": "install -r pylock.toml --target ../target",
+    "install URL": "install -r requirements.txt --target ../target",
+    "resolve URL": "resolve requirements.txt",
+}
+WAYS = ["refused", "no DNS", "time-out", "proxy 403", "proxy 407", "403 page", "intercepted"]
+
+
+@pytest.fixture
+def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Laptop]:
+    (tmp_path / "room").mkdir()
+    monkeypatch.chdir(tmp_path / "room")
+    for name in ("VIRTUAL_ENV", "PIP_INDEX_URL", "DPIP_INDEX_URL"):
+        monkeypatch.delenv(name, raising=False)
+    with Firewall(folder=tmp_path) as pypi, FixtureIndex() as mirror:
+        pypi.add("lamp", LAMP)
+        mirror.add("lamp", LAMP)
+        (tmp_path / "pip.conf").write_text(f"[global]\nindex-url = {mirror.url}\nretries = 0")
+        environ = {
+            **pypi.variables,
+            **dict.fromkeys(("NO_PROXY", "no_proxy"), "127.0.0.1"),
+            "PIP_CONFIG_FILE": os.fspath(tmp_path / "pip.conf"),
+            "DPIP_PORT": "0",
+            "UV_HTTP_RETRIES": "0",
+            "UV_NO_CACHE": "1",
+        }
+        laptop = Laptop(pypi, mirror, environ)
+        yield laptop
+        pypi.ended.set()
+        laptop.run("node stop")
+
+
+@pytest.mark.full_except("uv sync-403 page")
+@pytest.mark.parametrize(
+    ("name", "way"),
+    [(name, way) for name in ("uv sync", "snapshot") for way in WAYS]
+    + [(name, way) for name in list(COMMANDS)[2:] for way in ("refused", "403 page")],
+)
+def test_the_advice_makes_the_command_succeed(laptop: Laptop, name: str, way: str) -> None:
+    command = laptop.command(name)
+    files = {path: path.read_text() for path in Path().iterdir()}
+    laptop.block_pypi(way)
+    said = laptop.run(command, fails=True)
+    assert "--exclude" not in said
+    advice = ADVICE.findall(said)
+    assert len(advice) == 1, said
+    laptop.run(advice[0])
+    laptop.run(command)
+    assert {path: path.read_text() for path in files} == files
+
+
+@pytest.mark.full
+def test_the_advice_has_no_password(laptop: Laptop) -> None:
+    laptop.mirror.switches.credentials = "me", "secret"
+    Path(laptop.environ["PIP_CONFIG_FILE"]).write_text(f"[global]\nindex-url = {laptop.mirror.url}")
+    laptop.block_pypi("refused")
+    command = laptop.command("uv sync")
+    said = laptop.run(command, fails=True)
+    assert "secret" not in said
+    assert "add the user name and password" in said
+    laptop.run(ADVICE.findall(said)[0].replace("://", "://me:secret@"))
+    laptop.run(command)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("cause", ["a block", "no mirror", "the command itself"])
+def test_there_is_no_advice_that_would_not_help(laptop: Laptop, cause: str) -> None:
+    command = laptop.command("uv sync")
+    if cause == "a block":
+        laptop.run("block lamp")
+    elif cause == "no mirror":
+        Path(laptop.environ["PIP_CONFIG_FILE"]).write_text("")
+        laptop.block_pypi("refused")
+    else:
+        command = command.replace(" sync ", " run ") + " python -c 'import lamp; exit(3)'"
+    assert "config set index_url" not in laptop.run(command, fails=True)
