@@ -255,7 +255,9 @@ class Settings(NamedTuple):
     port: Port = DEFAULT_PORT
     """Port to listen on; 0 picks a free one. pip's cache depends on the port, so keep it fixed."""
     index_url: IndexUrl = None
-    """URL of the upstream index (Simple API). Default: the index that pip is configured with."""
+    """URL of the upstream index (Simple API). If it is set, that index also answers for PyPI's
+    URLs, such as those in a lock file. Default: the index that pip is configured with, which does
+    not answer for them."""
     share_upstream: OptionalFlag = None
     """Whether peers and clients without a token get packages. Default: yes, unless upstream has
     ever needed credentials."""

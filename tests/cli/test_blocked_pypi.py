@@ -150,6 +150,8 @@ def test_the_advice_makes_the_command_succeed(laptop: Laptop, name: str, way: st
     command = laptop.command(name)
     files = {path: path.read_text() for path in Path().iterdir()}
     laptop.block_pypi(way)
+    if name == "resolve URL":
+        laptop.run("node start")  # With an empty store, this command starts none.
     said = laptop.run(command, fails=True)
     assert "--exclude" not in said
     advice = ADVICE.findall(said)

@@ -9,6 +9,7 @@ from urllib.parse import urljoin
 
 from dpip.base.http.pip_config import (
     PipMissing,
+    is_public_index,
     pip_index,
     public_index_url,
     user_environment,
@@ -185,6 +186,9 @@ def offline_packages(
     with opened(home) as archives, Databases(home) as databases:
         catalog = databases.catalog
         known = {key.removesuffix(UNVERIFIED) for key in catalog.indexes()}
+        if settings.index_url and not is_public_index(settings.index_url):
+            # Pages of PyPI from before that setting do not count: the node's own index answers.
+            known = {url for url in known if not is_public_index(url)}
         upstream = _urls_of_upstream(settings, catalog)
         record = read_record(home)
         ports = {settings.port, origin(record.url)[2] if record else None}
