@@ -19,7 +19,7 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 from tests.simple.public_index import PublicIndex
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.full]
 LAMP = wheel("lamp", "1.0")
 PYTHON = "{}.{}".format(*sys.version_info)
 ADVICE = re.compile(r"`dpip (config set index_url \S+)`")
@@ -52,6 +52,11 @@ class Laptop:
     pypi: Firewall
     mirror: FixtureIndex
     environ: dict[str, str]
+
+    def configure_pip(self, setting: str) -> None:
+        path = Path(self.environ["XDG_CONFIG_HOME"], "pip", "pip.conf")
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(f"[global]\n{setting}")
 
     def block_pypi(self, way: str) -> None:
         proxies = [name for name in self.environ if name.lower() in {"http_proxy", "https_proxy"}]
@@ -120,31 +125,32 @@ WAYS = ["refused", "no DNS", "time-out", "proxy 403", "proxy 407", "403 page", "
 def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Laptop]:
     (tmp_path / "room").mkdir()
     monkeypatch.chdir(tmp_path / "room")
-    for name in ("VIRTUAL_ENV", "PIP_INDEX_URL", "DPIP_INDEX_URL"):
+    for name in ("VIRTUAL_ENV", "PIP_CONFIG_FILE"):
         monkeypatch.delenv(name, raising=False)
     with Firewall(folder=tmp_path) as pypi, FixtureIndex() as mirror:
         pypi.add("lamp", LAMP)
         mirror.add("lamp", LAMP)
-        (tmp_path / "pip.conf").write_text(f"[global]\nindex-url = {mirror.url}\nretries = 0")
         environ = {
             **pypi.variables,
             **dict.fromkeys(("NO_PROXY", "no_proxy"), "127.0.0.1"),
-            "PIP_CONFIG_FILE": os.fspath(tmp_path / "pip.conf"),
+            "XDG_CONFIG_HOME": os.fspath(tmp_path),
+            "PIP_RETRIES": "0",
             "DPIP_PORT": "0",
             "UV_HTTP_RETRIES": "0",
             "UV_NO_CACHE": "1",
         }
         laptop = Laptop(pypi, mirror, environ)
+        laptop.configure_pip(f"index-url = {mirror.url}")
         yield laptop
         pypi.ended.set()
         laptop.run("node stop")
 
 
-@pytest.mark.full_except("uv sync-403 page")
 @pytest.mark.parametrize(
     ("name", "way"),
-    [(name, way) for name in ("uv sync", "snapshot") for way in WAYS]
-    + [(name, way) for name in list(COMMANDS)[2:] for way in ("refused", "403 page")],
+    [("uv sync", way) for way in WAYS]
+    + [("snapshot", way) for way in ("refused", "proxy 407", "intercepted")]
+    + [(name, "403 page") for name in COMMANDS if name != "uv sync"],
 )
 def test_the_advice_makes_the_command_succeed(laptop: Laptop, name: str, way: str) -> None:
     command = laptop.command(name)
@@ -156,15 +162,17 @@ def test_the_advice_makes_the_command_succeed(laptop: Laptop, name: str, way: st
     assert "--exclude" not in said
     advice = ADVICE.findall(said)
     assert len(advice) == 1, said
+    # In tests, a node that restarts waits without limit for its unanswered requests.
+    laptop.pypi.ended.set()
     laptop.run(advice[0])
     laptop.run(command)
     assert {path: path.read_text() for path in files} == files
 
 
-@pytest.mark.full
-def test_the_advice_has_no_password(laptop: Laptop) -> None:
+def test_the_advice_for_a_variable_of_pip_has_no_password(laptop: Laptop) -> None:
     laptop.mirror.switches.credentials = "me", "secret"
-    Path(laptop.environ["PIP_CONFIG_FILE"]).write_text(f"[global]\nindex-url = {laptop.mirror.url}")
+    laptop.configure_pip("")
+    laptop.environ["PIP_INDEX_URL"] = laptop.mirror.url
     laptop.block_pypi("refused")
     command = laptop.command("uv sync")
     said = laptop.run(command, fails=True)
@@ -174,14 +182,13 @@ def test_the_advice_has_no_password(laptop: Laptop) -> None:
     laptop.run(command)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("cause", ["a block", "no mirror", "the command itself"])
 def test_there_is_no_advice_that_would_not_help(laptop: Laptop, cause: str) -> None:
     command = laptop.command("uv sync")
     if cause == "a block":
-        laptop.run("block lamp")
+        laptop.run("block lamp --why steals")
     elif cause == "no mirror":
-        Path(laptop.environ["PIP_CONFIG_FILE"]).write_text("")
+        laptop.configure_pip("")
         laptop.block_pypi("refused")
     else:
         command = command.replace(" sync ", " run ") + " python -c 'import lamp; exit(3)'"

@@ -82,7 +82,11 @@ class Handler(BaseHTTPRequestHandler):
         self.send_header("Content-Type", "text/plain")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
-        self.wfile.write(body)
+        if self.command == "GET":
+            self.wfile.write(body)
+
+    def do_HEAD(self) -> None:
+        self.do_GET()
 
     def log_message(self, *args: object) -> None:
         pass
@@ -148,7 +152,7 @@ def test_an_install_that_meets_a_rate_limit_works_later(gateway: Gateway, tmp_pa
     with node(home):
         gateway.limited.add(str(file.cid))
         failed = dpip(*install, DPIP_HOME=str(home))
-        assert "run the command again in a few minutes" in failed.stderr
+        assert "run the command again in a few minutes" in failed.stderr, failed.stderr
         assert "name a gateway" not in failed.stderr
         gateway.limited.clear()
         done = dpip(*install, DPIP_HOME=str(home))

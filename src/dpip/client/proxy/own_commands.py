@@ -17,10 +17,10 @@ from dpip.base.http.urls import index_root, origin, without_credentials
 from dpip.base.invitation import Invitation
 from dpip.cache.upstream_index import is_upstream
 from dpip.client import control
-from dpip.client.blocked_pypi import mirror_hint
 from dpip.client.command.locked_hashes import LockedHashes
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.node_link import NodeLink
+from dpip.client.proxy.blocked_pypi import mirror_hint
 from dpip.client.proxy.direct import NodeRelay
 from dpip.client.proxy.environment import with_file_hosts
 from dpip.client.proxy.proxy import NodeAccess, Proxy

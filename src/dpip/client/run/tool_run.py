@@ -8,8 +8,8 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.client.blocked_pypi import mirror_hint
 from dpip.client.command.command_files import ToolCommand, read_text
+from dpip.client.proxy.blocked_pypi import mirror_hint
 from dpip.client.proxy.environment import run
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.failure import command_to_prefetch, failure_reason, missing_offline
@@ -58,10 +58,7 @@ def run_through_node(
     reason = ""
     if code != 0 and code not in _STOPPED and way:
         report.missing = missing_offline(began, parsed)
-        if not report.missing:
-            # Otherwise the mirror is out of reach too.
-            reason = mirror_hint(report)
-        reason = reason or failure_reason(began, says_offline=not report.missing)
+        reason = mirror_hint(report) or failure_reason(began, says_offline=not report.missing)
         if report.missing_commits:
             from dpip.client.git.redirects import missing_lines  # noqa: PLC0415 - rarely needed
 

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.features.prefetch.reading.needs import IndexSettings, LocalProject
+    from dpip.resolver.inputs import IndexStrategy
 
 
 def credentials_in(urls: Iterable[str]) -> dict[str, tuple[str, str]]:
@@ -102,7 +103,7 @@ def indexes_of_uv_pip(of_pip: IndexSettings) -> IndexSettings:
     return _with_rule_of_uv_pip(indexes, "first-index")
 
 
-def _with_rule_of_uv_pip(indexes: IndexSettings, strategy: str) -> IndexSettings:
+def _with_rule_of_uv_pip(indexes: IndexSettings, strategy: IndexStrategy) -> IndexSettings:
     return replace(
         indexes,
         of_tool=ToolIndexes(IndexRule(strategy)),
