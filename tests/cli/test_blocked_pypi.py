@@ -43,6 +43,7 @@ class Firewall(PublicIndex):
                 handler.send(firewall.connect_status, "text/html", b"<h1>Access denied</h1>")
             else:
                 firewall.ended.wait()
+                handler.close_connection = True
 
         return type("Handler", (base,), {"do_CONNECT": connect})
 

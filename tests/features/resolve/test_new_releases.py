@@ -67,8 +67,8 @@ def test_the_python_api_finds_a_new_version(resolve: Resolve) -> None:
 
 def test_pack_finds_a_new_version(resolve: Resolve) -> None:
     resolve("lamp")
-    resolve.index.add("lamp", wheel("lamp", "2.0"))
-    resolve("lamp>=2 -m lamp:main -o lamp.pyz", command="pack")
+    resolve.index.add("lamp", wheel("lamp", "2.0", files={"lamp/__main__.py": b""}))
+    resolve("lamp>=2 -m lamp -o lamp.pyz", command="pack")
 
 
 def test_a_new_wheel_spares_a_forbidden_build(resolve: Resolve, tmp_path: Path) -> None:
