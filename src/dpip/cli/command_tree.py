@@ -4,6 +4,9 @@ Each module in the table of commands has `add_arguments(parser)` and `run(args) 
 options, `args.argv` has the arguments as they were given, and `args.command_table` the table. The
 modules of `RAW_COMMANDS` have `run_raw(argv, command_table) -> int` instead. A subcommand with a
 module of its own is imported only if it is used.
+
+A module that serves several commands has `add_arguments_for(command, parser)` in place of
+`add_arguments`. `command` is the last word of the command's name, such as "unpin".
 """
 
 from __future__ import annotations
@@ -49,7 +52,10 @@ def parser_of(name: str, table: CommandTable, argv: Sequence[str] | None = None)
 
 def _declare(parser: argparse.ArgumentParser, name: str, table: CommandTable) -> None:
     module = table.import_command(name)
-    module.add_arguments(parser)
+    if hasattr(module, "add_arguments_for"):
+        module.add_arguments_for(name.rsplit(maxsplit=1)[-1], parser)
+    else:
+        module.add_arguments(parser)
     parser.set_defaults(run=getattr(module, "run", None))  # `store` has only subcommands
 
 

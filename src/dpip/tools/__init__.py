@@ -24,6 +24,7 @@ import-contracts.toml keeps all others private.
     files                           TOML files that may be missing or invalid
     pip, uv, poetry, pdm, pipenv    for code that exists for one tool, such as a reader of its files
     pip_cache                       the downloads in pip's cache
+    pip_versions                    the versions of pip whose behaviour differs
     uv_settings                     the configuration that uv uses
     uv_pythons                      the names of the archives from which uv installs Python
 

@@ -6,21 +6,19 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.tools import pip_versions
 from dpip.tools.model import CommandLine, Tool, UserAgent
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
 LOCKING_MARK = "pipenv"
 """In the User-Agent of a pip that works for a tool with a lock file."""
-FIRST_WITH_METADATA = (23, 2)
-"""An older pip reads no metadata file from a JSON page, so a placeholder would end its search."""
 _OWN_AGENT = r"pip/(\d{1,4})\.(\d{1,4})\S* \{"
 """The User-Agent of pip itself. Other clients that call themselves pip add no JSON."""
 
 REFRESH_ALL = {"PIP_REFRESH_PACKAGE": ":all:"}
 """The variable with which pip has each page confirmed, as it always did before 26.3."""
-NO_CACHE_OPTIONS = frozenset({"--no-cache-dir", "--no-cache"})
 
 
 class _Pip(Tool):
@@ -56,7 +54,7 @@ class _Pip(Tool):
             only_installs=not locks,
             takes_any_source=not locks,
             locks_all_files=locks,
-            skips_placeholders=version >= FIRST_WITH_METADATA,
+            skips_placeholders=version >= pip_versions.FIRST_WITH_METADATA_IN_JSON,
             has_pip_cache=bool(own),
         )
 
@@ -75,6 +73,15 @@ class _Pip(Tool):
 
 
 PIP = _Pip()
+
+
+def is_cache_off(arguments: Collection[str] = (), names: Collection[str] = ()) -> bool:
+    """Return whether pip's cache is turned off by an argument or by a setting.
+
+    `names` are those of the settings or parsed options that are present. Their values do not
+    matter: pip turns its cache off even for `no-cache-dir = no`.
+    """
+    return "--no-cache-dir" in arguments or "--no-cache" in arguments or "no-cache-dir" in names
 
 
 def without_cert_option(argv: Sequence[str]) -> tuple[list[str], dict[str, str]]:

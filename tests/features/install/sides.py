@@ -38,7 +38,8 @@ from dpip.client.proxy.proxy import NodeAccess, Proxy
 from dpip.client.run.node_way import NodeWay
 from dpip.features.install import commands
 from dpip.features.install.environment import PipCommand, PythonFacts, PythonProbe
-from dpip.features.install.options import FOR_TAGS, PipOptions
+from dpip.features.install.option_names import FOR_TAGS
+from dpip.features.install.options import PipOptions
 from dpip.features.install.workers import Workers
 from dpip.installer import wheel_install
 from dpip.store.archives.install_cache import InstallCache

@@ -30,6 +30,7 @@ from dpip.features.install.environment import (
     Scheme,
 )
 from dpip.features.install.fetching import PipFetcher
+from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip, parse_arguments
 from dpip.features.install.requirements import WantedPackages
 from dpip.features.install.reuse import WheelReuse
@@ -71,7 +72,7 @@ def download(index: FixtureIndex, folder: Path, text: str, name: str = "wanted.t
             python="3.11.0",
             tags={"py3-none-any": 0},
             locked=wanted.locked,
-            require_hashes=bool(wanted.options.get("require-hashes")),
+            require_hashes=bool(wanted.options.get(Option.REQUIRE_HASHES)),
         )
         choices = fetcher.choose(request, lambda _: {})
         paths = fetcher.fetch_each(

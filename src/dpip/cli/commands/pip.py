@@ -19,7 +19,7 @@ from dpip.client.proxy.environment import run
 from dpip.client.run.temporary_home import without_new_home
 from dpip.client.run.tool_run import run_through_node
 from dpip.client.run.without_node import NO_NODE
-from dpip.tools.pip import NO_CACHE_OPTIONS
+from dpip.tools.pip import is_cache_off
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -80,6 +80,6 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
             return run(*pip_process(args, way.environ_for_tools()))
         return command_table.run_install(args, way, use_pip=USE_PIP in argv)
 
-    wants_no_cache = name == "install" and not NO_CACHE_OPTIONS.isdisjoint(argv)
+    wants_no_cache = name == "install" and is_cache_off(argv)
     with without_new_home() if wants_no_cache else nullcontext():
         return run_through_node(command, "pip runs with your own settings", command_table, launch)

@@ -54,7 +54,7 @@ from dpip.home import Home
 from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE, Admin
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, own_index_urls, plan_headers
 from dpip.simple.names import project_from_filename
-from dpip.tools.pip import NO_CACHE_OPTIONS, REFRESH_ALL, is_run_as_module
+from dpip.tools.pip import REFRESH_ALL, is_cache_off, is_run_as_module
 from dpip.tools.pip_cache import cache_folders
 from dpip.tools.uv import fewer_downloads
 
@@ -411,12 +411,12 @@ def _add_variables(environ: dict[str, str], command: ToolCommand, url: str, upst
 
 
 def _turns_pip_cache_off(command: ToolCommand) -> bool:
-    """Return whether an argument or a setting does so. Any value counts, even "no"."""
-    # An argument may be a command too, for `sh -c`.
-    if not NO_CACHE_OPTIONS.isdisjoint(" ".join(command.argv).split()):
-        return True
+    """Return whether a command's arguments, variables or pip.conf turn pip's cache off."""
+    # An argument may be a whole command line too, as for `sh -c`.
+    words = " ".join(command.argv).split()
     in_file = settings_on(["no-cache-dir"], command.environ).get("no-cache-dir")
-    return bool(command.environ.get("PIP_NO_CACHE_DIR") or in_file)
+    has_setting = bool(command.environ.get("PIP_NO_CACHE_DIR") or in_file)
+    return is_cache_off(words, ["no-cache-dir"] if has_setting else [])
 
 
 # After the command

@@ -5,7 +5,7 @@ compiles on one core. So where dpip is certain of pip's result, it makes that re
 it is not, it raises `FallbackToPip`, which it can do until the last step (decision 42).
 
     commands.py      the choice between the two ways
-    decision.py      what dpip handles; `options.py` lists the options
+    decision.py      what dpip handles of the options (`option_names.py`, `options.py`)
     environment.py   what the user's Python and its pip are like, as `probe.py` reports it
     known_pips.py    which versions of pip dpip stands in for
     destination.py   where pip would install
@@ -13,8 +13,8 @@ it is not, it raises `FallbackToPip`, which it can do until the last step (decis
     with_pip.py      pip's way, with bytecode from all cores
     workers.py       the processes that compile for both; they run `worker.py`
 
-The search for pip's choice of files is in the resolver (`resolver/search/like_pip.py`), and so is
-the installer of wheels (`installer/wheel_install.py`).
+The search for pip's choice of files is in the resolver (`resolver/search/like_pip.py`). The
+code that installs a single wheel is a package of its own (`installer/wheel_install.py`).
 
 On the fast path, pip builds paths, URLs and source archives, and hands the wheels over
 (`builds.py`). `fetching.py` fetches and verifies the others, and `preparing.py` has `trees.py`

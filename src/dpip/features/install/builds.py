@@ -21,7 +21,8 @@ from dpip.base.requirement_lines import format_line, split_marker
 from dpip.client.proxy.environment import Children
 from dpip.features.install.distributions import PackageMetadata
 from dpip.features.install.fetching import progress
-from dpip.features.install.options import FOR_BUILDS, FallbackToPip, GivenOption
+from dpip.features.install.option_names import FOR_BUILDS
+from dpip.features.install.options import FallbackToPip, GivenOption
 from dpip.features.install.signals import Stopped
 from dpip.features.install.wheels import read_wheel
 from dpip.resolver.installing import CoreMetadata, dependencies_in, wheel_metadata
@@ -99,8 +100,8 @@ class PipBuilds:
     def _run(self, wanted: Sequence[GivenOption], *more: str, output: Path | None = None) -> None:
         given = [*(each for each in self._options.given if each.name in FOR_BUILDS), *wanted]
         # What was in a file stays in one: it may have a password, and all users can see arguments.
-        lines = [_line(each) for each in given if each.place == "file"]
-        arguments = [arg for each in given if each.place == "argument" for arg in each.argv()]
+        lines = [_line(each) for each in given if each.source == "file"]
+        arguments = [arg for each in given if each.source == "argument" for arg in each.argv()]
         # With -v, pip shows what a build prints: that is how people watch a compiler.
         is_verbose = self._options.verbosity > 0
         arguments.append("--verbose" if is_verbose else "--quiet")

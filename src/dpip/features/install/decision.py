@@ -11,40 +11,42 @@ from typing import TYPE_CHECKING
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.urls import origin
-from dpip.features.install.options import FOR_INDEXES, FOR_TAGS, HANDLED, FallbackToPip
+from dpip.features.install.option_names import FOR_INDEXES, FOR_TAGS, HANDLED, Option
+from dpip.features.install.options import FallbackToPip
+from dpip.tools import pip_versions
 
 if TYPE_CHECKING:
     from dpip.features.install.environment import PipFacts, PythonFacts
     from dpip.features.install.options import PipOptions
 
-_FIRST_PIP_WITH = {"group": (25, 1), "uploaded-prior-to": (26, 0)}
-_FIRST_PIP_WITH_DURATIONS = (26, 1)
-_FIRST_PIP_TO_KEEP_PAGES = (26, 3)
+_FIRST_PIP_WITH = {
+    Option.GROUP: pip_versions.FIRST_WITH_GROUP,
+    Option.UPLOADED_PRIOR_TO: pip_versions.FIRST_WITH_UPLOADED_PRIOR_TO,
+}
 OLDEST_PYTHON = (3, 10)
 """Before it, pip asks distutils where to install, which has configuration files of its own."""
-_IN_FILES = frozenset({*FOR_INDEXES, "require-hashes"})
+_IN_FILES = frozenset({*FOR_INDEXES, Option.REQUIRE_HASHES})
+_NOT_AS_SETTINGS = frozenset({*FOR_TAGS, Option.REQUIREMENT, Option.EDITABLE, Option.GROUP})
+"""dpip obeys these only as arguments. The probe works out the tags before the settings are read,
+and a pip that builds a wheel for dpip would install what the settings require."""
 _LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 def check_options(options: PipOptions) -> None:
     """Check that dpip obeys each option, wherever it is given."""
-    for each in options.given:
-        shown = f"the setting {each.name}" if each.place == "setting" else f"--{each.name}"
-        is_off = each.is_known and not each.value and len(each.argv()) == 1
-        if not each.name or is_off:
+    for option in options.given:
+        if not option.name or option.is_turned_off:
             continue
-        is_handled = each.name in (_IN_FILES if each.place == "file" else HANDLED[options.command])
-        # The probe has worked out the tags before the settings were read, and a pip that builds
-        # something would install what the settings require.
-        is_misplaced = each.place == "setting" and each.name in {
-            *FOR_TAGS,
-            "requirement",
-            "editable",
-            "group",
-        }
-        if not is_handled or is_misplaced:
+        if option.is_invalid_flag:
+            raise FallbackToPip(f"dpip does not handle the setting {option.name} = {option.value}")
+        handled, shown = HANDLED[options.command], f"--{option.name}"
+        if option.source == "file":
+            handled = _IN_FILES
+        elif option.source == "setting":
+            handled, shown = handled - _NOT_AS_SETTINGS, f"the setting {option.name}"
+        if option.name not in handled:
             raise FallbackToPip(f"dpip does not handle {shown}")
-        if not each.has_known_value:
+        if not option.has_known_value:
             raise FallbackToPip(f"dpip does not handle this value of {shown}")
 
 
@@ -53,17 +55,22 @@ def check_environment(options: PipOptions, python: PythonFacts, pip: PipFacts) -
     for name, first in _FIRST_PIP_WITH.items():
         if options.get(name) and pip.release < first:
             raise FallbackToPip(f"pip {pip.version} does not have --{name}")
-    if options.get("uploaded-prior-to").startswith("P") and pip.release < _FIRST_PIP_WITH_DURATIONS:
+    if (
+        options.get(Option.UPLOADED_PRIOR_TO).startswith("P")
+        and pip.release < pip_versions.FIRST_WITH_DURATIONS
+    ):
         raise FallbackToPip(f"pip {pip.version} needs a date for --uploaded-prior-to")
     # An older pip refuses this argument, but ignores the setting.
-    is_argument = any(x.name == "refresh-package" and x.place == "argument" for x in options.given)
-    if is_argument and pip.release < _FIRST_PIP_TO_KEEP_PAGES:
+    is_argument = any(
+        x.name == Option.REFRESH_PACKAGE and x.source == "argument" for x in options.given
+    )
+    if is_argument and pip.release < pip_versions.FIRST_TO_CACHE_PAGES:
         raise FallbackToPip(f"pip {pip.version} does not have --refresh-package")
-    if options.get("require-virtualenv") and not python.is_virtual:
+    if options.get(Option.REQUIRE_VIRTUALENV) and not python.is_virtual:
         raise FallbackToPip("a virtual environment is required")
     if options.command == "download":
         return
-    if any(map(options.get, FOR_TAGS)) and not options.get("target"):
+    if any(map(options.get, FOR_TAGS)) and not options.get(Option.TARGET):
         raise FallbackToPip("an install for another platform needs --target")
     if python.version < OLDEST_PYTHON or python.compiler is None:
         raise FallbackToPip(
@@ -76,26 +83,28 @@ def confirms_pages(options: PipOptions, pip: PipFacts, *, has_rules: bool) -> bo
 
     Since 26.3, pip obeys the `max-age` of a page: https://github.com/pypa/pip/issues/13955
     """
-    if pip.release < _FIRST_PIP_TO_KEEP_PAGES or has_rules:
+    if pip.release < pip_versions.FIRST_TO_CACHE_PAGES or has_rules:
         return True
     # pip would refresh only the projects that are named. To confirm the others too does no harm.
-    return options.has_no_cache or bool(options.values("refresh-package"))
+    return options.has_no_cache or bool(options.values(Option.REFRESH_PACKAGE))
 
 
 def check_sources(options: PipOptions, pip: PipFacts) -> None:
     """Check that pip would read each index, and would accept the options for other platforms."""
-    trusting = ConnectionSettings().trusting(options.values("trusted-host"))
-    remote_links = [url for url in options.values("find-links") if url.startswith("http")]
+    trusting = ConnectionSettings().trusting(options.values(Option.TRUSTED_HOST))
+    remote_links = [url for url in options.values(Option.FIND_LINKS) if url.startswith("http")]
     for url in (*options.indexes(pip.default_index), *remote_links):
         scheme, host, _ = origin(url)
         is_exempt = scheme == "http" and (host in _LOOPBACK or trusting.is_trusted(url))
         if scheme != "https" and not is_exempt:
             raise FallbackToPip("an index is neither HTTPS nor a trusted host")
-    formats = [each for each in options.given if each.name in {"only-binary", "no-binary"}]
-    if len({each.name for each in formats if each.place == "setting"}) > 1:
+    formats = [
+        each for each in options.given if each.name in {Option.ONLY_BINARY, Option.NO_BINARY}
+    ]
+    if len({each.name for each in formats if each.source == "setting"}) > 1:
         raise FallbackToPip("the order of the settings only-binary and no-binary is not certain")
-    only_wheels = {(each.name, each.value) for each in formats} == {("only-binary", ":all:")}
-    in_files = any(each.place == "file" for each in formats)
-    is_without_builds = options.get("no-deps") or (only_wheels and not in_files)
+    only_wheels = {(each.name, each.value) for each in formats} == {(Option.ONLY_BINARY, ":all:")}
+    in_files = any(each.source == "file" for each in formats)
+    is_without_builds = options.get(Option.NO_DEPS) or (only_wheels and not in_files)
     if any(map(options.get, FOR_TAGS)) and not is_without_builds:
         raise FallbackToPip("another platform needs --only-binary :all: or --no-deps")

@@ -6,6 +6,7 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip
 
 if TYPE_CHECKING:
@@ -13,7 +14,11 @@ if TYPE_CHECKING:
     from dpip.features.install.environment import ExaminedCommand, PythonFacts, Scheme
 
 Kind = Literal["environment", "user", "prefix", "target"]
-_OPTIONS: tuple[Kind, ...] = ("user", "prefix", "target")
+_OPTIONS: dict[Kind, Option] = {
+    "user": Option.USER,
+    "prefix": Option.PREFIX,
+    "target": Option.TARGET,
+}
 
 
 class Destination(NamedTuple):
@@ -53,15 +58,19 @@ class Destination(NamedTuple):
 def destination_of(examined: ExaminedCommand) -> Destination:
     """Return where a command installs. Raises FallbackToPip, also if pip would refuse."""
     _, options, python, _ = examined
-    given = [kind for kind in _OPTIONS if options.get(kind)]
+    given = [kind for kind, option in _OPTIONS.items() if options.get(option)]
     if len(given) > 1:
         raise FallbackToPip(f"--{given[0]} is combined with --{given[1]}")
     destination = _destination(given[0] if given else "environment", examined)
     if destination.kind in {"prefix", "target"}:
         return destination
-    if python.is_managed and not python.is_virtual and not options.get("break-system-packages"):
+    if (
+        python.is_managed
+        and not python.is_virtual
+        and not options.get(Option.BREAK_SYSTEM_PACKAGES)
+    ):
         raise FallbackToPip("the Python is externally managed")
-    if not options.values("user") and not all(map(_is_writable, destination.sites())):
+    if not options.values(Option.USER) and not all(map(_is_writable, destination.sites())):
         return _destination("user", examined)
     return destination
 
@@ -72,7 +81,7 @@ def _destination(kind: Kind, examined: ExaminedCommand) -> Destination:
         raise FallbackToPip("the environment is not writable, or --user may not work in it")
     if scheme is None or (kind == "target" and scheme.root != "."):
         raise FallbackToPip("dpip does not know the folders of this Python")
-    base = examined.options.get(kind) if kind in {"prefix", "target"} else ""
+    base = examined.options.get(_OPTIONS[kind]) if kind in {"prefix", "target"} else ""
     if base.startswith("~"):
         raise FallbackToPip(f"pip may or may not expand the ~ of --{kind}")
     return Destination(kind, Path(os.path.normpath(Path(base, scheme.root))), scheme)

@@ -15,6 +15,7 @@ import msgspec
 from dpip.base.http import pip_config
 from dpip.base.safe_path import with_safe_path
 from dpip.client.environments.target_environment import named_python
+from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip
 
 if TYPE_CHECKING:
@@ -129,9 +130,9 @@ class PythonProbe:
     def __init__(self, command: PipCommand, options: PipOptions) -> None:
         tags = {
             "version": "".join(map(str, python_version(options)[:2])) or None,
-            "platforms": options.values("platform") or None,
-            "impl": options.get("implementation") or None,
-            "abis": options.values("abi") or None,
+            "platforms": options.values(Option.PLATFORM) or None,
+            "impl": options.get(Option.IMPLEMENTATION) or None,
+            "abis": options.values(Option.ABI) or None,
         }
         question = json.dumps({"pip": command.pip_folder, "tags": json.dumps(tags)})
         code = Path(__file__).with_name("probe.py").read_text("utf-8") + "\nmain()"
@@ -153,7 +154,7 @@ class PythonProbe:
 
 def python_version(options: PipOptions) -> tuple[int, ...]:
     """Return the three numbers of `--python-version`, which may be 312 or 3.12; else none."""
-    match = re.fullmatch(r"(3)\.?(\d\d?)(?:\.(\d\d?))?", options.get("python-version"))
+    match = re.fullmatch(r"(3)\.?(\d\d?)(?:\.(\d\d?))?", options.get(Option.PYTHON_VERSION))
     return tuple(map(int, match.groups("0"))) if match else ()
 
 

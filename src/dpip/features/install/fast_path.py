@@ -45,7 +45,8 @@ from dpip.features.install.destination import Destination, destination_of
 from dpip.features.install.distributions import installed_in
 from dpip.features.install.environment import python_version
 from dpip.features.install.fetching import PipFetcher, progress
-from dpip.features.install.options import FOR_TAGS, FallbackToPip
+from dpip.features.install.option_names import FOR_TAGS, Option
+from dpip.features.install.options import FallbackToPip
 from dpip.features.install.order import installation_order
 from dpip.features.install.placing import place_in_environment, place_in_target
 from dpip.features.install.preparing import NO_SPACE, CacheTookSpace, Preparation
@@ -60,6 +61,7 @@ from dpip.resolver.formats.requirements_txt import apply_names
 from dpip.resolver.installing import PipMayDiffer, PipRequest, admits
 from dpip.resolver.search.facts import Requirement
 from dpip.simple.filenames import release_of
+from dpip.tools import pip_versions
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -71,9 +73,6 @@ if TYPE_CHECKING:
     from dpip.resolver.installing import PipChoice
     from dpip.resolver.search.facts import CandidateFile, Dependencies
 
-FIRST_PIP_TO_SPLIT_EXTRAS = (23, 3)
-"""It applies the versions and hashes of `lamp[red]` to plain `lamp` too."""
-FIRST_PIP_WITHOUT_SETUP_PY_DEVELOP = (25, 3)
 _DOUBTS = (PipMayDiffer, wheel_install.BadWheel, ValueError, csv.Error, *wheel_install.ZIP_ERRORS)
 VERBOSE, INFO, WARNING, ERROR = 1, 0, -1, -2
 """The lowest verbosity at which pip prints a message. Each `-q` is one less."""
@@ -86,7 +85,7 @@ def run(examined: ExaminedCommand, kept: KeptBuilds) -> None:
     """
     began, options = time.monotonic(), examined.options
     destination = destination_of(examined) if options.command == "install" else None
-    target = destination.root if destination else Path(options.get("dest", ".")).expanduser()
+    target = destination.root if destination else Path(options.get(Option.DEST, ".")).expanduser()
     no_space = CannotWrite(
         f"no space left in {target}", hint="free disk space; nothing was changed"
     )
@@ -143,9 +142,11 @@ def _build_direct(
 ) -> dict[str, BuiltWheel]:
     """Have the paths and URLs built. That takes long, so what can be checked is checked first."""
     _, options, python, pip = examined
-    if options.get("require-hashes") or any(map(options.get, FOR_TAGS)):
+    if options.get(Option.REQUIRE_HASHES) or any(map(options.get, FOR_TAGS)):
         raise FallbackToPip("a path or a URL is wanted with hashes, or for another platform")
-    always_builds = any(map(options.get, ("target", "ignore-installed", "force-reinstall")))
+    always_builds = any(
+        map(options.get, (Option.TARGET, Option.IGNORE_INSTALLED, Option.FORCE_REINSTALL))
+    )
     remote = [wanted for wanted, _ in packages.direct if _is_remote_source(wanted)]
     if remote and not always_builds:
         installed = installed_in(python.path)
@@ -173,7 +174,7 @@ def _makes_editable_wheel(url: str, pip: PipFacts) -> bool:
     """Otherwise pip clones into the environment, or runs `setup.py develop`."""
     if not url.startswith("file:"):
         return False
-    is_new = pip.release >= FIRST_PIP_WITHOUT_SETUP_PY_DEVELOP
+    is_new = pip.release >= pip_versions.FIRST_WITHOUT_SETUP_PY_DEVELOP
     return is_new or (local_path(url.partition("#")[0]) / "pyproject.toml").is_file()
 
 
@@ -234,9 +235,9 @@ class _Job:
         options = self._options
         self._check_destination(destination)
         environment = installed_in(self._python.path)
-        if destination.kind != "target" and not options.get("ignore-installed"):
+        if destination.kind != "target" and not options.get(Option.IGNORE_INSTALLED):
             self._installed = environment
-        if destination.kind == "user" and not options.get("user"):
+        if destination.kind == "user" and not options.get(Option.USER):
             self._say(messages.DEFAULTING_TO_USER)
         with (
             closing(PipFetcher(self._examined, self._folder)) as fetcher,
@@ -259,13 +260,17 @@ class _Job:
                 )
         if new:
             self._say(f"dpip: link mode: {preparation.describe_link_mode()}", VERBOSE)
-            if not options.get("no-deps") and options.get("warn-conflicts", "1"):
+            if not options.get(Option.NO_DEPS) and options.get(Option.WARN_CONFLICTS, "1"):
                 afterwards = environment | {name: self._packages[name] for name in new}
                 for line in messages.conflicts(afterwards, new, self._pip.markers):
                     self._say(line, ERROR)
             self._place_trees(trees, choices, destination)
         is_root = os.name == "posix" and user_id() == 0
-        if is_root and not self._python.is_virtual and options.get("root-user-action") != "ignore":
+        if (
+            is_root
+            and not self._python.is_virtual
+            and options.get(Option.ROOT_USER_ACTION) != "ignore"
+        ):
             self._say(messages.AS_ROOT, WARNING)
         return len(new)
 
@@ -311,17 +316,17 @@ class _Job:
         for each in self._wanted.ignored:
             shown = each.name or without_credentials(each.url)
             self._say(f"Ignoring {shown}: markers '{each.marker}' don't match your environment")
-        warnings = messages.warnings(choices, with_extras=not options.get("no-deps"))
+        warnings = messages.warnings(choices, with_extras=not options.get(Option.NO_DEPS))
         for line in (*self._builds.warnings.splitlines(), *warnings):
             self._say(line, WARNING)
 
     def _check_extras(self, choices: Sequence[PipChoice]) -> None:
         """Raise FallbackToPip if an older pip would stumble over the extras in a result."""
-        if self._pip.release < spelling.FIRST_PIP_TO_NORMALIZE_EXTRAS:
+        if self._pip.release < pip_versions.FIRST_TO_NORMALIZE_EXTRAS:
             direct = [given.value for _, given in self._wanted.direct]
             spelling.check_extras([*self._wanted.lines, *direct], choices, self._packages)
-        has_both = self._options.get("require-hashes") and any(each.extras for each in choices)
-        if has_both and self._pip.release < FIRST_PIP_TO_SPLIT_EXTRAS:
+        has_both = self._options.get(Option.REQUIRE_HASHES) and any(each.extras for each in choices)
+        if has_both and self._pip.release < pip_versions.FIRST_TO_SPLIT_EXTRAS:
             raise FallbackToPip("this pip may miss the hashes of a project that has extras")
 
     def _request(
@@ -331,13 +336,13 @@ class _Job:
         only_binary: list[str] = []
         no_binary: list[str] = []
         for option in options.given:
-            if option.name == "only-binary":
+            if option.name == Option.ONLY_BINARY:
                 apply_names(option.value, only_binary, no_binary)
-            elif option.name == "no-binary":
+            elif option.name == Option.NO_BINARY:
                 apply_names(option.value, no_binary, only_binary)
-        installed = {} if options.get("force-reinstall") else self._installed
-        to_upgrade = set(installed) if options.get("upgrade") else set()
-        if options.get("upgrade-strategy") != "eager":
+        installed = {} if options.get(Option.FORCE_REINSTALL) else self._installed
+        to_upgrade = set(installed) if options.get(Option.UPGRADE) else set()
+        if options.get(Option.UPGRADE_STRATEGY) != "eager":
             to_upgrade &= {each.requirement.name for each in requirements}
         return PipRequest(
             requirements=tuple(requirements),
@@ -353,12 +358,12 @@ class _Job:
             locked=self._wanted.locked,
             only_binary=frozenset(only_binary),
             no_binary=frozenset(no_binary),
-            uploaded_before=_moment(options.get("uploaded-prior-to")),
-            pre=bool(options.get("pre")),
-            prefer_binary=bool(options.get("prefer-binary")),
-            no_dependencies=bool(options.get("no-deps")),
-            require_hashes=bool(options.get("require-hashes")),
-            splits_extras=self._pip.release >= FIRST_PIP_TO_SPLIT_EXTRAS,
+            uploaded_before=_moment(options.get(Option.UPLOADED_PRIOR_TO)),
+            pre=bool(options.get(Option.PRE)),
+            prefer_binary=bool(options.get(Option.PREFER_BINARY)),
+            no_dependencies=bool(options.get(Option.NO_DEPS)),
+            require_hashes=bool(options.get(Option.REQUIRE_HASHES)),
+            splits_extras=self._pip.release >= pip_versions.FIRST_TO_SPLIT_EXTRAS,
         )
 
     # What pip builds
@@ -386,7 +391,7 @@ class _Job:
     def _keeps_installed(self, wanted: UserRequirement, record: Dependencies) -> bool:
         """Return whether pip skips a path or a URL, because that version is installed."""
         installed = self._installed.get(record.name)
-        if installed is None or self._options.get("force-reinstall"):
+        if installed is None or self._options.get(Option.FORCE_REINSTALL):
             return False
         _, is_editable = installed.direct_url()
         is_local_source = _place(wanted).startswith("file:") and not _place(wanted).endswith(".whl")
@@ -397,7 +402,7 @@ class _Job:
         """Have source archives from an index built; return their dependencies."""
         options = self._options
         releases = {file: release for file in files if (release := release_of(file.filename))}
-        lacks_hash = options.get("require-hashes") and not all(file.sha256 for file in files)
+        lacks_hash = options.get(Option.REQUIRE_HASHES) and not all(file.sha256 for file in files)
         if len(releases) != len(files) or lacks_hash or any(map(options.get, FOR_TAGS)):
             raise FallbackToPip(f"dpip cannot have {files[0].filename} built")
         wanted = [archive_requirement(name, file) for file, (name, _) in releases.items()]
@@ -424,7 +429,7 @@ class _Job:
         self._warn_about_scripts(trees.values(), destination)
         order = installation_order(choices, trees, self._pip.markers)
         if destination.kind == "target":
-            upgrades = bool(self._options.get("upgrade"))
+            upgrades = bool(self._options.get(Option.UPGRADE))
             warnings = place_in_target(
                 self._transaction, destination, order, trees, upgrades=upgrades
             )
@@ -445,7 +450,9 @@ class _Job:
     # Messages
 
     def _warn_about_scripts(self, trees: Iterable[Path], destination: Destination) -> None:
-        if destination.kind in {"target", "prefix"} or self._options.get("no-warn-script-location"):
+        if destination.kind in {"target", "prefix"} or self._options.get(
+            Option.NO_WARN_SCRIPT_LOCATION
+        ):
             return
         folder = destination.scheme.scripts
         scripts = sorted({path.name for tree in trees for path in (tree / folder).glob("[!_]*")})

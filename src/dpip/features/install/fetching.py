@@ -29,6 +29,7 @@ from dpip.base.units import format_size
 from dpip.cli.output import Progress
 from dpip.client.proxy.direct import NodeRelay
 from dpip.features.install.decision import confirms_pages
+from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip
 from dpip.home import Home
 from dpip.resolver import IndexConfig, Pin, RelayKind, ResolveCache, Resolver
@@ -65,7 +66,7 @@ requests. Those known to be larger are read by ranges, because a version may be 
 
 def progress(options: PipOptions, label: str, *, is_bytes: bool = False) -> Progress:
     """Return a progress line, which only a terminal shows."""
-    is_off = options.verbosity < 0 or options.get("progress-bar") == "off"
+    is_off = options.verbosity < 0 or options.get(Option.PROGRESS_BAR) == "off"
     return Progress(label, unit="B" if is_bytes else "", quiet=is_off)
 
 
@@ -132,7 +133,7 @@ class PipFetcher:
         self.on_early_wheel: Callable[[CandidateFile, Path], object] = lambda _file, _path: None
         """Called, in any thread, with each verified wheel that arrives before `choose` returns."""
         self._advance: Callable[[str, int, int, str], None] = lambda *_: None
-        indexes, links = options.indexes(pip.default_index), options.values("find-links")
+        indexes, links = options.indexes(pip.default_index), options.values(Option.FIND_LINKS)
         for place in links:
             if "://" not in place.removeprefix("file://") and any(local_path(place).glob("*.htm*")):
                 raise FallbackToPip("a folder of --find-links has pages")
@@ -141,14 +142,19 @@ class PipFetcher:
         assert proxy is not None, "without a node, pip does the job"
         # These are for the hosts that the node does not answer for.
         connection = proxy.settings.of(agent)._replace(
-            client_certificate=options.get("client-cert"),
-            trusted_hosts=tuple(options.values("trusted-host")),
+            client_certificate=options.get(Option.CLIENT_CERT),
+            trusted_hosts=tuple(options.values(Option.TRUSTED_HOST)),
         )
         transport = _PipTransport(
-            indexes, connection, timeout=float(options.get("timeout", PIP_TIMEOUT)), attempts=1,
-            use_keyring=False, user_agent=agent, relay=NodeRelay(proxy),
-        )  # fmt: skip
-        transport.needs_upload_times = bool(options.get("uploaded-prior-to"))
+            indexes,
+            connection,
+            timeout=float(options.get(Option.TIMEOUT, PIP_TIMEOUT)),
+            attempts=1,
+            use_keyring=False,
+            user_agent=agent,
+            relay=NodeRelay(proxy),
+        )
+        transport.needs_upload_times = bool(options.get(Option.UPLOADED_PRIOR_TO))
         refresh = confirms_pages(options, pip, has_rules=proxy.has_rules)
         # Each index is asked by name, see `page_key`.
         config = IndexConfig(

@@ -16,11 +16,8 @@ from pathlib import Path
 
 from dpip.features.install.environment import PipFacts, release_of_pip
 from dpip.features.install.options import FallbackToPip
+from dpip.tools import pip_versions
 
-OLDEST_PIP = (23, 0)
-NEWEST_TESTED_PIP = (26, 3)
-NEWEST_PIP = (NEWEST_TESTED_PIP[0] + 1, NEWEST_TESTED_PIP[1])
-"""The first number of pip's version is the year."""
 DEFAULTS = {
     "build_isolation": {"True"},
     "compile": {"True"},
@@ -54,17 +51,21 @@ class PipTooNew(FallbackToPip):
 
 def is_untested(version: str) -> bool:
     """Return whether a version of pip is newer than those that dpip was compared with."""
-    return release_of_pip(version) > NEWEST_TESTED_PIP
+    return release_of_pip(version) > pip_versions.NEWEST_TESTED
 
 
 def check(pip: PipFacts) -> None:
     """Raise FallbackToPip, or its subclass PipTooNew, unless dpip can stand in for a pip."""
-    if pip.release < OLDEST_PIP:
+    if pip.release < pip_versions.OLDEST_SUPPORTED:
         raise FallbackToPip(f"dpip does not know pip {pip.version}")
     if not is_untested(pip.version):
         return
     with suppress(OSError, SyntaxError, ValueError):
-        if pip.release <= NEWEST_PIP and _defaults(pip) == DEFAULTS and script_template(pip):
+        if (
+            pip.release <= pip_versions.NEWEST_ACCEPTED
+            and _defaults(pip) == DEFAULTS
+            and script_template(pip)
+        ):
             return
     raise PipTooNew(pip.version)
 

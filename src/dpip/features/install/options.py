@@ -1,7 +1,7 @@
-"""The options of `pip install` and `pip download`, and which of them dpip obeys.
+"""Parses pip's options from a command line, a requirements file and pip's settings.
 
-pip gains options, and any of them may change what it installs. So these lists say what is known.
-An option that is in none of them, or is abbreviated, may mean anything, and only pip can tell.
+The result is `PipOptions`: every option in the order in which pip would apply it, with its source.
+`option_names.py` lists the options, and `decision.py` checks whether dpip obeys those of a command.
 """
 
 from __future__ import annotations
@@ -10,73 +10,47 @@ import re
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from dpip.base.pip_options import ALIASES, NEGATIONS, combine, extra_indexes_in_force
+from dpip.features.install.option_names import FLAGS, HANDLED, KNOWN, Option
+from dpip.tools.pip import is_cache_off
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 
-def _names(text: str) -> dict[str, bool]:
-    """Return for each name whether the option takes a value, which a final `=` stands for."""
-    return {word.removesuffix("="): word.endswith("=") for word in text.split()}
-
-
-FOR_INDEXES = _names(
-    "index-url= extra-index-url= no-index find-links= trusted-host= only-binary= prefer-binary pre"
-    " no-binary="
-)
-FOR_BUILDS = FOR_INDEXES | _names(
-    "no-build-isolation use-pep517 cache-dir= no-cache-dir"
-    " cert= client-cert= proxy= keyring-provider= timeout= retries= uploaded-prior-to="
-)
-"""What pip is told when it builds something for dpip."""
-_COMMON = FOR_BUILDS | _names(
-    "requirement= constraint= no-deps require-hashes require-virtualenv quiet verbose progress-bar="
-    " no-input no-color disable-pip-version-check no-python-version-warning exists-action="
-    " group= refresh-package="
-)
-FOR_TAGS = _names("platform= python-version= implementation= abi=")
-HANDLED = {
-    "download": _COMMON | FOR_TAGS | _names("dest="),
-    "install": _COMMON
-    | FOR_TAGS
-    | _names(
-        "editable= upgrade upgrade-strategy= compile warn-conflicts no-warn-script-location"
-        " root-user-action= break-system-packages force-reinstall ignore-installed"
-        " user target= prefix="
-    ),
+_OTHER_SPELLINGS: dict[str, str] = {
+    "-r": Option.REQUIREMENT,
+    "-c": Option.CONSTRAINT,
+    "-e": Option.EDITABLE,
+    "-i": Option.INDEX_URL,
+    "-d": Option.DEST,
+    "-f": Option.FIND_LINKS,
+    "-U": Option.UPGRADE,
+    "-q": Option.QUIET,
+    "-v": Option.VERBOSE,
+    "-t": Option.TARGET,
+    "-I": Option.IGNORE_INSTALLED,
+    "-C": Option.CONFIG_SETTINGS,
+    **ALIASES,
 }
-"""What dpip obeys, or what makes no difference to it, by command."""
-ELSEWHERE = _names("dry-run target= prefix= root=")
-"""With these, pip does not install into the environment."""
-_FOR_PIP = _names(
-    "ignore-requires-python no-clean report= log= src= config-settings= build-constraint="
-    " all-releases= only-final="
-)
-"""With these pip does the job, and dpip can still compile the bytecode."""
-_TAKES_VALUE = HANDLED["download"] | HANDLED["install"] | ELSEWHERE | _FOR_PIP | _names("hash=")
-_ALIASES = {
-    "-r": "requirement", "-c": "constraint", "-e": "editable", "-i": "index-url", "-d": "dest",
-    "-f": "find-links", "-U": "upgrade", "-q": "quiet", "-v": "verbose", "-t": "target",
-    "-I": "ignore-installed", "-C": "config-settings", **ALIASES,
-}  # fmt: skip
-_VALUES = {
-    "timeout": r"\d{1,6}(\.\d*)?",
-    "retries": r"\d{1,6}",
-    "progress-bar": "on|off",
-    "upgrade-strategy": "only-if-needed|eager",
-    "root-user-action": "warn|ignore",
-    "keyring-provider": "auto|disabled|import|subprocess",
-    "exists-action": "[siwba]",
-    "python-version": r"3\.\d\d?(\.\d\d?)?|3\d\d?",
-    "no-binary": r"[\w:][\w.,:-]*",
-    "only-binary": r"[\w:][\w.,:-]*",
-    "refresh-package": r"[\w:][\w.,:-]*",
+_VALUES: dict[str, str] = {
+    Option.TIMEOUT: r"\d{1,6}(\.\d*)?",
+    Option.RETRIES: r"\d{1,6}",
+    Option.PROGRESS_BAR: "on|off",
+    Option.UPGRADE_STRATEGY: "only-if-needed|eager",
+    Option.ROOT_USER_ACTION: "warn|ignore",
+    Option.KEYRING_PROVIDER: "auto|disabled|import|subprocess",
+    Option.EXISTS_ACTION: "[siwba]",
+    Option.PYTHON_VERSION: r"3\.\d\d?(\.\d\d?)?|3\d\d?",
+    Option.NO_BINARY: r"[\w:][\w.,:-]*",
+    Option.ONLY_BINARY: r"[\w:][\w.,:-]*",
+    Option.REFRESH_PACKAGE: r"[\w:][\w.,:-]*",
 }
-"""The values that dpip knows, for options that do not take any text."""
+"""For options that do not accept just any text: a pattern of the values that dpip can obey."""
 _NO_OPTIONS = frozenset({"config-file", "version", "help"})
 """Variables such as PIP_VERSION, which pip does not take for options."""
 
-Place = Literal["setting", "argument", "file"]
+Source = Literal["setting", "argument", "file"]
+"""Where an option is given: in pip's settings, on the command line, or in a requirements file."""
 
 
 class FallbackToPip(Exception):
@@ -84,122 +58,142 @@ class FallbackToPip(Exception):
 
 
 class GivenOption(NamedTuple):
-    """An option by its long name; a requirement has no name. A flag is "1" if it is on, else ""."""
+    """One option of a command, or one of the packages that it names."""
 
     name: str
+    """Usually an `Option`. A setting may have any name, and a package has an empty one."""
     value: str
-    place: Place
+    """For a flag, "1" if it is on, and empty if it is off."""
+    source: Source
+    is_invalid_flag: bool = False
+    """True for a setting such as `compile = maybe`, whose value is neither on nor off."""
 
     @property
-    def is_known(self) -> bool:
-        """Whether dpip knows what it means."""
-        return not self.name or self.name in _TAKES_VALUE
+    def is_turned_off(self) -> bool:
+        """Whether this is a flag that is off, as in `--no-compile`."""
+        return self.name in FLAGS and not self.value and not self.is_invalid_flag
 
     @property
     def has_known_value(self) -> bool:
-        """Whether its value is one that dpip can obey."""
+        """Whether the value is one that dpip can obey."""
         return re.fullmatch(_VALUES.get(self.name, ".+"), self.value) is not None
 
     def argv(self) -> list[str]:
-        """Return it as pip's arguments."""
+        """Return the option as arguments for pip."""
         if not self.name:
             return [self.value]
-        return [f"--{self.name}", self.value] if _TAKES_VALUE[self.name] else [f"--{self.name}"]
+        if self.name in FLAGS:
+            return [f"--{self.name}"]
+        return [f"--{self.name}", self.value]
 
 
 class PipOptions(NamedTuple):
     """A command of pip, with its options in the order in which pip applies them."""
 
     command: str
+    """Either "install" or "download"."""
     given: Sequence[GivenOption]
 
-    def values(self, name: str) -> list[str]:
-        """Return all values of an option; for "", the requirements."""
-        return [each.value for each in self.given if each.name == name]
+    @property
+    def packages(self) -> list[str]:
+        """The arguments that are not options, such as "flask>=3" or "./project"."""
+        return [option.value for option in self.given if not option.name]
 
-    def get(self, name: str, default: str = "") -> str:
-        """Return the value that counts of an option that has only one, or of a flag."""
-        return [default, *self.values(name)][-1]
+    def values(self, name: Option) -> list[str]:
+        """Return all values of an option, in order."""
+        valid = [option for option in self.given if not option.is_invalid_flag]
+        return [option.value for option in valid if option.name == name]
+
+    def get(self, name: Option, default: str = "") -> str:
+        """Return the last value of an option, which is the one that counts for pip."""
+        values = self.values(name)
+        return values[-1] if values else default
 
     @property
     def has_no_cache(self) -> bool:
-        """Whether pip's cache is off. Any value of the setting does that, even "no"."""
-        return bool(self.values("no-cache-dir"))
+        """Whether pip's cache is off."""
+        return is_cache_off(names=[option.name for option in self.given])
 
     @property
     def verbosity(self) -> int:
-        """The number of `-v` less that of `-q`."""
-        return sum(map(bool, self.values("verbose"))) - sum(map(bool, self.values("quiet")))
+        """The number of `-v` options minus the number of `-q` options."""
+        louder = sum(map(bool, self.values(Option.VERBOSE)))
+        quieter = sum(map(bool, self.values(Option.QUIET)))
+        return louder - quieter
 
     def indexes(self, default: str) -> list[str]:
-        """Return the URLs of the indexes, in pip's order."""
-        if self.get("no-index"):
+        """Return the URLs of the indexes, in pip's order. `default` is pip's default index."""
+        if self.get(Option.NO_INDEX):
             return []
         configured, in_files = [], []
-        for each in self.given:
-            if each.place == "file":
-                in_files.append((f"--{each.name}", each.value))
-            elif each.name == "extra-index-url":
-                configured.append(each.value)
+        for option in self.given:
+            if option.source == "file":
+                in_files.append((f"--{option.name}", option.value))
+            elif option.name == Option.EXTRA_INDEX_URL:
+                configured.append(option.value)
         extra = extra_indexes_in_force(configured, in_files)
-        return list(dict.fromkeys([self.get("index-url", default), *extra]))
+        return list(dict.fromkeys([self.get(Option.INDEX_URL, default), *extra]))
 
 
 def parse_arguments(arguments: Sequence[str]) -> PipOptions:
     """Parse what follows `pip` on a command line. Raises FallbackToPip."""
     given = list(parse_argv(arguments, "argument"))
-    command = next((each for each in given if not each.name), None)
+    command = next((option for option in given if not option.name), None)
     if command is None or command.value not in HANDLED:
         raise FallbackToPip("the command is neither install nor download")
-    before = given[: given.index(command)]
-    if any(each.name not in {"quiet", "verbose", "no-cache-dir", "no-input"} for each in before):
+    allowed_before_command = {Option.QUIET, Option.VERBOSE, Option.NO_CACHE_DIR, Option.NO_INPUT}
+    if any(option.name not in allowed_before_command for option in given[: given.index(command)]):
         raise FallbackToPip("there are options before the command")
     given.remove(command)
     return PipOptions(command.value, given)
 
 
-def parse_argv(argv: Iterable[str], place: Place) -> Iterator[GivenOption]:
-    """Yield the options and requirements in `argv`. Raises FallbackToPip if one is unknown."""
-    rest = list(argv)[::-1]
-    while rest:
-        arg = rest.pop()
-        if not arg.startswith("-"):
-            yield GivenOption("", arg, place)
+def parse_argv(argv: Iterable[str], source: Source) -> Iterator[GivenOption]:
+    """Yield the options and packages in `argv`. Raises FallbackToPip if an option is unknown."""
+    remaining = list(argv)[::-1]  # reversed, so that `pop` returns the next argument
+    while remaining:
+        argument = remaining.pop()
+        if not argument.startswith("-"):
+            yield GivenOption("", argument, source)
             continue
-        if arg.startswith("--"):
-            written, equals, value = arg[2:].partition("=")
-            shown, is_attached = f"--{written}", bool(equals)
+        is_long = argument.startswith("--")
+        if is_long:
+            spelling, equals, value = argument[2:].partition("=")
+            shown, has_attached_value = f"--{spelling}", bool(equals)
         else:
-            written = shown = arg[:2]
-            value, is_attached = arg[2:], len(arg) > 2
-        name = _ALIASES.get(written) or NEGATIONS.get(written, written)
-        if name not in _TAKES_VALUE or written == "warn-conflicts":
+            spelling = shown = argument[:2]
+            value, has_attached_value = argument[2:], len(argument) > 2
+        name = _OTHER_SPELLINGS.get(spelling) or NEGATIONS.get(spelling, spelling)
+        # pip has only the negative form of that option, --no-warn-conflicts.
+        if name not in KNOWN or spelling == Option.WARN_CONFLICTS:
             raise FallbackToPip(f"dpip does not know the option {shown}")
-        if _TAKES_VALUE[name] and (is_attached or rest):
-            yield GivenOption(name, value if is_attached else rest.pop(), place)
-        elif _TAKES_VALUE[name] or (is_attached and arg.startswith("--")):
-            raise FallbackToPip(f"{shown} is not used as it should be")
+        if name in FLAGS:
+            if is_long and has_attached_value:
+                raise FallbackToPip(f"{shown} is not used as it should be")
+            yield GivenOption(name, "" if spelling in NEGATIONS else "1", source)
+            if has_attached_value:
+                remaining.append(f"-{value}")  # the other letters of `-qUr`
+        elif has_attached_value:
+            yield GivenOption(name, value, source)
+        elif remaining:
+            yield GivenOption(name, remaining.pop(), source)
         else:
-            yield GivenOption(name, "" if written in NEGATIONS else "1", place)
-            if is_attached:
-                rest.append(f"-{value}")  # the other letters of `-qUr`
+            raise FallbackToPip(f"{shown} is not used as it should be")
 
 
 def with_settings(options: PipOptions, sections: Iterable[Mapping[str, str]]) -> PipOptions:
     """Put pip's settings before its arguments. Of the `sections`, the last has priority."""
+    # pip ignores a setting that only its other command has, such as `upgrade` in a download.
+    of_other_command = (HANDLED["install"] | HANDLED["download"]) - HANDLED[options.command]
     from_settings: list[GivenOption] = []
     for setting in combine(sections):
         name, value = setting.name, setting.value
-        is_for_other = any(name in each for each in HANDLED.values())
-        is_for_other &= name not in HANDLED[options.command]
-        if name in _NO_OPTIONS or is_for_other:
+        if name in _NO_OPTIONS or name in of_other_command:
             continue
-        if _TAKES_VALUE.get(name, True):
+        if name not in FLAGS:
             from_settings.append(GivenOption(name, value, "setting"))
         elif setting.switch is None:
-            from_settings.append(GivenOption(f"{name} = {value}", value, "setting"))
-        elif setting.switch:
-            from_settings.append(GivenOption(name, "1", "setting"))
+            from_settings.append(GivenOption(name, value, "setting", is_invalid_flag=True))
         else:
-            from_settings.append(GivenOption(name, "", "setting"))
+            from_settings.append(GivenOption(name, "1" if setting.switch else "", "setting"))
     return options._replace(given=[*from_settings, *options.given])

@@ -17,7 +17,8 @@ from dpip.base.hashes import InvalidHash
 from dpip.base.output import is_stream
 from dpip.base.requirement_lines import VARIABLE
 from dpip.base.system.names import UnsafePath
-from dpip.features.install.options import FOR_TAGS, FallbackToPip, GivenOption, parse_argv
+from dpip.features.install.option_names import FOR_TAGS, Option
+from dpip.features.install.options import FallbackToPip, GivenOption, parse_argv
 from dpip.resolver.formats.requirements_txt import (
     logical_lines,
     parse_hash,
@@ -27,6 +28,7 @@ from dpip.resolver.formats.requirements_txt import (
 from dpip.resolver.installing import applies
 from dpip.resolver.project_files import ProjectFiles
 from dpip.resolver.search.facts import CandidateFile
+from dpip.tools import pip_versions
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -38,8 +40,6 @@ if TYPE_CHECKING:
 
 MAX_DEPTH = 16
 """How deeply files may include each other."""
-FIRST_PIP_FOR_LOCKS = (26, 3)
-"""The first pip that is known to take the files in a pylock.toml like those of an index."""
 _LOCK = re.compile(r"pylock(\.[^.]+)?\.toml")
 
 
@@ -64,37 +64,38 @@ class WantedPackages:
         self.ignored: list[Requirement] = []
         """Those whose marker is false."""
 
-        if not any(map(options.values, ("", "editable", "requirement", "group"))):
+        naming_packages = (Option.EDITABLE, Option.REQUIREMENT, Option.GROUP)
+        if not options.packages and not any(map(options.values, naming_packages)):
             raise FallbackToPip("nothing is required")
-        for path in options.values("constraint"):
+        for path in options.values(Option.CONSTRAINT):
             self._add_file(path, is_constraint=True)
-        for value in options.values(""):
+        for value in options.packages:
             self._add(GivenOption("", value, "argument"))
-        for value in options.values("group"):
+        for value in options.values(Option.GROUP):
             self._add_group(value)
-        for value in options.values("editable"):
-            self._add(GivenOption("editable", value, "argument"))
-        for path in options.values("requirement"):
+        for value in options.values(Option.EDITABLE):
+            self._add(GivenOption(Option.EDITABLE, value, "argument"))
+        for path in options.values(Option.REQUIREMENT):
             if _LOCK.fullmatch(Path(path).name) and "://" not in path:
                 self._add_lock(Path(path), options)
             else:
                 self._add_file(path, is_constraint=False)
         self.options = options._replace(given=[*options.given, *self._in_files])
         """Those of the command, and then those in its files."""
-        if self.locked and any(map(self.options.get, ("no-binary", "uploaded-prior-to"))):
+        if self.locked and any(map(self.options.get, (Option.NO_BINARY, Option.UPLOADED_PRIOR_TO))):
             raise FallbackToPip("dpip does not know how pip filters the files of a lock")
 
     def _add(
         self, given: GivenOption, hashes: Sequence[str] = (), *, is_constraint: bool = False
     ) -> None:
-        is_editable = given.name == "editable"
+        is_editable = given.name == Option.EDITABLE
         wanted = parse_requirement(
             given.value, working_directory=str(Path.cwd()), editable=is_editable
         )
         requirement = wanted.requirement
         if hashes:
             # Even if its marker is false, a requirement with hashes makes pip require them.
-            self._in_files.append(GivenOption("require-hashes", "1", "file"))
+            self._in_files.append(GivenOption(Option.REQUIRE_HASHES, "1", "file"))
         if is_constraint and (requirement.url or requirement.extras or hashes):
             raise FallbackToPip("a constraint has a URL, extras or hashes")
         if not applies(requirement, self._pip.markers, ()):
@@ -140,7 +141,7 @@ class WantedPackages:
             text, rest = re.split(r"(?:^| )(?=-)|$", line, maxsplit=1)
             options = list(parse_argv(split_argv(rest), "file"))
             try:
-                if text and all(each.name == "hash" for each in options):
+                if text and all(each.name == Option.HASH for each in options):
                     hashes = _sha256_hashes(options)
                     self._add(GivenOption("", text, "file"), hashes, is_constraint=is_constraint)
                 elif text or len(options) != 1 or not options[0].name:
@@ -156,13 +157,13 @@ class WantedPackages:
         self, option: GivenOption, folder: Path, is_constraint: bool, depth: int
     ) -> None:
         beside = folder / option.value
-        if option.name in {"requirement", "constraint"}:
+        if option.name in {Option.REQUIREMENT, Option.CONSTRAINT}:
             # As a path, a URL would be unrecognizable, and its secrets would get into messages.
             path = option.value if "://" in option.value else str(beside)
-            self._add_file(path, is_constraint=option.name == "constraint", depth=depth + 1)
-        elif option.name == "editable":
+            self._add_file(path, is_constraint=option.name == Option.CONSTRAINT, depth=depth + 1)
+        elif option.name == Option.EDITABLE:
             self._add(option, is_constraint=is_constraint)
-        elif option.name == "find-links" and beside.exists():
+        elif option.name == Option.FIND_LINKS and beside.exists():
             self._in_files.append(option._replace(value=str(beside.absolute())))
         else:
             self._in_files.append(option)
@@ -171,7 +172,7 @@ class WantedPackages:
         """Add the packages of a pylock.toml, as pins with hashes whose files are known."""
         from dpip.resolver.locking import select_as_pip  # noqa: PLC0415 - slow, rarely needed
 
-        if self._pip.release < FIRST_PIP_FOR_LOCKS or any(map(options.get, FOR_TAGS)):
+        if self._pip.release < pip_versions.FIRST_WITH_PYLOCK or any(map(options.get, FOR_TAGS)):
             raise FallbackToPip(f"dpip does not know how this pip reads {path.name}")
         try:
             selected = select_as_pip(self._read(str(path)), self._pip.markers, self._pip.tags)

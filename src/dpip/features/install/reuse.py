@@ -14,6 +14,7 @@ from dpip import __version__, settings
 from dpip.base.errors import DpipError
 from dpip.base.system.files import inherited_ownership
 from dpip.client import control
+from dpip.features.install.option_names import Option
 from dpip.features.install.wheels import encode_metadata
 from dpip.ipc.admin import STORE_USE
 from dpip.store.archives.install_cache import InstallCache, entry_name
@@ -51,7 +52,7 @@ class WheelReuse:
         self._may_keep = may_keep and self._is_on
         self._key = _key(examined, scheme, folder, self.link_mode)
         # People reinstall to repair an environment, whose damage may have come from the cache.
-        self._checks_hashes = bool(examined.options.get("force-reinstall"))
+        self._checks_hashes = bool(examined.options.get(Option.FORCE_REINSTALL))
         self._found: dict[str, PreparedWheel | None] = {}
         """These three are by the name of the entry."""
         self._kept: set[str] = set()
@@ -173,7 +174,7 @@ def _key(examined: ExaminedCommand, scheme: Scheme, folder: Path, link_mode: str
     if link_mode == "hardlink":
         # All links to a file have the same permissions, and bytecode is linked too.
         key.append(folder.stat().st_mode & 0o666)
-        if examined.options.get("compile", "1"):
+        if examined.options.get(Option.COMPILE, "1"):
             has_times = not examined.command.environ.get("SOURCE_DATE_EPOCH")
             key += [examined.python.compiler, has_times]
     return key

@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from dpip.features.install.distributions import PackageMetadata
     from dpip.resolver.installing import PipChoice
 
-FIRST_PIP_TO_NORMALIZE_EXTRAS = (24, 2)
 _NAME = re.compile(r"[\w.-]+")
 _EXTRAS = re.compile(r"\[(.*?)\]|extra\s*==\s*(\S+)")
 

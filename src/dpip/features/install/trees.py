@@ -18,6 +18,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.features.install.bytecode import Compiler, bytecode_path, digest_of
+from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.scripts import PipScripts
 from dpip.installer import wheel_install
@@ -72,7 +73,7 @@ class TreeWriter:
         self._workers = workers
         self._scripts = PipScripts(examined)
         self._compiler = Compiler(workers, python, command.environ)
-        self._compiles = bool(options.get("compile", "1"))
+        self._compiles = bool(options.get(Option.COMPILE, "1"))
         self._suffix = python.compiler.suffix
         # `mamba env export` leaves out the packages of installers that it does not know.
         self._installer = "pip" if (root / "conda-meta").is_dir() else "dpip"

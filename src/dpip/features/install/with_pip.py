@@ -22,7 +22,7 @@ from dpip.base.safe_path import with_safe_path
 from dpip.client.environments.target_environment import pip_process
 from dpip.client.proxy.environment import run
 from dpip.features.install.bytecode import LEGACY_RECORD, RECORD, Compiler, InstalledFiles
-from dpip.features.install.options import ELSEWHERE
+from dpip.features.install.option_names import ELSEWHERE, Option
 from dpip.features.install.workers import Workers
 from dpip.tools.pip import REFRESH_ALL
 
@@ -128,9 +128,9 @@ def run_pip(
 
 def _compiles_here(options: PipOptions) -> bool:
     """Return whether pip would write bytecode into the environment that the probe has examined."""
-    is_elsewhere = any(map(options.get, (*ELSEWHERE, "python", "isolated")))
-    is_unclear = any(each.name.startswith("compile =") for each in options.given)
-    is_wanted = options.command == "install" and bool(options.get("compile", "1"))
+    is_elsewhere = any(map(options.get, ELSEWHERE))
+    is_unclear = any(each.name == Option.COMPILE and each.is_invalid_flag for each in options.given)
+    is_wanted = options.command == "install" and bool(options.get(Option.COMPILE, "1"))
     return is_wanted and not is_elsewhere and not is_unclear
 
 

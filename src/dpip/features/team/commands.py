@@ -73,9 +73,9 @@ _UV_IN_JOBS = (
 )
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Declare the options of the command that the parser is for."""
-    command, add = parser.prog.rpartition(" ")[2], parser.add_argument
+def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
+    """Declare the options of one of this module's commands."""
+    add = parser.add_argument
     parser.set_defaults(command=command)
     if command == "invite":
         add("name", nargs="?", default="team", help="Who is invited, such as alice or ci")

@@ -52,9 +52,9 @@ if TYPE_CHECKING:
 TOKEN_VARIABLE = "DPIP_UPLOAD_TOKEN"
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Declare the options of the command that the parser is for."""
-    command, add = parser.prog.rpartition(" ")[2], parser.add_argument
+def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
+    """Declare the options of one of this module's commands."""
+    add = parser.add_argument
     parser.set_defaults(command=command)
     if command == "open":
         text = "Print the link instead; it works once, within a minute"

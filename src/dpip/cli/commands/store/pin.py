@@ -43,9 +43,9 @@ if TYPE_CHECKING:
 DEFAULT_NAME = "mine"
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Declare the options of the command that the parser is for."""
-    command, add = parser.prog.rpartition(" ")[2], parser.add_argument
+def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
+    """Declare the options of one of this module's commands."""
+    add = parser.add_argument
     parser.set_defaults(action=command)
     what = (
         "Package such as flask or flask==3.1.3 (its stored files), file name, SHA-256, CID or"

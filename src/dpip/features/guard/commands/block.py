@@ -47,10 +47,10 @@ if TYPE_CHECKING:
 WHY_HELP = "The reason, which is logged and shown to clients"
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Declare the options of the command that the parser is for."""
+def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
+    """Declare the options of one of this module's commands."""
     add = parser.add_argument
-    if parser.prog.endswith(" allow"):
+    if command == "allow":
         parser.set_defaults(rule_action=Action.ALLOW)
         add("subjects", metavar="NAME==VERSION", nargs=1, help="The release")
         text = "How long the exception lasts, such as 12h (default: 3d); 0 ends it"
