@@ -74,12 +74,18 @@ def print_table(
             _print_rows(bench, name, commands, Path(folder), rounds)
 
 
+def pins_of(bench: Bench, name: str, program: Program, folder: Path) -> Path:
+    """Return a file that pins the newest versions of a program's requirements."""
+    wanted = folder / f"{name}.in"
+    wanted.write_text("\n".join(program.requirements.split()))
+    return bench.pins(wanted, days_ago=0)
+
+
 def _print_rows(
     bench: Bench, name: str, commands: tuple[str, ...], folder: Path, rounds: int
 ) -> None:
-    program, wanted = PROGRAMS[name], folder / f"{name}.in"
-    wanted.write_text("\n".join(program.requirements.split()))
-    pins = bench.pins(wanted, days_ago=0)
+    program = PROGRAMS[name]
+    pins = pins_of(bench, name, program, folder)
     times: dict[str, list[tuple[float, float]]] = defaultdict(list)
     environments: dict[str, list[Path]] = defaultdict(list)
     sizes = {}
@@ -96,12 +102,14 @@ def _print_rows(
                 environment = Path(tempfile.mkdtemp(dir=folder))
                 environments[command].append(environment)
                 cache = caches[command]
-                seconds = _run(bench, command, pins, environment, cache, imports=program.imports)
+                seconds = install_and_import(
+                    bench, command, pins, environment, cache, imports=program.imports
+                )
                 print(f"{name}: {command}: {seconds[0]:.2f} + {seconds[1]:.2f} s", file=sys.stderr)
                 times[command].append(seconds)
                 if number + 1 == ENVIRONMENTS:
                     made = environments[command]
-                    sizes[command] = _megabytes(*made), _megabytes(*made, cache)
+                    sizes[command] = megabytes(*made), megabytes(*made, cache)
     counted = {each: times[each][FILLING_ROUNDS:][:rounds] for each in commands}
     for command, runs in counted.items():
         install, start = map(median, zip(*runs, strict=True))
@@ -115,7 +123,7 @@ def _print_rows(
         )
 
 
-def _run(
+def install_and_import(
     bench: Bench, command: str, pins: Path, environment: Path, cache: str, *, imports: str
 ) -> tuple[float, float]:
     """Return the seconds of an install into a new environment, and of the first import."""
@@ -138,7 +146,7 @@ def _run(
     return install, seconds_of(environment / "bin" / "python", "-c", f"import {imports}")
 
 
-def _megabytes(*folders: Path | str) -> float:
+def megabytes(*folders: Path | str) -> float:
     """Return the disk space of folders. Hard links count once, but each clone in full."""
     output = subprocess.check_output(["du", "--summarize", "--total", "--block-size=1", *folders])
     return int(output.splitlines()[-1].split()[0]) / 10**6

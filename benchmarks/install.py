@@ -6,6 +6,7 @@
     python -m benchmarks.install --indexes near --cases web-service --parts setup,uv,idle
     python -m benchmarks.install --short --indexes near --parts whole-python,pip-conf,upgrade
     python -m benchmarks.install --indexes near --parts first-start [--cases science]
+    python -m benchmarks.install --indexes near --parts empty-caches --cases httpie,pytorch
     python -m benchmarks.install --choices [--cases poetry,FILE]
 
 The near index is the one that pip is configured with. The distant one replays it, 50 ms away at
@@ -14,7 +15,8 @@ node has just started with an empty home; a warm one has served the same command
 to standard output, single runs to standard error. The exit code is 1 if a command has failed, or
 has chosen other files through a node. Linux only.
 
-The part `first-start` has a table of its own, with warm caches: see `first_start.py`.
+The part `first-start` has a table of its own, with warm caches: see `first_start.py`. So has the
+part `empty-caches`, which also knows the case `pytorch`: see `empty_caches.py`.
 
 `--choices` measures nothing. It compares the files that pip chooses with and without dpip, or its
 errors, for the applications and for all public projects in `projects.py`.
@@ -33,7 +35,7 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from benchmarks import first_start
+from benchmarks import empty_caches, first_start
 from benchmarks.projects import APPLICATIONS, PROJECTS
 from benchmarks.runs import (
     PIP_CONF,
@@ -97,6 +99,7 @@ IDLE_SYNC = Part("uv sync --only-dev", "dpip run uv sync --only-dev", {})
 MEDIAN_BUDGETS = {"dpip download": (0.8, 0.5), "dpip install": (0.7, 0.2)}
 """For the median of all projects on the near index. Those in `PARTS` are for the web service."""
 FIRST_START = "first-start"
+EMPTY_CACHES = "empty-caches"
 SHORT = {"cases": "web-service", "rounds": 1}
 BIG5_BYTECODE = "joblib/test/__pycache__/test_func_inspect_special_encoding."
 IDLE_ROUNDS = 21
@@ -304,9 +307,13 @@ def main() -> int:
     for index in args.indexes.split(","):
         opened = live(args.recording) if index == "near" else recorded(args.recording, "50", "100")
         with opened as bench:
-            if args.parts != FIRST_START:
+            parts = set(args.parts.split(","))
+            if parts - {FIRST_START, EMPTY_CACHES}:
                 is_same &= report(bench, index, args)
-            if FIRST_START in args.parts.split(",") and index == "near":
+            if EMPTY_CACHES in parts:
+                names = [name for name in args.cases.split(",") if name in empty_caches.PROGRAMS]
+                empty_caches.print_table(bench, names, args.rounds)
+            if FIRST_START in parts and index == "near":
                 named = args.cases.split(",")
                 is_all = named == list(APPLICATIONS)
                 programs = [name for name in first_start.PROGRAMS if is_all or name in named]

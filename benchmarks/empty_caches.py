@@ -1,0 +1,96 @@
+"""The cases that are least favourable to dpip: empty caches, and a stack with large binaries.
+
+This is the part `empty-caches` of `benchmarks.install`. As in a Docker build, each command begins
+with no cache, and dpip has to start its node. The same command then runs twice more, and the last
+run counts as the one with warm caches. Each environment is deleted after it was measured, because
+one with PyTorch has several gigabytes. That case needs about 30 GB of free disk space.
+"""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections import defaultdict
+from pathlib import Path
+from statistics import median
+from typing import NamedTuple
+
+from benchmarks import first_start
+from benchmarks.first_start import DEFAULT, FILLING_ROUNDS, PLAIN_UV, Program
+from benchmarks.runs import DPIP, Bench
+
+COMMANDS = (PLAIN_UV, "uv pip install --compile-bytecode", DEFAULT, "dpip install --no-compile")
+PROGRAMS = first_start.PROGRAMS | {"pytorch": Program("torch numpy", "torch", {})}
+
+
+class Run(NamedTuple):
+    install: float
+    """Seconds."""
+    first_import: float
+    """Seconds."""
+    environment: float
+    """Megabytes on the disk."""
+    with_cache: float
+    """Megabytes of the environment and the cache together. Hard links count once."""
+
+
+def print_table(bench: Bench, names: list[str], rounds: int) -> None:
+    """Print the rows for some of `PROGRAMS`. Raises CalledProcessError."""
+    print(f"Install and first start, beginning with empty caches; rounds: {rounds}.\n")
+    print(
+        "| project | caches | command | install + first start | share of uv's time"
+        " | environment | with the cache |"
+    )
+    print("|---" * 7 + "|")
+    for name in names:
+        with tempfile.TemporaryDirectory() as folder:
+            pins = first_start.pins_of(bench, name, PROGRAMS[name], Path(folder))
+            runs: dict[str, dict[str, list[Run]]] = defaultdict(lambda: defaultdict(list))
+            for _ in range(rounds):
+                for command in COMMANDS:
+                    empty, *_, warm = _runs(bench, name, command, pins)
+                    runs["empty"][command].append(empty)
+                    runs["warm"][command].append(warm)
+        for caches, by_command in runs.items():
+            for command, measured in by_command.items():
+                columns = _columns(measured, of_uv=by_command[PLAIN_UV])
+                print(f"| {name} | {caches} | `{command}` | {columns} |", flush=True)
+
+
+def _runs(bench: Bench, name: str, command: str, pins: Path) -> list[Run]:
+    """Install into one new environment after another, with a cache that is empty at first."""
+    runs, environment = [], pins.with_name("environment")
+    with tempfile.TemporaryDirectory(dir=pins.parent) as cache:
+        # The node must not need the usual port, which the user's own node may have.
+        Path(cache, "config.toml").write_text(f'port = 0\nindex_url = "{bench.index}"\n')
+        try:
+            for _ in range(FILLING_ROUNDS + 1):
+                install, first_import = first_start.install_and_import(
+                    bench, command, pins, environment, cache, imports=PROGRAMS[name].imports
+                )
+                sizes = (
+                    first_start.megabytes(environment),
+                    first_start.megabytes(environment, cache),
+                )
+                runs.append(Run(install, first_import, *sizes))
+                print(f"{name}: {command}: {runs[-1]}", file=sys.stderr)
+                shutil.rmtree(environment)
+        finally:
+            if command.startswith("dpip"):
+                stop = [DPIP, "node", "stop", "--home", cache]
+                subprocess.run(stop, env=bench.environ, capture_output=True, check=False)
+    return runs
+
+
+def _columns(runs: list[Run], *, of_uv: list[Run]) -> str:
+    typical = Run(*map(median, zip(*runs, strict=True)))
+    share = median(
+        (run.install + run.first_import) / (uv.install + uv.first_import)
+        for run, uv in zip(runs, of_uv, strict=True)
+    )
+    return (
+        f"{typical.install:.2f} + {typical.first_import:.2f} s | {share:.2f}"
+        f" | {typical.environment:,.0f} MB | {typical.with_cache:,.0f} MB"
+    )
