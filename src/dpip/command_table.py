@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.protocols import PageFetcher
     from dpip.cli.additions import DoctorReport, StatusReport
-    from dpip.client.run.node_way import NodeWay
+    from dpip.client.run.node_session import NodeSession
     from dpip.client.run.tool_additions import ToolRun
     from dpip.features.prefetch.stored.index import SnapshotFiles
     from dpip.ipc.admin import Admin
@@ -227,11 +227,11 @@ def repair_install(command: Sequence[str], environ: Mapping[str, str]) -> bool:
     return repair(command, environ)
 
 
-def run_install(command: Sequence[str], way: NodeWay, *, use_pip: bool) -> int:
+def run_install(command: Sequence[str], session: NodeSession, *, use_pip: bool) -> int:
     """Do the job of `PYTHON -m pip install …` or `download …`, and return its exit code."""
     from dpip.features.install.commands import run
 
-    return run(command, way, use_pip=use_pip)
+    return run(command, session, use_pip=use_pip)
 
 
 # `dpip status`

@@ -17,6 +17,7 @@ import pytest
 from starlette.requests import Request
 from starlette.responses import Response
 from tests.attacks.hostile_values.lies import FORGED, LIES, TRUE, Liar
+from tests.client.proxy.routings import node_access
 from tests.features.peers.processes import fetch
 from tests.features.team.office import Member, Office, in_office
 from tests.node.nodes import Done, dpip, node
@@ -27,10 +28,11 @@ from tests.timeouts import patient
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.pip_config import public_index_url
-from dpip.base.http.urls import origin
+from dpip.base.http.urls import origin_of
 from dpip.cache.files.downloads import Downloader
 from dpip.client.command.tool_settings import ToolSettings
-from dpip.client.proxy.proxy import NodeAccess, Proxy
+from dpip.client.proxy.proxy import Proxy
+from dpip.client.proxy.routing import Routing
 from dpip.node.http.asgi_adapter import application_of
 
 pytestmark = pytest.mark.process
@@ -281,7 +283,7 @@ def test_a_home_without_such_settings_keeps_its_fallback(
     ("facts", "may_reach"),
     [
         ({}, {"pypi", "other"}),
-        ({"replaced_origins": frozenset({origin("https://pypi.example")})}, {"other"}),
+        ({"replaced_origins": frozenset({origin_of("https://pypi.example")})}, {"other"}),
         ({"is_offline": True}, set()),
     ],
 )
@@ -289,8 +291,11 @@ def test_a_tool_that_rejects_the_certificate_of_the_proxy_gets_no_way_around_the
     facts: dict[str, Any], may_reach: set[str]
 ) -> None:
     urls = {name: f"https://{name}.example" for name in ("pypi", "other")}
-    access = NodeAccess("http://127.0.0.1:9", "token", **facts)
-    proxy = Proxy(access, urls.values(), ToolSettings(ConnectionSettings()))
+    access = node_access("http://127.0.0.1:9", "token", **facts)
+    proxy = Proxy(Routing(access, urls.values(), ToolSettings(ConnectionSettings())))
     for url in urls.values():
-        proxy.note_rejection(origin(url))
-    assert {name for name, url in urls.items() if not proxy.guards(origin(url))} == may_reach
+        proxy.note_rejection(origin_of(url))
+    proxy.close()
+    assert {
+        name for name, url in urls.items() if not proxy.routing.guards(origin_of(url))
+    } == may_reach

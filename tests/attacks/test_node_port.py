@@ -9,6 +9,7 @@ import socketserver
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import pytest
@@ -17,20 +18,23 @@ from tests.node.nodes import AnyNode, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import wheel
 
-from dpip.base.errors import DpipError
+from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.base.http.transport import Request, Transport, get
 from dpip.client import control
 from dpip.client.command.tool_settings import ToolSettings
+from dpip.client.node_link import NodeLink
 from dpip.client.proxy.direct import NodeRelay
 from dpip.client.proxy.process import in_threads
-from dpip.client.proxy.proxy import NodeAccess, Proxy
+from dpip.client.proxy.proxy import Proxy
+from dpip.client.proxy.routing import NodeAccess, Routing
 from dpip.ipc.admin import NODE_SETTINGS, Admin
 from dpip.ipc.certificates import ProxyCertificates
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import RunningNode
 from dpip.ipc.relay_protocol import plan_headers
+from dpip.settings import load
 
 pytestmark = pytest.mark.process
 INDEX = "http://index.invalid"
@@ -67,10 +71,23 @@ def impostor(real: AnyNode) -> Iterator[tuple[str, list[bytes]]]:
             server.shutdown()
 
 
+def access_of_command(home: Path, url: str) -> NodeAccess:
+    """Return the access of a command that expects its node at `url`, and cannot restart it."""
+    real = control.running(home)
+    link = NodeLink(load({"home": home}), real, may_go_without=lambda _: False)
+    link.node = RunningNode(real.pid, real.started, url)
+
+    def connect() -> socket.socket | None:
+        with patch.object(control, "ensure_running", side_effect=NotRunning("no node starts")):
+            return link.connect()
+
+    return NodeAccess(url, link.token, connect)
+
+
 def by_proxy(home: Path, url: str, method: str = "GET", target: str = INDEX) -> bool:
     certificate = ProxyCertificates({"index.invalid"}, home / "test", home / "test")
-    access, settings = NodeAccess(url, Owner(home).token()), ToolSettings(ConnectionSettings())
-    with in_threads(Proxy(access, [INDEX], settings), certificate) as proxy:
+    access, settings = access_of_command(home, url), ToolSettings(ConnectionSettings())
+    with in_threads(Proxy(Routing(access, [INDEX], settings)), certificate) as proxy:
         parts = urlsplit(proxy.url)
         headers = {"Proxy-Authorization": basic("dpip", parts.password or "")}
         headers |= {"Authorization": "Bearer of-the-tool", "Accept": "text/html"}
@@ -99,8 +116,8 @@ def by_transport(home: Path, url: str) -> bool:
 
 
 def by_own_command(home: Path, url: str) -> bool:
-    access, settings = NodeAccess(url, Owner(home).token()), ConnectionSettings()
-    relay = NodeRelay(Proxy(access, [INDEX], ToolSettings(settings)))
+    access, settings = access_of_command(home, url), ConnectionSettings()
+    relay = NodeRelay(Routing(access, [INDEX], ToolSettings(settings)))
     with (
         contextlib.closing(Transport([], settings, attempts=1, relay=relay)) as transport,
         transport.send(Request(f"{INDEX}/simple/lamp/", {"Accept": "text/html"})),

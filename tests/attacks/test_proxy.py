@@ -16,6 +16,7 @@ from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import pytest
+from tests.client.proxy.routings import node_access
 from tests.parity.network import Certificates
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 from tests.systems import needs_limits
@@ -27,7 +28,8 @@ from dpip.base.system.files import is_private, user_id
 from dpip.base.system.sockets import ClientSocket
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.proxy.process import in_threads
-from dpip.client.proxy.proxy import NodeAccess, Proxy
+from dpip.client.proxy.proxy import Proxy
+from dpip.client.proxy.routing import Routing
 from dpip.ipc.certificates import ProxyCertificates, trusted
 
 if sys.platform != "win32":
@@ -47,8 +49,10 @@ def other() -> Iterator[FixtureIndex]:
 @pytest.fixture
 def proxy(tmp_path: Path) -> Iterator[Proxy]:
     certificate = ProxyCertificates({"index.invalid"}, tmp_path, tmp_path)
-    node = NodeAccess("http://127.0.0.1:9", "token")
-    with in_threads(Proxy(node, [INDEX], ToolSettings(ConnectionSettings())), certificate) as found:
+    node = node_access("http://127.0.0.1:9", "token")
+    with in_threads(
+        Proxy(Routing(node, [INDEX], ToolSettings(ConnectionSettings()))), certificate
+    ) as found:
         yield found
 
 
@@ -100,11 +104,13 @@ def test_a_slow_client_without_the_password_loses_its_connection(tmp_path: Path)
 
     certificate, node = (
         ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
-        NodeAccess(INDEX, "token"),
+        node_access(INDEX, "token"),
     )
     with (
         patch.dict(os.environ, expiring(proxy_request=0.2)),
-        in_threads(Proxy(node, [INDEX], ToolSettings(ConnectionSettings())), certificate) as proxy,
+        in_threads(
+            Proxy(Routing(node, [INDEX], ToolSettings(ConnectionSettings()))), certificate
+        ) as proxy,
         socket.create_connection(("127.0.0.1", urlsplit(proxy.url).port), timeout=0.02) as client,
         pytest.raises(ConnectionError),
     ):
@@ -117,17 +123,16 @@ def test_no_tool_waits_for_a_proxy_that_cannot_load_its_libraries(
     monkeypatch.setitem(sys.modules, "dpip.client.proxy.server", None)
     certificate, node = (
         ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
-        NodeAccess(INDEX, "token"),
+        node_access(INDEX, "token"),
     )
-    proxy = Proxy(node, [INDEX], ToolSettings(ConnectionSettings()))
-    proxy.listen()
+    proxy = Proxy(Routing(node, [INDEX], ToolSettings(ConnectionSettings())))
     with (
         socket.create_connection(("127.0.0.1", urlsplit(proxy.url).port), timeout=60) as client,
         in_threads(proxy, certificate),
         contextlib.suppress(ConnectionError),
     ):
         assert client.recv(1) == b""
-    (line,) = proxy.report.lines()
+    (line,) = proxy.routing.report.lines()
     assert line.startswith("the proxy could not start: import of dpip.client.proxy.server")
 
 
@@ -137,10 +142,10 @@ def test_clients_without_the_password_cannot_keep_all_connections(
     monkeypatch.setattr("dpip.client.proxy.server.MAX_CONNECTIONS", 4)
     certificate, node = (
         ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
-        NodeAccess(INDEX, "token"),
+        node_access(INDEX, "token"),
     )
     with contextlib.ExitStack() as stack:
-        proxy = Proxy(node, [INDEX], ToolSettings(ConnectionSettings()))
+        proxy = Proxy(Routing(node, [INDEX], ToolSettings(ConnectionSettings())))
         url = urlsplit(stack.enter_context(in_threads(proxy, certificate)).url)
         for _ in range(12):
             stack.enter_context(socket.create_connection(("127.0.0.1", url.port)))
@@ -151,13 +156,13 @@ def test_clients_without_the_password_cannot_keep_all_connections(
 def test_a_low_limit_of_open_files_is_raised_once_the_tool_has_started(tmp_path: Path) -> None:
     certificate, node = (
         ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
-        NodeAccess(INDEX, "token"),
+        node_access(INDEX, "token"),
     )
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.ExitStack() as stack:
         stack.callback(resource.setrlimit, resource.RLIMIT_NOFILE, before)
         resource.setrlimit(resource.RLIMIT_NOFILE, (256, before[1]))
-        proxy = Proxy(node, [INDEX], ToolSettings(ConnectionSettings()))
+        proxy = Proxy(Routing(node, [INDEX], ToolSettings(ConnectionSettings())))
         url = urlsplit(stack.enter_context(in_threads(proxy, certificate)).url)
         assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] == 256
         credentials = f"Proxy-Authorization: {basic('dpip', url.password or '')}"
@@ -174,11 +179,10 @@ def test_a_password_that_pip_shows_to_other_users_is_of_no_use_to_them(
 ) -> None:
     certificate, node = (
         ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
-        NodeAccess(INDEX, "token"),
+        node_access(INDEX, "token"),
     )
     settings = ToolSettings(ConnectionSettings())
-    proxy = Proxy(node, [INDEX], settings)
-    proxy.checks_user = True
+    proxy = Proxy(Routing(node, [INDEX], settings), checks_user=True)
     with in_threads(proxy, certificate):
         password = urlsplit(proxy.url).password or ""
         assert asked(proxy, password, "CONNECT", "index.invalid:443") == 200
@@ -235,10 +239,10 @@ def test_an_upload_reaches_the_host_of_an_index(tmp_path: Path) -> None:
     )
     settings = ToolSettings(ConnectionSettings(certificates=(str(hosts.bundle),)))
     context = ssl.create_default_context(cadata=trusted(os.devnull, certificate.path).decode())
-    node, body = NodeAccess("http://127.0.0.1:9", "token"), bytes(2**22)
+    node, body = node_access("http://127.0.0.1:9", "token"), bytes(2**22)
     with Echo() as echo:
         echo.tls, index = hosts.trusted, echo.origin.replace("http:", "https:")
-        with in_threads(Proxy(node, [index], settings), certificate) as proxy:
+        with in_threads(Proxy(Routing(node, [index], settings)), certificate) as proxy:
             url = urlsplit(proxy.url)
             client = http.client.HTTPSConnection("127.0.0.1", url.port, timeout=20, context=context)
             password = {"Proxy-Authorization": basic("dpip", url.password or "")}
@@ -289,11 +293,11 @@ def test_only_package_tools_reach_the_node(  # noqa: PLR0917
     monkeypatch.setattr("dpip.client.proxy.connections.client_commands", lambda *_: iter(found))
     certificate, node = (
         ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
-        NodeAccess(NODE, "token"),
+        node_access(NODE, "token"),
     )
     settings = ToolSettings(ConnectionSettings())
     with in_threads(
-        Proxy(node, [INDEX], settings, expects_tools=expects_tools), certificate
+        Proxy(Routing(node, [INDEX], settings), expects_tools=expects_tools), certificate
     ) as proxy:
         status = asked(proxy, urlsplit(proxy.url).password or "", "CONNECT", HOST, agent)
     # A tunnel fails at once, because there is no such host.
@@ -303,7 +307,7 @@ def test_only_package_tools_reach_the_node(  # noqa: PLR0917
 def test_git_is_named_as_not_cached(proxy: Proxy, other: FixtureIndex) -> None:
     password, near = urlsplit(proxy.url).password or "", other.origin.removeprefix("http://")
     assert asked(proxy, password, "CONNECT", near, "git/2.47") == 200
-    assert proxy.report.lines() == ["not cached: git repositories at 127.0.0.1"]
+    assert proxy.routing.report.lines() == ["not cached: git repositories at 127.0.0.1"]
 
 
 def test_git_reaches_the_host_itself(proxy: Proxy) -> None:

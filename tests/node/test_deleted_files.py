@@ -402,7 +402,7 @@ def locked(
     with World(network, running, folder, company(network)).command(INDEX, names=names) as found:
         # More hashes than fit into one header.
         pins = [("lamp", [*(f"{number:064x}" for number in range(150)), LAMP_HASH])]
-        found.proxy.locked = LockedHashes(lambda: pins, are_public=are_public)
+        found.proxy.routing.locked = LockedHashes(lambda: pins, are_public=are_public)
         yield found
 
 
@@ -423,7 +423,7 @@ def test_a_project_that_a_second_index_has_deleted(network: Network, home: Path,
         company(network).wheels.clear()
         with locked(network, running) as tool:
             assert tool.get(COMPANY, listed(tool)[LAMP.filename]) == (200, LAMP.content)
-            tool.proxy.locked = LockedHashes()
+            tool.proxy.routing.locked = LockedHashes()
             assert not listed(tool)
 
 
@@ -441,7 +441,7 @@ def test_a_403_is_a_deletion_only_on_a_public_host(
         path = listed(tool).get(LAMP.filename)
         assert (path is not None) == is_listed
         assert path is None or tool.get(COMPANY, path) == (200, LAMP.content)
-        tool.proxy.locked = LockedHashes()
+        tool.proxy.routing.locked = LockedHashes()
         assert tool.get(COMPANY, PAGE).status == 403
 
 

@@ -23,7 +23,7 @@ FORGED_HASH = hashlib.sha256(FORGED.content).hexdigest()
 def get(world: World, path: str, sha256: str = "", host: str = COMPANY) -> Answer:
     """Request a URL in a new command that requires it."""
     with world.command() as command:
-        command.proxy.named_files.add_direct(f"https://{host}{path}", sha256)
+        command.proxy.routing.named_files.add_direct(f"https://{host}{path}", sha256)
         return command.get(host, path)
 
 

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 import pytest
+from tests.client.proxy.routings import node_access
 from tests.node.nodes import AnyNode, dpip, node
 from tests.parity.indexes import Gate, Index, Wheel
 from tests.parity.network import COMPANY, STORE, Certificates, Network, Request, Response
@@ -25,7 +26,8 @@ from dpip.client import control
 from dpip.client.command.named_files import NamedFiles
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.proxy.process import in_threads
-from dpip.client.proxy.proxy import NodeAccess, Proxy
+from dpip.client.proxy.proxy import Proxy
+from dpip.client.proxy.routing import Routing
 from dpip.ipc.admin import END_COMMAND
 from dpip.ipc.certificates import ProxyCertificates, trusted
 from dpip.ipc.owner import Owner
@@ -96,10 +98,10 @@ class World:
         settings = ToolSettings(common, {PIP: common.trusting(pip_trusts)})
         certificate = ProxyCertificates({COMPANY, STORE}, self.folder, self.folder)
         started = time.time() if is_install else None
-        access = NodeAccess(self.node.url, Owner(self.node.home).token(), started)
+        access = node_access(self.node.url, Owner(self.node.home).token(), started=started)
         extra = [NamedIndex(index, file_origin=f"https://{host}") for host in (COMPANY, STORE)]
         context = ssl.create_default_context(cadata=trusted(bundle, certificate.path).decode())
-        proxy = Proxy(access, [], settings, extra, has_rules=has_rules, named_files=named)
+        proxy = Proxy(Routing(access, [], settings, extra, has_rules=has_rules, named_files=named))
         with in_threads(proxy, certificate):
             yield Command(proxy, context)
         # As at the end of `dpip run`. The test may have killed the node.
@@ -128,12 +130,12 @@ def test_the_host_gets_the_tools_request_and_the_tool_its_bytes(world: World) ->
         assert (request.headers["User-Agent"], request.headers["Accept"]) == ("uv/7", "text/html")
         assert not [name for name in request.headers if name.lower().startswith(("dpip", "proxy"))]
         assert command.get(COMPANY, FILE, **credentials) == (200, LAMP.content)
-        assert not command.proxy.report.stale | command.proxy.report.passed_through
+        assert not command.proxy.routing.report.stale | command.proxy.routing.report.passed_through
 
         world.network.is_down = True
         assert command.get(COMPANY, PAGE, **credentials) == page
         assert command.get(COMPANY, FILE, **credentials) == (200, LAMP.content)
-        assert command.proxy.report.stale == {COMPANY}
+        assert command.proxy.routing.report.stale == {COMPANY}
 
 
 def test_an_install_need_not_read_a_page_twice_even_if_its_host_has_no_etag(world: World) -> None:
@@ -179,7 +181,7 @@ def test_a_file_is_requested_with_the_tools_signature_not_the_stored_one(world: 
         command.get(COMPANY, PAGE)
         world.company.link_query = "signature=new"
         assert command.get(COMPANY, f"{FILE}?signature=new") == (200, LAMP.content)
-        assert not command.proxy.report.passed_through
+        assert not command.proxy.routing.report.passed_through
 
 
 @pytest.mark.parametrize("has_hash", [True, False])
@@ -211,9 +213,9 @@ def test_a_cookie_goes_to_its_own_host_only(world: World) -> None:
 def test_what_is_no_page_or_package_is_passed_through_and_reported(world: World) -> None:
     with world.command() as command:
         assert command.get(COMPANY, "/missing").status == 404
-        assert not command.proxy.report.passed_through
+        assert not command.proxy.routing.report.passed_through
         assert LAMP.filename.encode() in command.get(COMPANY, "/simple/all_links.html").body
-        assert command.proxy.report.passed_through == {COMPANY}
+        assert command.proxy.routing.report.passed_through == {COMPANY}
 
 
 def test_a_release_that_a_rule_hides_is_reported(world: World) -> None:
@@ -222,7 +224,7 @@ def test_a_release_that_a_rule_hides_is_reported(world: World) -> None:
     with world.command() as command:
         page = command.get(COMPANY, PAGE).body.decode()
         assert (LAMP.filename in page, newer.filename in page) == (True, False)
-        assert command.proxy.report.withheld == {"lamp 2.0 (blocked)"}
+        assert command.proxy.routing.report.withheld == {"lamp 2.0 (blocked)"}
 
 
 def test_the_next_command_learns_where_an_index_has_its_files(world: World) -> None:
@@ -322,4 +324,4 @@ def test_a_tool_decides_for_itself_about_a_host_that_dpip_cannot_verify(world: W
             command.get(COMPANY, PAGE)
         command.context.check_hostname, command.context.verify_mode = False, ssl.CERT_NONE
         assert command.get(COMPANY, PAGE).status == 200
-        assert command.proxy.report.unseen == {COMPANY}
+        assert command.proxy.routing.report.unseen == {COMPANY}

@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import accepts_connections
-from dpip.base.http.urls import origin
+from dpip.base.http.urls import origin_of
 from dpip.simple.repository import NoResponse, UpstreamInvalid, UpstreamUnavailable
 
 if TYPE_CHECKING:
@@ -193,7 +193,7 @@ class HostHealth:
         await asyncio.wait([self._looking], timeout=left if self.is_doubted else None)
         if self.is_doubted:
             raise NoResponse(
-                f"{origin(self.address[0])[1]} cannot be reached",
+                f"{origin_of(self.address[0]).host} cannot be reached",
                 hint="without it, only snapshots and stored packages can be installed: see"
                 " `dpip snapshot list`",
             )

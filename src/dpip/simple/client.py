@@ -40,7 +40,7 @@ from dpip.base.http.urls import (
     MAX_REDIRECTS,
     REDIRECTS,
     index_root,
-    origin,
+    origin_of,
     redirected,
     without_credentials,
 )
@@ -250,7 +250,7 @@ class IndexClient:
                 raise UpstreamInvalid(error.message) from None
             is_downgrade = before.startswith("https:") and not url.startswith("https:")
             # Scheme and port may change, as in a redirect from http to https.
-            is_other_host = origin(url)[1] != origin(self._root)[1]
+            is_other_host = origin_of(url).host != origin_of(self._root).host
             if is_downgrade or is_other_host:
                 raise ProjectNotFound(
                     f"the index has no project {name!r}: it redirects to another server",

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509 import verification
+from tests.client.proxy.routings import node_access
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
@@ -25,7 +26,8 @@ from dpip.base.system import roots
 from dpip.base.system.keychain import trusted_in_keychains
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.proxy.process import in_threads
-from dpip.client.proxy.proxy import NodeAccess, Proxy
+from dpip.client.proxy.proxy import Proxy
+from dpip.client.proxy.routing import Routing
 from dpip.ipc.certificates import Authority, ProxyCertificates, certificate_for, trusted
 
 HOST = "index.invalid"
@@ -56,10 +58,12 @@ def test_a_tool_that_leaves_after_the_handshake_is_named_and_gets_a_tunnel(tmp_p
     certificate, index = ProxyCertificates({HOST}, tmp_path, tmp_path), f"https://{HOST}"
     context = ssl.create_default_context(cafile=certificate.path)
     settings = ToolSettings(ConnectionSettings())
-    with in_threads(Proxy(NodeAccess(index, "token"), [index], settings), certificate) as proxy:
+    with in_threads(
+        Proxy(Routing(node_access(index, "token"), [index], settings)), certificate
+    ) as proxy:
         url = urlsplit(proxy.url)
         for _ in range(2):
-            assert not proxy.report.rejected
+            assert not proxy.routing.report.rejected
             connection = http.client.HTTPSConnection("127.0.0.1", url.port, context=context)
             credentials = {"Proxy-Authorization": basic("dpip", url.password or "")}
             connection.set_tunnel(HOST, 443, credentials)
@@ -67,8 +71,8 @@ def test_a_tool_that_leaves_after_the_handshake_is_named_and_gets_a_tunnel(tmp_p
                 connection.connect()
                 with contextlib.suppress(OSError):
                     connection.sock.unwrap()  # returns when the proxy has closed its end
-        assert ("https", HOST, 443) not in proxy.indexes
-    [line] = proxy.report.lines()
+        assert ("https", HOST, 443) not in proxy.routing.indexes
+    [line] = proxy.routing.report.lines()
     assert f"did not accept dpip's certificate for {HOST}; after `dpip setup`" in line
 
 

@@ -12,31 +12,24 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
+from tests.client.proxy.routings import routing_for
 
-from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
-from dpip.client.command.tool_settings import ToolSettings
-from dpip.client.proxy import environment
+from dpip.base.http.urls import Origin
+from dpip.base.system import children
+from dpip.base.system.children import CommandNotFound, run
 from dpip.client.proxy.environment import (
     OUTSIDE,
-    CommandNotFound,
     proxy_variables,
-    run,
-    through_node,
+    running_proxy,
 )
-from dpip.client.proxy.proxy import NodeAccess, Proxy
 from dpip.ipc.certificates import certificate_for, trusted
 
 pytestmark = pytest.mark.process
 
 PROXY = "http://dpip:secret@127.0.0.1:1"
-INDEX = ("https", "index.invalid", 443)
-NEAR = ("http", "127.0.0.1", 8080)
-
-
-def new_proxy() -> Proxy:
-    node = NodeAccess("http://127.0.0.1:9", "token")
-    return Proxy(node, ["https://index.invalid"], ToolSettings(ConnectionSettings()))
+INDEX = Origin("https", "index.invalid", 443)
+NEAR = Origin("http", "127.0.0.1", 8080)
 
 
 def test_tools_use_the_proxy_for_everything_but_loopback() -> None:
@@ -58,7 +51,7 @@ def test_parallel_commands_trust_their_own_proxy(
 ) -> None:
     def start() -> AbstractContextManager[dict[str, str]]:
         environ = {"PIP_CONFIG_FILE": os.devnull, "SSL_CERT_FILE": os.devnull}
-        return through_node(new_proxy(), tmp_path / "tools", environ)
+        return running_proxy(routing_for("https://index.invalid"), tmp_path / "tools", environ)
 
     def spoil_cache() -> None:
         for path in tmp_path.glob("tools/*.pem"):
@@ -72,13 +65,13 @@ def test_parallel_commands_trust_their_own_proxy(
     def after_another_command(own: str, certificate: Path) -> bytes:
         """Let a second command create its certificate between two steps of the first."""
         with monkeypatch.context() as patch:
-            patch.setattr(environment, "trusted", trusted)
+            patch.setattr(children, "trusted", trusted)
             spoil_cache()
             with start() as second:
                 shake_hands(second, "SSL_CERT_FILE")
         return trusted(own, certificate)
 
-    monkeypatch.setattr(environment, "trusted", after_another_command)
+    monkeypatch.setattr(children, "trusted", after_another_command)
     with start() as first:
         shake_hands(first, "SSL_CERT_FILE")
         shake_hands(first, "REQUESTS_CA_BUNDLE")
@@ -112,7 +105,9 @@ def test_own_certificates_stay_trusted(tmp_path: Path) -> None:
     }
     for name in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "PIP_CERT"):
         environ.pop(name, None)
-    with through_node(new_proxy(), tmp_path / "tools", environ) as changed:
+    with running_proxy(
+        routing_for("https://index.invalid"), tmp_path / "tools", environ
+    ) as changed:
         assert changed["PIP_PROXY"] == changed["HTTPS_PROXY"]
         trusted = {name: Path(changed[name]) for name in ("SSL_CERT_FILE", "PIP_CERT")}
         for path in trusted.values():
@@ -126,7 +121,7 @@ def test_own_certificates_stay_trusted(tmp_path: Path) -> None:
 def test_the_proxy_runs_if_the_home_cannot_be_written(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     directory = tmp_path / "file" / "tools"
-    with through_node(new_proxy(), directory, os.environ) as changed:
+    with running_proxy(routing_for("https://index.invalid"), directory, os.environ) as changed:
         assert ssl.create_default_context(cafile=changed["SSL_CERT_FILE"]).get_ca_certs()
 
 
@@ -136,7 +131,9 @@ def test_dpip_itself_is_outside_of_the_proxy(tmp_path: Path) -> None:
         "import os, dpip.__main__ as m; m.main(['--version']);"
         "print(os.environ.get('HTTPS_PROXY'), os.environ.get('SSL_CERT_FILE'))"
     )
-    with through_node(new_proxy(), tmp_path / "tools", environ) as changed:
+    with running_proxy(
+        routing_for("https://index.invalid"), tmp_path / "tools", environ
+    ) as changed:
         assert OUTSIDE in changed
         done = subprocess.run(
             [sys.executable, "-c", code], env=changed, capture_output=True, text=True, check=True
@@ -194,7 +191,7 @@ def test_signals_reach_the_child_and_its_exit_code_is_returned(
         "time.sleep(20)\n"
     )
     code_of_parent = (
-        f"import os, sys; from dpip.client.proxy.environment import run; "
+        f"import os, sys; from dpip.base.system.children import run; "
         f"sys.exit(run([sys.executable, '-c', {child!r}], os.environ))"
     )
     process = subprocess.Popen(

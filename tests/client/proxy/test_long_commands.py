@@ -13,7 +13,7 @@ from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import pytest
-from tests.client.proxy.test_environment import new_proxy
+from tests.client.proxy.routings import routing_for
 from tests.clock import WallClock
 from tests.node.nodes import dpip_process, node
 from tests.programs import require
@@ -22,6 +22,7 @@ from tests.simple.public_index import PublicIndex
 
 from dpip.base.http.credentials import basic
 from dpip.client.proxy.process import in_threads
+from dpip.client.proxy.proxy import Proxy
 from dpip.ipc.certificates import DAY, ProxyCertificates, keep_certificate
 
 HOST = "index.invalid"
@@ -47,13 +48,13 @@ def test_a_command_that_cannot_renew_is_told_to_restart(tmp_path: Path) -> None:
     with patch("time.time", return_value=time.time() - 15 * DAY):
         certificates = ProxyCertificates([HOST], tmp_path, tmp_path / "cache")
     context = ssl.create_default_context(cafile=certificates.path)
-    with in_threads(new_proxy(), certificates) as proxy:
+    with in_threads(Proxy(routing_for("https://index.invalid")), certificates) as proxy:
         url = urlsplit(proxy.url)
         connection = http.client.HTTPSConnection("127.0.0.1", url.port, context=context)
         connection.set_tunnel(HOST, 443, {"Proxy-Authorization": basic("dpip", url.password or "")})
         with closing(connection), pytest.raises(OSError, match="restart the command"):
             connection.connect()
-    assert "restart the command" in proxy.report.lines()[0]
+    assert "restart the command" in proxy.routing.report.lines()[0]
 
 
 def test_an_old_certificate_in_a_new_file_is_not_reused(tmp_path: Path) -> None:

@@ -22,11 +22,13 @@ import sys
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import nullcontext
 from itertools import product
 from pathlib import Path
 
 from tests.features.install.sides import PIPS, Sides, Twins
 from tests.isolation import isolate
+from tests.node.nodes import node_process
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 NAMES = ("ant", "bee", "cat", "dog", "elk", "fox")
@@ -153,12 +155,21 @@ def _selection(
     return [*argv, "-r", "r.txt"]
 
 
-def try_seeds(folder: Path, pip: str, target: str, seeds: range) -> tuple[Counter[str], list[str]]:
+SEEDS_WITH_NODE = 25
+"""The first seeds are tried once more through a real node, as users install."""
+
+
+def try_seeds(
+    folder: Path, pip: str, target: str, seeds: range, *, uses_node: bool = False
+) -> tuple[Counter[str], list[str]]:
     """Return how often pip got the job for each reason ("" if it did not), and the differences."""
     reasons, differences = Counter[str](), []
     twins = Twins(folder, pip, is_virtual=target not in {"python", "user"})
     first, second = twins.both
-    with FixtureIndex() as main, FixtureIndex() as extra, twins:
+    first.uses_node = second.uses_node = uses_node
+    home = Path(first.environ["DPIP_HOME"])
+    running = node_process(home) if uses_node else nullcontext()
+    with FixtureIndex() as main, FixtureIndex() as extra, twins, running:
         # As behind a node. The wheels of the other index are downloaded even if they are prepared.
         main.switches.etag_is_hash = True
         for seed in seeds:
@@ -187,11 +198,15 @@ def main() -> int:
     parser.add_argument("--targets", default=",".join(TARGETS))
     args, is_same = parser.parse_args(), True
     isolate()
-    for pip, target in product(args.pips.split(","), args.targets.split(",")):
+    pips, seeds = args.pips.split(","), range(args.seed, args.seed + args.count)
+    runs = [(pip, target, False) for pip, target in product(pips, args.targets.split(","))]
+    runs.append((pips[0], "venv", True))
+    for pip, target, uses_node in runs:
         with tempfile.TemporaryDirectory() as folder:
-            seeds = range(args.seed, args.seed + args.count)
-            reasons, differences = try_seeds(Path(folder), pip, target, seeds)
-        print(*differences, f"{pip}, {target}: {len(differences)} differences", sep="\n\n")
+            chosen = seeds[:SEEDS_WITH_NODE] if uses_node else seeds
+            reasons, differences = try_seeds(Path(folder), pip, target, chosen, uses_node=uses_node)
+        title = f"{pip}, {target}{', through a node' if uses_node else ''}"
+        print(*differences, f"{title}: {len(differences)} differences", sep="\n\n")
         for reason, count in reasons.most_common():
             print(f"{count:6}  {reason or 'done by dpip, with the same result'}")
         # A pip that gets every job has shown nothing: dpip does not know it.

@@ -30,12 +30,16 @@ from unittest.mock import patch
 import pytest
 from packaging.requirements import Requirement
 from tests import programs
+from tests.client.proxy.routings import node_access
 
+from dpip import command_table
 from dpip.base.http.connection_settings import from_environment
 from dpip.base.http.pip_config import pip_of
 from dpip.client.command.tool_settings import ToolSettings
-from dpip.client.proxy.proxy import NodeAccess, Proxy
-from dpip.client.run.node_way import NodeWay
+from dpip.client.proxy.report import ProxyReport
+from dpip.client.proxy.routing import Routing
+from dpip.client.run.node_session import NodeSession
+from dpip.client.run.tool_environment import open_node_session
 from dpip.features.install import commands
 from dpip.features.install.environment import PipCommand, PythonFacts, PythonProbe
 from dpip.features.install.option_names import FOR_TAGS
@@ -96,11 +100,11 @@ _WARNINGS = re.compile(
 )
 
 
-def past_the_node(environ: Mapping[str, str]) -> NodeWay:
-    """Return the way through a node that answers for no host: indexes are asked directly."""
-    node = NodeAccess("http://127.0.0.1:9", "token")
-    proxy = Proxy(node, (), ToolSettings(from_environment(environ)))
-    return NodeWay(environ, proxy)
+def past_the_node(environ: Mapping[str, str]) -> NodeSession:
+    """Return a session with a node that answers for no host: indexes are asked directly."""
+    node = node_access("http://127.0.0.1:9", "token")
+    routing = Routing(node, (), ToolSettings(from_environment(environ)))
+    return NodeSession(environ, routing)
 
 
 class Bytecode(NamedTuple):
@@ -193,6 +197,8 @@ class Sides:
         """The number of prepared wheels that dpip has installed, or has begun to."""
         self.compilations = 0
         """How often dpip has given some sources to a worker."""
+        self.uses_node = False
+        """Whether dpip's requests go through a real node, as those of users do. That is slower."""
         self._ignored = ""
         self._facts: dict[str, PythonFacts] = {}
         if not is_virtual:
@@ -286,13 +292,26 @@ class Sides:
                 PreparedWheel, "extract", autospec=True, side_effect=PreparedWheel.extract
             ) as extract,
             _with_umask(self.umask),
+            self._session(command, environ) as session,
         ):
-            code = commands.run(command, past_the_node(environ))
+            code = commands.run(command, session)
         self.reused += extract.call_count
         self.compilations += asked.call_count
         reason = output.getvalue().partition("using pip: ")[2].strip()
         is_linked = environ.get("DPIP_LINK_MODE") == "hardlink"
         return Outcome(code, output.getvalue(), self.files(), reason, is_linked)
+
+    @contextlib.contextmanager
+    def _session(self, command: Sequence[str], environ: Mapping[str, str]) -> Iterator[NodeSession]:
+        if not self.uses_node:
+            yield past_the_node(environ)
+            return
+        with (
+            patch.dict(os.environ, environ, clear=True),
+            open_node_session(command, "", {}, ProxyReport(), command_table) as session,
+        ):
+            assert session is not None, "the node does not run"
+            yield session
 
     def _probe(self, command: PipCommand, options: PipOptions) -> SimpleNamespace:
         """Ask the Python each question only once: that would be most of the time of a command."""

@@ -16,7 +16,7 @@ import pytest
 from tests.features.install.sides import past_the_node
 from tests.simple.fixture_index import wheel, zip_bytes
 
-from dpip.client.run.node_way import NodeWay
+from dpip.client.run.node_session import NodeSession
 from dpip.features.install import bytecode, with_pip
 from dpip.features.install.commands import run as run_pip
 
@@ -72,10 +72,10 @@ def test_the_environment_is_as_pip_leaves_it(
     shutil.rmtree(folder)
     (tmp_path / "copy").rename(folder)
 
-    assert run_pip(pip(tmp_path, "install", "demo"), NodeWay(environ)) == 0
+    assert run_pip(pip(tmp_path, "install", "demo"), NodeSession(environ)) == 0
     assert (contents(folder), capfd.readouterr()) == (expected, output)
     assert not (tmp_path / "mark").exists()
-    assert run_pip(pip(tmp_path, "uninstall", "-y", "demo"), NodeWay(environ)) == 0
+    assert run_pip(pip(tmp_path, "uninstall", "-y", "demo"), NodeSession(environ)) == 0
     assert contents(folder) == before
     assert not [*folder.rglob("demo*")]
 
@@ -92,7 +92,8 @@ def test_the_same_sources_are_compiled_once_whatever_record_claims(
         """Return what the module prints, and the inodes in the store: a new entry has a new one."""
         path.write_bytes(zip_bytes(members | {"other/__init__.py": source}))
         assert (
-            run_pip(pip(tmp_path, "install", "--force-reinstall", "other"), NodeWay(environ)) == 0
+            run_pip(pip(tmp_path, "install", "--force-reinstall", "other"), NodeSession(environ))
+            == 0
         )
         argv = [str(tmp_path / "venv/bin/python"), "-c", "import other"]
         entries = {each.stat().st_ino for each in tmp_path.glob("home/bytecode/*")}
@@ -122,8 +123,10 @@ def simplefilter(*_, **__):
 
 def install_until_stopped(tmp_path: Path, environ: dict[str, str]) -> int:
     code = "import os, sys; from dpip.features.install.commands import run as run_pip; "
-    code += "from dpip.client.run.node_way import NodeWay; "
-    code += "sys.exit(run_pip(sys.argv[1:], NodeWay({**os.environ, 'DPIP_PID': str(os.getpid())})))"
+    code += "from dpip.client.run.node_session import NodeSession; "
+    code += (
+        "sys.exit(run_pip(sys.argv[1:], NodeSession({**os.environ, 'DPIP_PID': str(os.getpid())})))"
+    )
     command = [sys.executable, "-c", code, *pip(tmp_path, "install", "demo")]
     # The pipes stay open until the last process that has inherited them ends.
     return subprocess.run(command, env=environ, capture_output=True, check=False).returncode
@@ -150,7 +153,7 @@ def test_a_command_that_is_stopped_while_compiling_leaves_nothing_unrecorded(
     stopped = install_until_stopped(tmp_path, environ | {"PYTHONPATH": str(tmp_path / "path")})
     assert stopped == 128 + signal.SIGTERM
     assert [*tmp_path.glob("venv/**/large.py")]
-    assert run_pip(pip(tmp_path, "uninstall", "-y", "demo"), NodeWay(environ)) == 0
+    assert run_pip(pip(tmp_path, "uninstall", "-y", "demo"), NodeSession(environ)) == 0
     assert contents(tmp_path / "venv") == before
 
 
@@ -194,17 +197,18 @@ def test_dpip_compiles_only_what_pip_would_write_into_the_environment(
     (tmp_path / "pip.conf").write_text("" if is_variable else setting)
     environ = {"HOME": str(Path.home()), "PIP_CONFIG_FILE": str(tmp_path / "pip.conf")}
     environ |= {name: value} if is_variable else {}
-    run_pip([sys.executable, "-m", "pip", *line.split()], NodeWay(environ))
+    run_pip([sys.executable, "-m", "pip", *line.split()], NodeSession(environ))
     assert commands[0][4:] == [*line.split(), *["--no-compile"] * is_ours]
 
 
 def test_of_two_pythons_pip_works_on_the_last(environ: dict[str, str], tmp_path: Path) -> None:
     venv.create(tmp_path / "last", symlinks=True)
     last, installed = str(tmp_path / "last/bin/python"), "*/lib/*/site-packages/other-1.0.dist-info"
-    assert run_pip(pip(tmp_path, "--python", last, "install", "other"), NodeWay(environ)) == 0
+    assert run_pip(pip(tmp_path, "--python", last, "install", "other"), NodeSession(environ)) == 0
     assert [path.relative_to(tmp_path).parts[0] for path in tmp_path.glob(installed)] == ["last"]
     assert (
-        run_pip(pip(tmp_path, f"--pyth={last}", "uninstall", "-y", "other"), NodeWay(environ)) == 0
+        run_pip(pip(tmp_path, f"--pyth={last}", "uninstall", "-y", "other"), NodeSession(environ))
+        == 0
     )
     assert not list(tmp_path.glob(installed))
 
@@ -236,6 +240,6 @@ def test_a_row_of_record_outside_the_environment_is_not_compiled(
         members = {name: archive.read(name) for name in archive.namelist()}
     members["other-1.0.dist-info/RECORD"] += b"../../../../outside.py,,\n"
     (tmp_path / "other-1.0-py3-none-any.whl").write_bytes(zip_bytes(members))
-    assert run_pip(pip(tmp_path, "install", "other"), NodeWay(environ)) == 0
+    assert run_pip(pip(tmp_path, "install", "other"), NodeSession(environ)) == 0
     assert [*tmp_path.glob("venv/lib/*/site-packages/other/__pycache__/*")]
     assert not (tmp_path / "__pycache__").exists()

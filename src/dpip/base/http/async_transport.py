@@ -39,7 +39,8 @@ from dpip.base.http.urls import (
     MAX_REDIRECTS,
     REDIRECTS,
     USER_AGENT,
-    origin,
+    Origin,
+    origin_of,
     redirected,
     without_credentials,
 )
@@ -67,7 +68,7 @@ _refusals: ContextVar[list[str] | None] = ContextVar("refused", default=None)
 
 A context variable, because aiohttp does not tell its socket factory which request it is for.
 """
-AskedServers = dict[tuple[str, str, int], str]
+AskedServers = dict[Origin, str]
 """The route to each server, such as "directly", by its scheme, host and port."""
 _asked_servers: ContextVar[AskedServers | None] = ContextVar("asked", default=None)
 """See `noting_asked_servers`."""
@@ -244,13 +245,13 @@ class AsyncTransport:
             await self._require_private_index(url, host)
         route = debug_log.route_by(proxy)
         if (asked := _asked_servers.get()) is not None:
-            asked[origin(url)] = route
+            asked[origin_of(url)] = route
         sent = {**headers, **self._headers}
         if authorization:
             sent["Authorization"] = authorization
         # A tool has sent the cookie for this host. It may hold credentials, so it follows no
         # redirect to another one.
-        if self._cookie and origin(url) == origin(self._index.geturl()):
+        if self._cookie and origin_of(url) == origin_of(self._index.geturl()):
             sent["Cookie"] = self._cookie
         options: dict[str, Any] = {
             "proxy": proxy or None,
@@ -317,7 +318,7 @@ def noting_asked_servers() -> Iterator[AskedServers]:
 async def accepts_connections(url: str, settings: ConnectionSettings, seconds: float) -> bool:
     """Return whether a host, or the proxy for it, can be reached in time. Sends no request."""
     try:
-        _, host, port = origin(settings.proxy_for(url)[0] or url)
+        _, host, port = origin_of(settings.proxy_for(url)[0] or url)
         async with asyncio.timeout(seconds):
             _, writer = await asyncio.open_connection(host, port)
     except Unreachable:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple, Self
 
 from dpip.base.http.credentials import basic
 from dpip.base.http.errors import Unreachable
-from dpip.base.http.urls import origin, split_credentials
+from dpip.base.http.urls import origin_of, split_credentials
 from dpip.base.system.proxies import system_proxy
 from dpip.base.system.roots import BUNDLES, HAS_VERIFIER
 
@@ -42,7 +42,7 @@ class ConnectionSettings(NamedTuple):
 
     def bypasses_proxy(self, url: str) -> bool:
         """Return whether `no_proxy` names the host of a URL."""
-        _, host, port = origin(url)
+        _, host, port = origin_of(url)
         return any(_matches(rule.strip(), host, port) for rule in self.no_proxy.lower().split(","))
 
     def proxy_for(self, url: str) -> tuple[str, dict[str, str]]:
@@ -50,7 +50,7 @@ class ConnectionSettings(NamedTuple):
 
         Raises Unreachable for an unsupported kind of proxy.
         """
-        scheme, host, _ = origin(url)
+        scheme, host, _ = origin_of(url)
         proxy = self.https_proxy if scheme == "https" else self.http_proxy
         if self.bypasses_proxy(url):
             return "", {}
@@ -66,7 +66,7 @@ class ConnectionSettings(NamedTuple):
 
     def is_trusted(self, url: str) -> bool:
         """Return whether the certificate of a URL's host is not checked."""
-        _, host, port = origin(url)
+        _, host, port = origin_of(url)
         names = {host, f"{host}:{port}", f"[{host}]", f"[{host}]:{port}"}
         return not names.isdisjoint(map(str.lower, self.trusted_hosts))
 

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from dpip.base.http.urls import origin, split_credentials, without_credentials
+from dpip.base.http.urls import origin_of, split_credentials, without_credentials
 from dpip.base.system.programs import absolute_search_path, find_program
 
 if TYPE_CHECKING:
@@ -156,12 +156,12 @@ class FixedCredentials:
     """Credentials that are one Authorization value for the host of a URL, or none at all."""
 
     def __init__(self, url: str, authorization: str | None) -> None:
-        self._origin = origin(url)
+        self._origin = origin_of(url)
         self._authorization = authorization
 
     def find(self, url: str) -> str | None:
         """Return the Authorization value of a URL."""
-        return self._authorization if origin(url) == self._origin else None
+        return self._authorization if origin_of(url) == self._origin else None
 
     ask_keyring = find
 

@@ -36,7 +36,7 @@ from dpip.base.cache_directory import default_directory, replace, state
 from dpip.base.config_lines import restore
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
-from dpip.base.http.urls import index_root, origin
+from dpip.base.http.urls import index_root, origin_of
 from dpip.base.pip_options import PipSetting, combine
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.places import PIP_FILE, environment_of, environment_program, pip_configuration
@@ -425,7 +425,7 @@ def is_on_node(url: str, node_url: str) -> bool:
     """Return whether a URL leads to a node of this machine, under any of its usual names."""
     if not (node_url and index_root(url)):
         return False
-    (_, host, port), (_, own_host, own_port) = origin(url), origin(node_url)
+    (_, host, port), (_, own_host, own_port) = origin_of(url), origin_of(node_url)
     local = {"127.0.0.1", "::1", "localhost"}
     if own_host in {"0.0.0.0", "::"}:
         # A node that listens on all addresses is also reached by the name of the machine.

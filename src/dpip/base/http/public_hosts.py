@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import index_root, origin
+from dpip.base.http.urls import Origin, index_root, origin_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -35,7 +35,7 @@ _ENTRY = re.compile(r"(?:https?://)?(?:[\w.-]+|\[[0-9a-fA-F:]+\])(?::\d{1,5})?(?
 class PublicHost(NamedTuple):
     """An entry: scheme, host and port, and the segments with which a path has to begin."""
 
-    origin: tuple[str, str, int]
+    origin: Origin
     segments: tuple[str, ...]
 
     @classmethod
@@ -44,7 +44,7 @@ class PublicHost(NamedTuple):
         url = _with_scheme(text)
         try:
             if _ENTRY.fullmatch(text):
-                return cls(origin(url), tuple(filter(None, urlsplit(url).path.split("/"))))
+                return cls(origin_of(url), tuple(filter(None, urlsplit(url).path.split("/"))))
         except ValueError:
             pass  # a port above 65535
         hint = "write a host, and perhaps a path, such as download.pytorch.org/whl"
@@ -88,7 +88,7 @@ class PublicHosts:
         """Return whether an entry other than `PUBLIC_INDEX` covers a URL that has no secret."""
         if not is_plain_url(url):
             return False
-        place, segments = origin(url), urlsplit(url).path.split("/")[1:]
+        place, segments = origin_of(url), urlsplit(url).path.split("/")[1:]
         return any(host.origin == place and host.has(segments) for host in self.hosts)
 
 
@@ -110,7 +110,7 @@ def is_plain_url(url: str) -> bool:
     if not url.startswith(("http://", "https://")) or "?" in url:
         return False
     try:
-        origin(url)
+        origin_of(url)
     except ValueError:
         return False
     parts = urlsplit(url)

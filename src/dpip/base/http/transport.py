@@ -38,7 +38,8 @@ from dpip.base.http.urls import (
     ONLY_CACHED,
     REDIRECTS,
     USER_AGENT,
-    origin,
+    Origin,
+    origin_of,
     redirected,
     without_credentials,
 )
@@ -50,7 +51,6 @@ if TYPE_CHECKING:
 
     from urllib3 import BaseHTTPResponse
 
-Origin = tuple[str, str, int]
 CHUNK = 256 * 1024
 IDLE_PER_ORIGIN = 64
 SMALL_REST = 16384
@@ -234,7 +234,7 @@ class Transport:
         # itself on every connection.
         owner_token = owner_token_in(headers.get("Authorization", ""))
         pool = self._pool(
-            (origin(url), proxy, owner_token),
+            (origin_of(url), proxy, owner_token),
             partial(self._endpoint, url, proxy, proxy_headers, owner_token),
         )
         with debug_log.TimedRequest(method, url, debug_log.route_by(proxy)) as logged:
@@ -259,10 +259,10 @@ class Transport:
         self, url: str, proxy: str, proxy_headers: dict[str, str], owner_token: str
     ) -> Endpoint:
         """Return how to connect. A proxy opens a tunnel for https, and is the server for http."""
-        scheme, host, port = origin(url)
+        scheme, host, port = origin_of(url)
         tunnel = None
         if proxy:
-            proxy_scheme, proxy_host, proxy_port = origin(proxy)
+            proxy_scheme, proxy_host, proxy_port = origin_of(proxy)
             if proxy_scheme == "https":
                 raise Unreachable(f"{proxy}: only http:// proxies are supported", permanent=True)
             if scheme == "https":

@@ -6,6 +6,7 @@ import re
 from functools import lru_cache
 from ipaddress import ip_address
 from pathlib import Path
+from typing import NamedTuple
 from urllib.parse import quote, unquote, urljoin, urlsplit
 
 from dpip import __version__
@@ -32,12 +33,32 @@ USUAL_FOLDERS = frozenset(
 """Parts of a path that mirrors and index servers have in common, and so are no token."""
 
 
+class Origin(NamedTuple):
+    """The server of a URL (RFC 6454). The host is in lower case, and the port is always given."""
+
+    scheme: str
+    host: str
+    port: int
+
+    @property
+    def url(self) -> str:
+        """The URL without a path, such as "https://index.example". It omits a default port."""
+        host = f"[{self.host}]" if ":" in self.host else self.host  # an IPv6 address
+        if self.port == _default_port(self.scheme):
+            return f"{self.scheme}://{host}"
+        return f"{self.scheme}://{host}:{self.port}"
+
+
+def _default_port(scheme: str) -> int:
+    return 443 if scheme == "https" else 80
+
+
 @lru_cache(256)
-def origin(url: str) -> tuple[str, str, int]:
-    """Return (scheme, host, port). Raises ValueError for an invalid port."""
+def origin_of(url: str) -> Origin:
+    """Return the scheme, host and port of a URL. Raises ValueError for an invalid port."""
     parts = urlsplit(url)
-    port = parts.port or (443 if parts.scheme == "https" else 80)
-    return parts.scheme, (parts.hostname or "").lower(), port
+    port = parts.port or _default_port(parts.scheme)
+    return Origin(parts.scheme, (parts.hostname or "").lower(), port)
 
 
 def without_credentials(url: str) -> str:
@@ -99,7 +120,7 @@ def redirected(url: str, location: str) -> str:
     shown = without_credentials(url)
     try:
         target = urljoin(url, location)
-        scheme, host, _ = origin(target)
+        scheme, host, _ = origin_of(target)
     except ValueError:
         raise BadAnswer(f"{shown} redirects to an invalid URL") from None
     if scheme not in {"http", "https"} or not host:
@@ -128,7 +149,7 @@ def is_http_url(text: str) -> bool:
     """Return whether a text is an http or https URL with a host and a valid port."""
     # Not `index_root`: it also refuses unusual host names, such as those with a final dot.
     try:
-        _, host, _ = origin(text)
+        _, host, _ = origin_of(text)
     except ValueError:
         return False
     return bool(host) and not re.search(r"\s", host) and text.startswith(("https://", "http://"))
@@ -168,6 +189,10 @@ def path_of(url: str) -> Path:
     return Path(url2pathname(urlsplit(url).path))
 
 
-def local_path(place: str) -> Path:
+def local_path(location: str) -> Path:
     """Return the path for a file URL or a plain path."""
-    return path_of(place) if place.startswith("file:") else Path(place).expanduser().absolute()
+    return (
+        path_of(location)
+        if location.startswith("file:")
+        else Path(location).expanduser().absolute()
+    )

@@ -13,10 +13,10 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.base.system.children import run
 from dpip.cli.verbosity import start_debug_log, verbosity_in
 from dpip.client.command.pip_commands import INSTALLS, LOCAL, command_name
 from dpip.client.environments.target_environment import pip_command, pip_process
-from dpip.client.proxy.environment import run
 from dpip.client.run.temporary_home import without_new_home
 from dpip.client.run.tool_run import run_through_node
 from dpip.client.run.without_node import NO_NODE
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from dpip.cli.additions import CommandTable
-    from dpip.client.run.node_way import NodeWay
+    from dpip.client.run.node_session import NodeSession
 
 USE_PIP = "--use-pip"
 """The option with which pip does an install or a download that dpip could do by itself."""
@@ -78,10 +78,10 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     if NO_NODE in argv or uses_no_index:
         return run(*pip_process(command, os.environ))
 
-    def launch(args: Sequence[str], way: NodeWay) -> int:
+    def launch(args: Sequence[str], session: NodeSession) -> int:
         if name not in INSTALLS:
-            return run(*pip_process(args, way.environ_for_tools()))
-        return command_table.run_install(args, way, use_pip=USE_PIP in argv)
+            return run(*pip_process(args, session.environ_for_tools()))
+        return command_table.run_install(args, session, use_pip=USE_PIP in argv)
 
     wants_no_cache = name == "install" and is_cache_off(argv)
     with without_new_home() if wants_no_cache else nullcontext():

@@ -9,9 +9,9 @@ from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.base.system.children import run
 from dpip.cli.verbosity import start_debug_log, verbosity_in
 from dpip.client.environments.target_environment import users_path
-from dpip.client.proxy.environment import run
 from dpip.client.run.tool_run import run_through_node
 from dpip.client.run.without_node import NO_NODE
 

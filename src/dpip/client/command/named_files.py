@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote
 
 from dpip.base.archive_suffixes import ARCHIVE_PATTERN, ARCHIVE_SUFFIXES
-from dpip.base.http.urls import index_root, origin, without_credentials
+from dpip.base.http.urls import Origin, index_root, origin_of, without_credentials
 from dpip.base.requirement_lines import VARIABLE
 from dpip.client.command.command_files import CommandFiles, ToolCommand, read_text
 from dpip.client.command.lock_files import LockText
@@ -67,16 +67,16 @@ def _split(url: str) -> tuple[str, str]:
 
 
 @lru_cache(maxsize=64)
-def _origin(host: str) -> tuple[str, str, int] | None:
+def _origin(host: str) -> Origin | None:
     """Return scheme, host and port; None if invalid. A lock file has thousands of URLs on one."""
-    return origin(host) if index_root(host) else None
+    return origin_of(host) if index_root(host) else None
 
 
 class NamedFiles:
     """The files of a command by their URL, and its pages of `--find-links`."""
 
     def __init__(self) -> None:
-        self._files: dict[tuple[tuple[str, str, int], str], NamedFile] = {}
+        self._files: dict[tuple[Origin, str], NamedFile] = {}
         self._locked: list[tuple[str, str]] = []
         """URLs and hashes from lock files that are not in `_files` yet."""
         self._added: list[tuple[str, str]] = []

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import pip_index, public_index
-from dpip.base.http.urls import index_root, origin, without_credentials
+from dpip.base.http.urls import index_root, origin_of, without_credentials
 from dpip.client import control
 from dpip.ipc.admin import NODE_UPSTREAM, Admin
 
@@ -47,11 +47,12 @@ def mirror_hint(report: ProxyReport) -> str:
 
 
 def _has_failed_at_pypi(report: ProxyReport) -> bool:
-    if not report.unanswered:
+    unanswered = report.unanswered_urls()
+    if not unanswered:
         return False
     pypi = public_index()
-    hosts = {origin(pypi.url), origin(f"https://{pypi.files}")}
-    return any(origin(url) in hosts for url in report.unanswered.copy())
+    hosts = {origin_of(pypi.url), origin_of(f"https://{pypi.files}")}
+    return any(origin_of(url) in hosts for url in unanswered)
 
 
 def _mirror() -> str:

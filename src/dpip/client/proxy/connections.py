@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 from dpip.base import debug_log
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import origin
+from dpip.base.http.urls import origin_of
 from dpip.base.system.sockets import client_commands, send_together
 from dpip.client.proxy.messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
 from dpip.client.proxy.node_requests import (
@@ -29,7 +29,6 @@ from dpip.client.proxy.node_requests import (
     note_answer_of_node,
     note_status,
     request_for_node,
-    url_of,
 )
 from dpip.ipc.relay_protocol import (
     PASS_THROUGH,
@@ -38,7 +37,8 @@ from dpip.tools import package_tool, user_agent
 
 if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
-    from dpip.client.proxy.proxy import Origin, Proxy
+    from dpip.base.http.urls import Origin
+    from dpip.client.proxy.proxy import Proxy
 
 CONNECT_TIMEOUT = 30.0
 PIECE = 2**18
@@ -69,7 +69,7 @@ def serve_plain(proxy: Proxy, client: socket.socket, request: ProxiedRequest) ->
 
 
 def serve_index(
-    proxy: Proxy, client: socket.socket, place: Origin, context: ssl.SSLContext
+    proxy: Proxy, client: socket.socket, origin: Origin, context: ssl.SSLContext
 ) -> None:
     """Answer in place of a host, with a certificate of the proxy's own."""
     client.sendall(CONNECTED)
@@ -80,31 +80,35 @@ def serve_index(
             # The tool itself has ended the handshake, as with TLSV1_ALERT_UNKNOWN_CA. It has
             # certificates of its own, as poetry has with `certificates.NAME.cert`.
             if "ALERT" in str(error.reason):
-                proxy.note_rejection(place)
+                proxy.note_rejection(origin)
             raise
         request = None
         try:
             request = ProxiedRequest.read(secure)
         finally:
-            proxy.note_use(place, has_request=request is not None)
-        _Requests(proxy, secure, place).serve(request)
+            proxy.note_use(origin, has_request=request is not None)
+        _Requests(proxy, secure, origin).serve(request)
 
 
 def serve_tunnel(
-    proxy: Proxy, client: socket.socket, place: Origin, request: ProxiedRequest
+    proxy: Proxy, client: socket.socket, origin: Origin, request: ProxiedRequest
 ) -> None:
     """Copy the bytes between a client and a host, in both directions."""
     try:
-        route = _route(proxy.settings.common, place)
-        with debug_log.TimedRequest("CONNECT", url_of(place), route) as logged:
-            host = _through_tunnel(proxy.settings.common, place)
+        route = _route(proxy.routing.settings.common, origin)
+        with debug_log.TimedRequest("CONNECT", origin.url, route) as logged:
+            host = _through_tunnel(proxy.routing.settings.common, origin)
             logged.status = "connected"
             logged.note = "a tunnel, whose requests dpip does not see"
     except _FAILURES as error:
-        client.sendall(own_response(502, f"cannot connect to {place[1]}: {error}"))
+        client.sendall(own_response(502, f"cannot connect to {origin.host}: {error}"))
         return
     with host:
-        (proxy.report.repositories if request.is_from_git else proxy.report.unseen).add(place[1])
+        (
+            proxy.routing.report.repositories
+            if request.is_from_git
+            else proxy.routing.report.unseen
+        ).add(origin.host)
         client.sendall(CONNECTED)
         # A thread for each direction, because both sides may send at the same time.
         threading.Thread(target=_copy, args=(host, client), daemon=True).start()
@@ -114,15 +118,15 @@ def serve_tunnel(
 class _Requests:
     """The requests of one client, one after the other.
 
-    `place` is the origin that the client is connected to; None if each request names its own.
+    `origin` is the origin that the client is connected to; None if each request names its own.
     """
 
-    def __init__(self, proxy: Proxy, client: socket.socket, place: Origin | None) -> None:
+    def __init__(self, proxy: Proxy, client: socket.socket, origin: Origin | None) -> None:
         self._proxy = proxy
         self._client = client
-        self._place = place
-        # With a `place`, TLS has ended here, which it does only for package tools.
-        self._is_tool = True if place else None
+        self._origin = origin
+        # With a `origin`, TLS has ended here, which it does only for package tools.
+        self._is_tool = True if origin else None
         """None until it matters, because it takes a search of all processes."""
         self._server: socket.socket | None = None
         self._server_host: tuple[Origin, ConnectionSettings] | None = None
@@ -141,60 +145,61 @@ class _Requests:
     def _answer(self, request: ProxiedRequest) -> bool:
         """Answer one request; return whether another one may follow."""
         proxy = self._proxy
-        if self._place:
-            place, path = self._place, request.target
+        if self._origin:
+            origin, path = self._origin, request.target
         else:
-            place, path = _split(request.target)
+            origin, path = _split(request.target)
         # pip and uv can have different proxies and certificates, even within one command.
         agent = request.header(b"user-agent").decode("latin-1")
-        settings = proxy.settings.of(agent)
+        settings = proxy.routing.settings.of(agent)
 
-        url = url_of(place) + path
-        is_for_node = self._is_for_node(place, request)
+        url = origin.url + path
+        is_for_node = self._is_for_node(origin, request)
         # The node only reads. An upload, as by `uv publish`, goes to the host itself.
         if is_for_node and request.only_reads:
             with debug_log.TimedRequest(request.method, url, debug_log.THROUGH_NODE) as logged:
-                response = self._ask(None, _for_node(proxy, place, path, request, settings))
+                response = self._ask(None, _for_node(proxy, origin, path, request, settings))
                 if not (response.status or response.data):
                     # The node was killed before it could answer. Connecting again starts a new one.
-                    response = self._ask(None, _for_node(proxy, place, path, request, settings))
+                    response = self._ask(None, _for_node(proxy, origin, path, request, settings))
                 logged.status = response.status
                 logged.note = describe_source(response.status, response.headers)
             if response.status != PASS_THROUGH:
                 answer = NodeAnswer(request.method, agent, response.status, response.headers)
-                note_answer_of_node(proxy, place, path, answer)
+                note_answer_of_node(proxy.routing, origin, path, answer)
                 return self._relay(request, response.data)
+            note_status(proxy.routing, origin, path, response.status)
             # The rest of the node's response is not read, so the connection cannot be used again.
             self._close()
 
-        sent = _for_host(place, path, request, settings)
+        sent = _for_host(origin, path, request, settings)
         try:
-            with debug_log.TimedRequest(request.method, url, _route(settings, place)) as logged:
-                response = self._ask((place, settings), sent, only_reads=request.only_reads)
+            with debug_log.TimedRequest(request.method, url, _route(settings, origin)) as logged:
+                response = self._ask((origin, settings), sent, only_reads=request.only_reads)
                 # The response to an upload is passed on without being read.
                 logged.status = response.status if request.only_reads else "passed on"
         except ssl.SSLCertVerificationError:
             # The tool may trust the host by a setting that dpip has not found. A redirect to the
             # same URL makes it connect again, and this time it gets a tunnel.
-            if not proxy.leave_to_tools(place):
+            if not proxy.routing.leave_to_tools(origin):
                 raise
             self._client.sendall(own_response(307, "connect again", f"Location: {url}"))
             return False
         if response.status:
-            note_status(proxy, place, path, response.status)
+            note_status(proxy.routing, origin, path, response.status)
         if is_content(request.method, response.status):
             if request.is_from_git:
-                proxy.report.repositories.add(place[1])
+                proxy.routing.report.repositories.add(origin.host)
             else:
-                note_answer_of_host(proxy, place, was_for_node=is_for_node)
+                note_answer_of_host(proxy.routing, origin, was_for_node=is_for_node)
         return self._relay(request, response.data)
 
-    def _is_for_node(self, place: Origin, request: ProxiedRequest) -> bool:
+    def _is_for_node(self, origin: Origin, request: ProxiedRequest) -> bool:
         proxy = self._proxy
-        if proxy.node.is_at(place):
+        if proxy.routing.node.is_at(origin):
             # Any program that names the node gets its answer, with private packages.
             return True
-        if not proxy.guards(place):
+        if not proxy.routing.guards(origin):
             return False
         if self._is_tool is None:
             self._is_tool = is_tool(proxy, self._client, request)
@@ -221,12 +226,12 @@ class _Requests:
                     return response
         self._close()
 
-        if host and not self._proxy.node.is_at(host[0]):
+        if host and not self._proxy.routing.node.is_at(host[0]):
             self._server = _connect(*host)
         else:
             # Also if the tool names the node as its host: whoever listens on that port must
             # prove to be the node.
-            self._server = self._proxy.connect_to_node()
+            self._server = self._proxy.routing.connect_to_node()
         if self._server is None:
             if host:
                 raise ConnectionRefusedError("the node does not run")
@@ -288,19 +293,19 @@ def _split(target: str) -> tuple[Origin, str]:
     url = urlsplit(target)
     if url.scheme != "http" or not url.hostname:
         raise ValueError("a proxy is asked with whole http URLs")
-    return origin(target), url._replace(scheme="", netloc="").geturl() or "/"
+    return origin_of(target), url._replace(scheme="", netloc="").geturl() or "/"
 
 
 def _for_node(
     proxy: Proxy,
-    place: Origin,
+    origin: Origin,
     path: str,
     request: ProxiedRequest,
     settings: ConnectionSettings,
 ) -> bytes:
     """Return a request for an index, or for the node itself, as the node gets it."""
     credentials = request.header(b"authorization").decode("latin-1")
-    path, headers = request_for_node(proxy, place, path, credentials, settings)
+    path, headers = request_for_node(proxy.routing, origin, path, credentials, settings)
     # Headers that begin with "dpip-" are instructions to the node, which no client may give.
     return request.encode(
         path,
@@ -310,53 +315,54 @@ def _for_node(
 
 
 def _for_host(
-    place: Origin, path: str, request: ProxiedRequest, settings: ConnectionSettings
+    origin: Origin, path: str, request: ProxiedRequest, settings: ConnectionSettings
 ) -> bytes:
     """Return a request as its host gets it, or the user's proxy if there is one."""
     # Only over plain HTTP does the user's proxy read the request, and need the whole URL and its
     # own password in it. For HTTPS, `_through_tunnel` has dealt with that proxy.
-    proxy, added = settings.proxy_for(url_of(place)) if place[0] == "http" else ("", {})
-    target = url_of(place) + path if proxy else path
+    proxy, added = settings.proxy_for(origin.url) if origin.scheme == "http" else ("", {})
+    target = origin.url + path if proxy else path
     return request.encode(target, lambda name: name.startswith(b"proxy-"), added.items())
 
 
-def _route(settings: ConnectionSettings, place: Origin) -> str:
+def _route(settings: ConnectionSettings, origin: Origin) -> str:
     """Return how a host is reached, for the debug log."""
     # To find the proxy may mean asking the system, so it is not done in vain.
     if not debug_log.is_on():
         return ""
-    return debug_log.route_by(settings.proxy_for(url_of(place))[0])
+    return debug_log.route_by(settings.proxy_for(origin.url)[0])
 
 
-def _connect(place: Origin, settings: ConnectionSettings) -> socket.socket:
-    if place[0] == "https":
-        tunnel = _through_tunnel(settings, place)
-        return settings.tls_context(url_of(place)).wrap_socket(tunnel, server_hostname=place[1])
-    proxy, _ = settings.proxy_for(url_of(place))
-    return _open(origin(proxy) if proxy else place)
+def _connect(origin: Origin, settings: ConnectionSettings) -> socket.socket:
+    if origin.scheme == "https":
+        tunnel = _through_tunnel(settings, origin)
+        return settings.tls_context(origin.url).wrap_socket(tunnel, server_hostname=origin.host)
+    proxy, _ = settings.proxy_for(origin.url)
+    return _open(origin_of(proxy) if proxy else origin)
 
 
-def _open(place: Origin) -> socket.socket:
-    sock = socket.create_connection(place[1:], timeout=CONNECT_TIMEOUT)
+def _open(origin: Origin) -> socket.socket:
+    sock = socket.create_connection((origin.host, origin.port), timeout=CONNECT_TIMEOUT)
     # Once connected, the tool decides how long to wait, as it would without the proxy.
     sock.settimeout(None)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return sock
 
 
-def _through_tunnel(settings: ConnectionSettings, place: Origin) -> socket.socket:
+def _through_tunnel(settings: ConnectionSettings, origin: Origin) -> socket.socket:
     """Connect to a host, by way of the user's proxy if there is one. Raises OSError."""
-    proxy, headers = settings.proxy_for(url_of(place))
+    proxy, headers = settings.proxy_for(origin.url)
     if not proxy:
-        return _open(place)
-    way = http.client.HTTPConnection(*origin(proxy)[1:], timeout=CONNECT_TIMEOUT)
-    way.set_tunnel(place[1], place[2], headers)
+        return _open(origin)
+    user_proxy = origin_of(proxy)
+    tunnel = http.client.HTTPConnection(user_proxy.host, user_proxy.port, timeout=CONNECT_TIMEOUT)
+    tunnel.set_tunnel(origin.host, origin.port, headers)
     try:
-        way.connect()
+        tunnel.connect()
     except (OSError, http.client.HTTPException) as error:
-        way.close()
+        tunnel.close()
         raise OSError(str(error)) from None
-    sock: socket.socket = way.sock
+    sock: socket.socket = tunnel.sock
     sock.settimeout(None)
     return sock
 

@@ -2,7 +2,7 @@
 
 A tool can only be led to the node by a proxy, with a certificate and TLS. dpip's own commands need
 none of that: they send the node the request that the proxy would have made (`node_requests.py`).
-They still use a `Proxy` for what a command knows and has noted, but it does not listen.
+The command's `Routing` decides which requests these are, as it does for the proxy.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.http.transport import RelayGone
-from dpip.base.http.urls import origin
+from dpip.base.http.urls import origin_of
 from dpip.client.proxy.node_requests import (
     NodeAnswer,
     describe_source,
@@ -29,32 +29,32 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from dpip.base.http.transport import Response
-    from dpip.client.proxy.proxy import Proxy
+    from dpip.client.proxy.routing import Routing
 
 
 class NodeRelay:
     """The node as the `HttpRelay` of a `Transport`."""
 
-    def __init__(self, proxy: Proxy) -> None:
-        self._proxy = proxy
+    def __init__(self, routing: Routing) -> None:
+        self._routing = routing
 
     def request_for(
         self, url: str, target: str, headers: Mapping[str, str]
     ) -> tuple[str, list[tuple[str, str]]] | None:
         """Return the request that the proxy would send the node; None if it would send none."""
-        proxy, place = self._proxy, origin(url)
+        routing, origin = self._routing, origin_of(url)
         if not self._is_for_node(url):
             return None
         kept = dict(headers)
         credentials = kept.pop("Authorization", "")
-        settings = proxy.settings.of(headers["User-Agent"])
-        path, added = request_for_node(proxy, place, target, credentials, settings)
+        settings = routing.settings.of(headers["User-Agent"])
+        path, added = request_for_node(routing, origin, target, credentials, settings)
         return path, [*kept.items(), *added]
 
     def connect(self) -> socket.socket:
         """Return a connection on which the node has proved who it is."""
         try:
-            connection = self._proxy.connect_to_node()
+            connection = self._routing.connect_to_node()
         except DpipError as error:
             raise ConnectionError(error.message) from None
         if connection is None:
@@ -64,10 +64,11 @@ class NodeRelay:
     def accepts(self, method: str, headers: Mapping[str, str], response: Response) -> bool:
         """Return whether the node has answered, and note what the user must be told."""
         if response.status == PASS_THROUGH:
+            self._note_status(response)
             return False
         path = urlsplit(response.url)._replace(scheme="", netloc="", fragment="").geturl()
         answer = NodeAnswer(method, headers["User-Agent"], response.status, response.headers)
-        note_answer_of_node(self._proxy, origin(response.url), path, answer)
+        note_answer_of_node(self._routing, origin_of(response.url), path, answer)
         return True
 
     def describe(self, response: Response) -> str:
@@ -76,10 +77,14 @@ class NodeRelay:
 
     def note_answer_of_host(self, method: str, response: Response) -> None:
         """Note that a host has answered itself, and content that is not cached."""
-        note_status(self._proxy, origin(response.url), urlsplit(response.url).path, response.status)
+        self._note_status(response)
         if is_content(method, response.status):
             was_for_node = self._is_for_node(response.url)
-            note_answer_of_host(self._proxy, origin(response.url), was_for_node=was_for_node)
+            note_answer_of_host(self._routing, origin_of(response.url), was_for_node=was_for_node)
+
+    def _note_status(self, response: Response) -> None:
+        path = urlsplit(response.url).path
+        note_status(self._routing, origin_of(response.url), path, response.status)
 
     def _is_for_node(self, url: str) -> bool:
-        return self._proxy.node.is_at(origin(url)) or self._proxy.guards(origin(url))
+        return self._routing.node.is_at(origin_of(url)) or self._routing.guards(origin_of(url))

@@ -18,22 +18,19 @@ import contextlib
 import json
 import os
 import shutil
-import signal
-import subprocess
 import tempfile
-import threading
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, UsageError
+from dpip.base.errors import DiskFull, HomeNotWritable, UsageError
 from dpip.base.http.pip_config import CONFIGURED_PYTHON, public_index_url, settings_on
-from dpip.base.http.urls import index_root, origin
+from dpip.base.http.urls import Origin, index_root, origin_of
 from dpip.base.system.locks import try_lock
 from dpip.base.system.places import environment_of
-from dpip.base.system.processes import is_in_foreground
-from dpip.base.system.programs import as_in_shell, find_program
+from dpip.base.system.programs import find_program
 from dpip.client.proxy.process import serving
+from dpip.client.proxy.proxy import Proxy
 from dpip.home import disk_errors
 from dpip.ipc.certificates import DAY, ProxyCertificates, trusted
 from dpip.ipc.relay_protocol import own_index_urls
@@ -41,42 +38,45 @@ from dpip.tools.pip import REFRESH_ALL, may_use_own_pip
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-    from types import FrameType
 
-    from dpip.client.proxy.proxy import Proxy
+    from dpip.client.proxy.routing import Routing
     from dpip.tools import NamedIndex
 
 OUTSIDE = "DPIP_OUTSIDE"
 """Variable with the values of those that were changed, for dpip itself (`cli/main.py`)."""
-INTERRUPT_DELAY = 1.0
-"""Seconds before an interrupt is passed on: if it was sent to the group, the child is ending."""
 _IN_USE = "in-use.lock"
 _PROXIES = ("HTTPS_PROXY", "https_proxy")
 _PLAIN_PROXIES = ("HTTP_PROXY", "http_proxy")
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 
-class CommandNotFound(DpipError):
-    """The command to run does not exist."""
+class ProxyOptions(NamedTuple):
+    """What the proxy has to know about the command that uses it."""
 
-    slug = "command-not-found"
-    exit_code = 127
+    other_urls: Collection[str] = ()
+    """URLs for which tools must ask the proxy too, although they are none of its indexes."""
+    expects_tools: bool = True
+    """Whether a client counts as a package tool if there is no way to tell."""
+    may_run_long: bool = False
+    """Whether the command may outlast a certificate, as a notebook server does."""
+
+
+_DEFAULT_OPTIONS = ProxyOptions()
 
 
 @contextlib.contextmanager
-def through_node(
-    proxy: Proxy,
+def running_proxy(
+    routing: Routing,
     directory: Path,
     environ: Mapping[str, str],
-    others: Collection[str] = (),
+    options: ProxyOptions = _DEFAULT_OPTIONS,
     at_end: contextlib.ExitStack | None = None,
     *,
     may_fork: bool = True,
 ) -> Iterator[dict[str, str]]:
     """Run a proxy, and yield a copy of `environ` in which tools use it.
 
-    `directory` keeps the certificate. Tools also ask the proxy for the URLs in `others`, which are
-    none of its indexes. For `at_end` and `may_fork` see `serving`.
+    `directory` keeps the certificate. For `at_end` and `may_fork` see `serving`.
     """
     pip = settings_on(("proxy", "cert"), environ)
     bundles = _ca_bundles(environ, pip.get("cert"))
@@ -85,28 +85,36 @@ def through_node(
     # With `proxy` in pip.conf, pip ignores HTTPS_PROXY. Only PIP_PROXY overrides that setting.
     is_in_pip_config = any(section.get("proxy") for section in pip.values.values())
     has_pip_proxy = bool(environ.get("PIP_PROXY")) or is_in_pip_config
-    # pip repeats this setting on the command lines of its builds.
-    proxy.checks_user = has_pip_proxy
 
     def prepare(folder: Path) -> ProxyCertificates:
-        hosts = {host for _, host, _ in proxy.known_places}
+        hosts = {index.host for index in routing.index_origins}
         # A kept certificate saves time at the start, but cannot be renewed.
-        cache = None if proxy.takes_all_hosts or proxy.may_run_long else directory
-        certificates = ProxyCertificates(hosts, folder, cache, for_all_hosts=proxy.takes_all_hosts)
+        cache = None if routing.takes_all_hosts or options.may_run_long else directory
+        certificates = ProxyCertificates(
+            hosts, folder, cache, for_all_hosts=routing.takes_all_hosts
+        )
         for own, name in copies.items():
             (folder / f"{name}.pem").write_bytes(_trusted(name, own, certificates.path))
         return certificates
 
     folder, certificates, remove = _in_new_folder(directory, prepare)
+    try:
+        # pip repeats its setting `proxy`, with the password, on the command lines of its builds.
+        proxy = Proxy(routing, expects_tools=options.expects_tools, checks_user=has_pip_proxy)
+    except OSError:
+        remove()
+        raise
     with serving(proxy, certificates, remove, at_end, may_fork=may_fork):
-        changed = proxy_variables(proxy.url, [*proxy.known_places, *map(origin, others)], environ)
+        changed = proxy_variables(
+            proxy.url, [*routing.index_origins, *map(origin_of, options.other_urls)], environ
+        )
         changed |= {name: str(folder / f"{copies[own]}.pem") for name, own in bundles.items()}
-        if proxy.takes_all_hosts:
+        if routing.takes_all_hosts:
             # An index that dpip has not found may well have an http:// URL.
             changed |= dict.fromkeys(_PLAIN_PROXIES, proxy.url)
         if has_pip_proxy:
             changed["PIP_PROXY"] = proxy.url
-        if proxy.has_rules:
+        if routing.has_rules:
             # pip's cache may have a page from a run without dpip: with a blocked release, or the
             # public one of a private name.
             changed |= REFRESH_ALL
@@ -206,7 +214,7 @@ def _ca_bundles(environ: Mapping[str, str], pip_cert: str | None) -> dict[str, s
 
 
 def proxy_variables(
-    url: str, indexes: Collection[tuple[str, str, int]], environ: Mapping[str, str]
+    url: str, indexes: Collection[Origin], environ: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the variables with which tools use the proxy at `url`.
 
@@ -214,7 +222,7 @@ def proxy_variables(
     for all hosts, so that only loopback is left in there.
     """
     changed = dict.fromkeys(_PROXIES, url)
-    is_plain = any(scheme == "http" for scheme, *_ in indexes)
+    is_plain = any(index.scheme == "http" for index in indexes)
     has_own_plain_proxy = any(
         environ.get(name) for name in (*_PLAIN_PROXIES, "ALL_PROXY", "all_proxy")
     )
@@ -224,7 +232,7 @@ def proxy_variables(
         changed |= dict.fromkeys(_PLAIN_PROXIES, url)
     # Programs reach local servers directly, as in `dpip run -- pytest`. But if an index is on this
     # machine, such as a devpi at localhost:3141, that would take tools past the node.
-    has_local_index = any(host in _LOOPBACK for _, host, _ in indexes)
+    has_local_index = any(index.host in _LOOPBACK for index in indexes)
     no_proxy = "" if has_local_index else ",".join(_LOOPBACK)
     return changed | dict.fromkeys(("NO_PROXY", "no_proxy"), no_proxy)
 
@@ -258,76 +266,10 @@ def without_setup(node_url: str, upstream: str, environ: Mapping[str, str]) -> d
     values = {**pip.values.get("global", {}), **pip.values.get("install", {})}
     # `dpip setup` has added the node's host to those that the user trusts.
     hosts = values.get("trusted-host", "").split()
-    values["trusted-host"] = " ".join(host for host in hosts if host != origin(node_url)[1])
+    values["trusted-host"] = " ".join(host for host in hosts if host != origin_of(node_url).host)
     # The public index is the default. If it were named, the tools would write it into their files.
     values["index-url"] = "" if index_root(upstream) == index_root(public_index_url()) else upstream
     variables = {
         f"PIP_{key.upper().replace('-', '_')}": text for key, text in values.items() if text
     }
     return variables | {"PIP_CONFIG_FILE": os.devnull}
-
-
-def run(command: Sequence[str], environ: Mapping[str, str]) -> int:
-    """Run a program in the foreground and return its exit code, as a shell does.
-
-    It inherits open files, and gets the signals for this process. Raises CommandNotFound.
-    """
-    with Children() as children:
-        try:
-            # Open files are passed on for commands such as `dpip install -r <(echo flask)`.
-            child = subprocess.Popen(
-                as_in_shell(command, environ), env=dict(environ), close_fds=False
-            )
-        except OSError as error:
-            raise CommandNotFound(f"cannot run {command[0]}: {error.strerror}") from None
-        children.add(child)
-        code = child.wait()
-    # Python reports the end by signal N as -N, a shell as 128 + N.
-    return code if code >= 0 else 128 - code
-
-
-class Children:
-    """In its `with` block, the signals that would end this process go to its children instead.
-
-    Start them inside the block: a signal before it would end this process and leave them running.
-    Interrupts are not passed on if a terminal also sends them to the children.
-    """
-
-    def __init__(self) -> None:
-        self.signals: list[int] = []
-        """Those that have arrived."""
-        self._running: list[subprocess.Popen[bytes]] = []
-
-    def __enter__(self) -> Self:
-        self._before = {each: signal.signal(each, self._pass_on) for each in handled_signals()}
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        for number, handler in self._before.items():
-            signal.signal(number, handler)
-
-    def add(self, child: subprocess.Popen[bytes]) -> None:
-        """Pass signals to a process, also those that came while it was being started."""
-        self._running.append(child)
-        for number in self.signals.copy():
-            child.send_signal(number)
-
-    def _pass_on(self, number: int, _: FrameType | None) -> None:
-        self.signals.append(number)
-        for child in self._running:
-            if number != signal.SIGINT:
-                child.send_signal(number)
-            elif not is_in_foreground():
-                # In the foreground, Ctrl-C has reached the child already, and a second interrupt
-                # would break off its clean-up. Here it may have been for dpip alone, as from `kill
-                # -INT`.
-                timer = threading.Timer(INTERRUPT_DELAY, child.send_signal, [number])
-                timer.daemon = True
-                timer.start()
-
-
-def handled_signals() -> list[int]:
-    """Return the signals that end a command. Ignored ones (`nohup`) stay so, for the child too."""
-    names = ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2")
-    numbers = [getattr(signal, name) for name in names if hasattr(signal, name)]
-    return [number for number in numbers if signal.getsignal(number) != signal.SIG_IGN]

@@ -8,13 +8,14 @@ credentials and warnings are the same for both.
 from __future__ import annotations
 
 import json
+import time
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from dpip.base import debug_log
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
-from dpip.base.http.urls import REDIRECTS, origin
-from dpip.client.proxy.report import OWN_NODE
+from dpip.base.http.urls import REDIRECTS
+from dpip.client.routing.report import OWN_NODE
 from dpip.ipc.relay_protocol import (
     ASKED_SERVERS,
     FOLLOWED_PROJECT,
@@ -36,8 +37,9 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from dpip.base.http.connection_settings import ConnectionSettings
-    from dpip.client.proxy.proxy import Origin, Proxy
-    from dpip.client.proxy.report import ProxyReport
+    from dpip.base.http.urls import Origin
+    from dpip.client.proxy.routing import Routing
+    from dpip.client.routing.report import ProxyReport
 
 HASHES_IN_HEADER = 100
 """The node refuses a much longer header."""
@@ -55,56 +57,56 @@ class NodeAnswer(NamedTuple):
 
 
 def request_for_node(
-    proxy: Proxy, place: Origin, path: str, credentials: str, settings: ConnectionSettings
+    routing: Routing, origin: Origin, path: str, credentials: str, settings: ConnectionSettings
 ) -> tuple[str, list[tuple[str, str]]]:
     """Return the path at the node for a URL of an index or of the node, and the headers to add.
 
     They replace Host and Authorization. `credentials` is the value that the latter had, or empty.
     """
-    node = proxy.node
+    node = routing.node
     # The node has another name and other passwords than the index.
     headers = [("host", urlsplit(node.url).netloc), ("authorization", f"Bearer {node.token}")]
-    if node.is_at(place):
+    if node.is_at(origin):
         return path, headers
 
     # Until `note_status` hears better. After a time-out, the tool has left without any response.
-    proxy.report.unanswered.add(_without_query(place, path))
+    routing.report.awaited_urls.setdefault(_without_query(origin, path), time.monotonic())
     # What the node needs to ask the host as the tool would have done travels in headers.
-    read_from, named = proxy.expected(url_of(place) + path)
-    urls = proxy.extra.get(place, {})
+    read_from, named = routing.expected(origin.url + path)
+    urls = routing.extra.get(origin, {})
     context = RelayContext(
-        scheme=place[0],
+        scheme=origin.scheme,
         connection=settings,
         indexes=tuple(urls),
         explicit=tuple(url for url, for_all_names in urls.items() if not for_all_names),
         started=node.started,
-        timeout=proxy.settings.timeout,
+        timeout=routing.settings.timeout,
         read_from=read_from,
         is_own_command=node.is_own_command,
         sha256=named.sha256,
         is_direct=named.is_direct,
-        link_pages=proxy.named_files.link_pages,
-        are_hashes_public=proxy.locked.are_public,
-        extra_indexes=proxy.indexes_for_all_names(),
+        link_pages=routing.named_files.link_pages,
+        are_hashes_public=routing.locked.are_public,
+        extra_indexes=routing.indexes_for_all_names(),
     )
     headers.append((RELAY, json.dumps(context)))
     if debug_log.is_on():
         headers.append((ASKED_SERVERS, "1"))
     if credentials:
         headers.append((INDEX_AUTHORIZATION, credentials))
-    locked = proxy.locked_for(path, named.sha256)
+    locked = routing.locked_for(path, named.sha256)
     for start in range(0, len(locked), HASHES_IN_HEADER):
         hashes = locked[start : start + HASHES_IN_HEADER]
         headers.append((LOCKED_HASHES, " ".join(hashes)))
     # As in /upstream/index.example/simple/flask/.
-    return f"/upstream/{urlsplit(url_of(place)).netloc}{path}", headers
+    return f"/upstream/{urlsplit(origin.url).netloc}{path}", headers
 
 
-def note_answer_of_node(proxy: Proxy, place: Origin, path: str, answer: NodeAnswer) -> None:
+def note_answer_of_node(routing: Routing, origin: Origin, path: str, answer: NodeAnswer) -> None:
     """Note which archives and indexes the command uses, and what the user must be told."""
-    report, url = proxy.report, url_of(place) + path
-    _note_warnings(report, OWN_NODE if proxy.node.is_at(place) else place[1], answer.headers)
-    note_status(proxy, place, path, answer.status, is_own_error=OWN_ERROR in answer.headers)
+    report, url = routing.report, origin.url + path
+    _note_warnings(report, OWN_NODE if routing.node.is_at(origin) else origin.host, answer.headers)
+    note_status(routing, origin, path, answer.status, is_own_error=OWN_ERROR in answer.headers)
     name = unquote(path.partition("?")[0].rpartition("/")[2])
     if (answer.method, answer.status) == ("GET", 200) and name.endswith(ARCHIVE_SUFFIXES):
         report.archives.add(name)
@@ -112,25 +114,30 @@ def note_answer_of_node(proxy: Proxy, place: Origin, path: str, answer: NodeAnsw
             report.archive_urls.add(url)
     elif not name and answer.status in {200, 304}:
         # The path ends with a slash, as that of a project's page does.
-        project = proxy.note_page(url)
+        project = routing.note_page(url)
         if user_agent(answer.agent).has_pip_cache and _STALE not in answer.headers:
             report.read_by_pip.add(project)
     elif answer.status in REDIRECTS:
-        proxy.note_redirect(url, answer.headers.get("location", ""))
+        routing.note_redirect(url, answer.headers.get("location", ""))
 
 
 def note_status(
-    proxy: Proxy, place: Origin, path: str, status: int, *, is_own_error: bool = False
+    routing: Routing, origin: Origin, path: str, status: int, *, is_own_error: bool = False
 ) -> None:
-    """Note the response of the node or of a host, unless it may mean that the host is blocked."""
+    """Note whether a response of the node or of a host may mean that the host is blocked."""
+    report, url = routing.report, _without_query(origin, path)
+    report.awaited_urls.pop(url, None)
     # A firewall says 403, and so does the node for a blocked release.
     is_refused_by_node = is_own_error and status < 500
     if status < 400 or status == 404 or is_refused_by_node:
-        proxy.report.unanswered.discard(_without_query(place, path))
+        report.failed_urls.discard(url)
+    else:
+        # This includes PASS_THROUGH, until the host itself has answered.
+        report.failed_urls.add(url)
 
 
-def _without_query(place: Origin, path: str) -> str:
-    return url_of(place) + path.partition("?")[0]
+def _without_query(origin: Origin, path: str) -> str:
+    return origin.url + path.partition("?")[0]
 
 
 def _note_warnings(report: ProxyReport, host: str, headers: Mapping[str, str]) -> None:
@@ -166,18 +173,9 @@ def is_content(method: str, status: int) -> bool:
     return method == "GET" and status in {200, 206}
 
 
-def note_answer_of_host(proxy: Proxy, place: Origin, *, was_for_node: bool) -> None:
+def note_answer_of_host(routing: Routing, origin: Origin, *, was_for_node: bool) -> None:
     """Note that a host has sent content itself, after the node was asked or without that."""
     if was_for_node:
-        proxy.report.passed_through.add(place[1])
+        routing.report.passed_through.add(origin.host)
     else:
-        proxy.report.unseen.add(place[1])
-
-
-def url_of(place: Origin) -> str:
-    """Return the URL of an origin, without a path."""
-    scheme, host, port = place
-    name = f"[{host}]" if ":" in host else host  # an IPv6 address
-    without_port = f"{scheme}://{name}"
-    has_default_port = origin(without_port) == place
-    return without_port if has_default_port else f"{without_port}:{port}"
+        routing.report.unseen.add(origin.host)

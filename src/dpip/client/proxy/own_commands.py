@@ -13,7 +13,7 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.base.http.public_hosts import PublicHosts
-from dpip.base.http.urls import index_root, origin, without_credentials
+from dpip.base.http.urls import index_root, origin_of, without_credentials
 from dpip.base.invitation import Invitation
 from dpip.cache.upstream_index import is_upstream
 from dpip.client import control
@@ -23,8 +23,7 @@ from dpip.client.node_link import NodeLink
 from dpip.client.proxy.blocked_pypi import mirror_hint
 from dpip.client.proxy.direct import NodeRelay
 from dpip.client.proxy.environment import with_file_hosts
-from dpip.client.proxy.proxy import NodeAccess, Proxy
-from dpip.client.proxy.report import ProxyReport
+from dpip.client.proxy.routing import NodeAccess, Routing
 from dpip.ipc.admin import NODE_UPSTREAM, Admin
 from dpip.ipc.relay_protocol import plan_headers
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
@@ -35,8 +34,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.base.http.urls import Origin
     from dpip.client.command.locked_hashes import Pins
-    from dpip.client.proxy.proxy import Origin
     from dpip.ipc.answers import ProxyPlan
     from dpip.ipc.process import RunningNode
     from dpip.resolver.search.facts import CandidateFile
@@ -113,10 +112,10 @@ class OwnRelay(NodeRelay):
             is_own_command=True,
         )
         # No host is exempt from the node, so that no rule of the home can be missed.
-        super().__init__(Proxy(access, (), ToolSettings(connection), has_rules=True, exempt=()))
+        super().__init__(Routing(access, (), ToolSettings(connection), has_rules=True, exempt=()))
         self._node = node
         self.connection = connection
-        self.named_files = self._proxy.named_files
+        self.named_files = self._routing.named_files
         """Tells the node which URLs are requirements, and the values of `--find-links`."""
         self._upstream_hosts: set[Origin] = set()
         self.add_indexes(indexes, offline=offline)
@@ -128,42 +127,34 @@ class OwnRelay(NodeRelay):
         # To answer this query, the node may ask its upstream.
         if not offline:
             plan = self._ask_for_plan(index.url for index in named)
-            self._upstream_hosts = set(map(origin, plan["origins"]))
+            self._upstream_hosts = set(map(origin_of, plan["origins"]))
             named = with_file_hosts(named, plan["file_origins"])
-        self._proxy.add_extra(named, self._upstream_hosts)
+        self._routing.add_extra(named, self._upstream_hosts)
 
     def set_locked(self, pins: Pins, links: Iterable[str]) -> None:
         """Tell the node which hashes the command allows. `links` are its pages with links."""
-        sources = [*links, *(url for urls in self._proxy.extra.values() for url in urls)]
+        sources = [*links, *(url for urls in self._routing.extra.values() for url in urls)]
         are_public = all(map(PublicHosts(self._node.settings.public_hosts).lists, sources))
-        self._proxy.locked = LockedHashes(lambda: pins, are_public=are_public)
+        self._routing.set_locked(LockedHashes(lambda: pins, are_public=are_public))
 
     def add_file_hosts(self, files: Iterable[CandidateFile]) -> None:
         """Tell the node where indexes have these files, as the lock file of a tool would."""
         # One file for each index and host is enough.
-        samples = {(file.index, origin(file.url)): file.url for file in files}
+        samples = {(file.index, origin_of(file.url)): file.url for file in files}
         named = (
             NamedIndex(root, for_all_names=True, file_origin=url)
             for (index, host), url in samples.items()
             if (root := index_root(index)) and host not in self._upstream_hosts
         )
-        self._proxy.add_extra(named, self._upstream_hosts)
+        self._routing.add_extra(named, self._upstream_hosts)
 
     def warnings(self, *, offline: bool) -> list[str]:
         """Return a line for each way in which the node's pages were not those of the indexes."""
-        report = self._proxy.report
-        # Who asks for stored pages needs no warning of them. A lock names the index of a route.
-        noted = ProxyReport()
-        noted.stale = set() if offline else report.stale.copy()
-        noted.older_pages, noted.withheld = report.older_pages.copy(), report.withheld.copy()
-        # These commands have no option --no-node.
-        return [
-            line.removeprefix("warning: ").partition("; `--no-node`")[0] for line in noted.lines()
-        ]
+        return self._routing.report.warnings_of_own_command(offline=offline)
 
     def mirror_hint(self) -> str:
         """Return the advice for a failed command that could not reach PyPI; may be empty."""
-        return mirror_hint(self._proxy.report)
+        return mirror_hint(self._routing.report)
 
     def wait_for_pages(self) -> None:
         """Wait until the relayed pages are in the catalog. The node sends them before that."""

@@ -54,13 +54,12 @@ def serving(
 ) -> Iterator[None]:
     """Run a proxy for the programs that are started in the block; call `clean_up` when it ends.
 
-    After the block, `proxy.report` has what happened during it. The proxy's process takes a moment
+    After the block, the routing's report has what happened. The proxy's process takes a moment
     to end. A caller that has other work meanwhile passes `at_end`, whose exit then waits for it.
 
     Without `may_fork`, the proxy runs in threads. That is for a caller in the middle of other work,
     whose locks and pipes a forked process would keep open.
     """
-    proxy.listen()
     with contextlib.ExitStack() as stack:
         stack.callback(clean_up)
         stack.callback(proxy.listener.close)
@@ -99,7 +98,7 @@ def serving(
                 stays = _is_used(proxy, watched)
                 os.close(watched)
                 if report := _read_report(channel, _STAYS if stays else _ENDS):
-                    proxy.report.add_encoded(report)
+                    proxy.routing.report.add_encoded(report)
                 if report and stays:
                     stack.pop_all()
                 else:
@@ -112,7 +111,6 @@ def serving(
 @contextlib.contextmanager
 def in_threads(proxy: Proxy, certificates: ProxyCertificates) -> Iterator[Proxy]:
     """Run a proxy in threads of this process, until the end of the block."""
-    proxy.listen()
     with contextlib.closing(proxy):
         threading.Thread(target=_serve, args=(proxy, certificates), daemon=True).start()
         yield proxy
@@ -129,7 +127,7 @@ def _serve(proxy: Proxy, certificates: ProxyCertificates) -> None:
         except (ImportError, OSError) as error:
             # A short command may have ended already, and removed the certificate.
             if not proxy.closed.is_set():
-                proxy.report.node_errors.add(f"the proxy could not start: {error}")
+                proxy.routing.report.node_errors.add(f"the proxy could not start: {error}")
 
 
 def _read_report(channel: socket.socket, decision: bytes) -> bytes:
@@ -151,7 +149,7 @@ def _report_at_end(proxy: Proxy, channel: socket.socket) -> bool:
     with channel, contextlib.suppress(OSError):
         # dpip first asks for the report, and meanwhile finds out whether the proxy is still used.
         channel.recv(1)
-        channel.sendall(proxy.report.encode())
+        channel.sendall(proxy.routing.report.encode())
         channel.shutdown(socket.SHUT_WR)
         return channel.recv(1) != _ENDS
     return True  # dpip was killed, and its command may still run

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -13,6 +14,8 @@ MAX_NAMED = 5
 """Hosts or releases in one line."""
 MAX_OLDER = 20
 """Older releases in their line. Most are pinned anyway, and must not hide the one that is not."""
+LONG_WAIT = 0.9
+"""Seconds after which a request counts as unanswered. A tool may have a time-out of one second."""
 OWN_NODE = "the node"
 """Stands for the host of a tool that has asked the node's own index, as after `dpip setup`."""
 
@@ -69,8 +72,10 @@ class ProxyReport:
         """Hosts for which a tool has not accepted the certificate of the proxy."""
         self.node_errors: set[str] = set()
         """Why the node could not be reached."""
-        self.unanswered: set[str] = set()
-        """URLs, without their query, whose request has failed or was still waiting at the end."""
+        self.failed_urls: set[str] = set()
+        """URLs, without their query, whose request has failed."""
+        self.awaited_urls: dict[str, float] = {}
+        """For each URL whose response has not begun yet, the `time.monotonic` of its request."""
         self.missing = ""
         """What a failed command has lacked without a network, and how to get it."""
         self.has_rules = False
@@ -79,8 +84,16 @@ class ProxyReport:
         self.is_locked = False
         """Whether the command has installed the versions of a lock file, and has chosen none."""
 
+    def unanswered_urls(self) -> set[str]:
+        """Return the URLs whose request has failed, or has been waiting for a long time."""
+        # A tool that fails for another reason leaves requests behind that it has only just sent.
+        sent_before = time.monotonic() - LONG_WAIT
+        overdue = {url for url, sent in self.awaited_urls.copy().items() if sent < sent_before}
+        return self.failed_urls | overdue
+
     def encode(self) -> bytes:
         """Return the notes, for another process."""
+        self.failed_urls.update(self.unanswered_urls())
         # `copy` is atomic, and other threads may add notes.
         notes = {key: each for key, each in vars(self).items() if isinstance(each, set)}
         return json.dumps({key: list(each.copy()) for key, each in notes.items()}).encode()
@@ -92,17 +105,14 @@ class ProxyReport:
 
     def lines(self, failure: str = "") -> list[str]:
         """Return a line for each kind of note. `failure` is why the command failed, if known."""
-        lines = self._about_stored_pages()
+        lines = [f"{label}: {text}" for label, text in self._about_stored_pages()]
         if self.older_releases and not self.is_locked:
             lines.append(
                 "warning: only stored releases were offered, and the newest were"
                 f" {_named(self.older_releases, MAX_OLDER)}"
             )
         if self.older_pages:
-            lines.append(
-                f"warning: the index has sent an older page of {_named(self.older_pages)} than"
-                " before, so the stored one was used; `--no-node` takes the index's"
-            )
+            lines.append(f"warning: {self._about_older_pages()}; `--no-node` takes the index's")
         if hosts := self.passed_through | self.unseen:
             lines.append(f"not cached: responses from {_named(hosts)}")
             if self.has_rules and self.unseen:
@@ -145,25 +155,50 @@ class ProxyReport:
         # If a rule is the reason, the failure says more about that.
         return [*lines, failure] if failure else lines + self._about_rules()
 
-    def _about_stored_pages(self) -> list[str]:
+    def warnings_of_own_command(self, *, offline: bool) -> list[str]:
+        """Return how the node's pages have differed from the indexes', for `dpip resolve`.
+
+        Such a command adds the label "warning" itself, and has no option --no-node.
+        """
+        # A user who asks for stored pages needs no warning of them.
+        warnings = [] if offline else [text for _, text in self._about_stored_pages()]
+        if self.older_pages:
+            warnings.append(self._about_older_pages())
+        if self.withheld:
+            warnings.append(self._about_withheld_releases())
+        return warnings
+
+    def _about_stored_pages(self) -> list[tuple[str, str]]:
+        """Return the label and the text of each line about pages that may be out of date."""
+        hosts = self.stale - {OWN_NODE}
         if self.has_snapshots and self.stale:
-            absent = _named(self.stale - {OWN_NODE}) or "the index"
-            return [f"note: {absent} not reached, so dpip used its snapshots and stored packages"]
+            absent = _named(hosts) or "the index"
+            return [
+                ("note", f"{absent} not reached, so dpip used its snapshots and stored packages")
+            ]
         label, effect = "warning", "newer releases may exist"
         if self.is_locked:
             label, effect = "note", "the locked versions are not affected"
-        lines = []
-        if hosts := self.stale - {OWN_NODE}:
-            lines.append(
-                f"{label}: {_named(hosts)} not reached, so dpip used what it had stored; {effect}"
-            )
+        texts = []
+        if hosts:
+            texts.append(f"{_named(hosts)} not reached, so dpip used what it had stored; {effect}")
         if OWN_NODE in self.stale:
             # The node itself was reached. Its source is down or, like a team server, refuses it.
-            lines.append(
-                f"{label}: the node could not ask its index or its team for updates, so it used"
+            texts.append(
+                "the node could not ask its index or its team for updates, so it used"
                 f" what it had stored; {effect}. `dpip status` says why"
             )
-        return lines
+        return [(label, text) for text in texts]
+
+    def _about_older_pages(self) -> str:
+        return (
+            f"the index has sent an older page of {_named(self.older_pages.copy())} than before,"
+            " so the stored one was used"
+        )
+
+    def _about_withheld_releases(self) -> str:
+        releases = _named(self.withheld.copy())
+        return f"hidden from the resolver: {releases}; see `dpip rules explain NAME`"
 
     def _about_repositories(self) -> list[str]:
         lines = []
@@ -174,14 +209,14 @@ class ProxyReport:
                 f"note: {_named(self.stored_repositories)} not reached, so git was given dpip's"
                 " stored copy, which has only what was prefetched"
             )
-        lines += self.about_recorded_refs()
+        lines += [f"note: {text}" for text in self.about_recorded_refs()]
         if self.repository_errors:
             lines.append(f"warning: cannot use a stored copy of {_named(self.repository_errors)}")
         return lines
 
     def about_recorded_refs(self) -> list[str]:
-        """Return a line for each branch or tag that had its commit from a record."""
-        return [f"note: as last prefetched, {_named({x})}" for x in sorted(self.recorded_refs)]
+        """Return a sentence for each branch or tag that had its commit from a record."""
+        return [f"as last prefetched, {_named({ref})}" for ref in sorted(self.recorded_refs)]
 
     def _about_rules(self) -> list[str]:
         lines = []
@@ -191,9 +226,7 @@ class ProxyReport:
                 " see `dpip rules route list`"
             )
         if self.withheld:
-            lines.append(
-                f"hidden from the resolver: {_named(self.withheld)}; see `dpip rules explain NAME`"
-            )
+            lines.append(self._about_withheld_releases())
         return lines
 
 

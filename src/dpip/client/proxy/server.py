@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base import debug_log
 from dpip.base.http.credentials import basic
-from dpip.base.http.urls import origin
+from dpip.base.http.urls import origin_of
 from dpip.base.system.processes import allow_open_files
 from dpip.base.system.sockets import interrupt, is_other_user
 from dpip.base.timeouts import Timeouts
@@ -94,21 +94,21 @@ class ProxyServer:
         if request.method != "CONNECT":
             serve_plain(self._proxy, client, request)
             return
-        proxy, place = self._proxy, origin(f"https://{request.target}")
+        proxy, origin = self._proxy, origin_of(f"https://{request.target}")
         # A company may have its npm registry on the host of its index, so both must hold.
-        if not (proxy.guards(place) and is_tool(proxy, client, request)):
-            serve_tunnel(proxy, client, place, request)
+        if not (proxy.routing.guards(origin) and is_tool(proxy, client, request)):
+            serve_tunnel(proxy, client, origin, request)
             return
-        if place in proxy.indexes or not proxy.takes_all_hosts:
+        if origin in proxy.routing.indexes or not proxy.routing.takes_all_hosts:
             context = self._certificates.context()
         else:
             # The command's certificate names only the hosts that were known at its start.
-            context = self._certificates.context(place[1])
+            context = self._certificates.context(origin.host)
         if context is None:
-            proxy.report.node_errors.add(_EXPIRED)
+            proxy.routing.report.node_errors.add(_EXPIRED)
             client.sendall(own_response(503, _EXPIRED))
         else:
-            serve_index(proxy, client, place, context)
+            serve_index(proxy, client, origin, context)
 
     def _admits(self, client: socket.socket, request: ProxiedRequest) -> bool:
         expected = basic(USER, self._proxy.password).encode()

@@ -7,7 +7,7 @@
    files do not change.
 3. For `install` and `download`, dpip first tries to be that tool itself (`features/install/`), and
    sends pip's requests straight to the node (`proxy/direct.py`). Any other program, such as pip or
-   a build, gets a proxy, which starts only then (`node_way.py`).
+   a build, gets a proxy, which starts only then (`node_session.py`).
 4. Either way, the node gets the same requests for an index, and relays them to the host that the
    tool has named (`node/relay/relay.py`).
 5. If the tool has failed, `failure.py` asks the node why.

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, NotRunning
+from dpip.base.system.children import Children
 from dpip.base.system.files import is_mount_point
 from dpip.client import control
-from dpip.client.proxy.environment import Children
 from dpip.settings import find_home, load
 
 if TYPE_CHECKING:

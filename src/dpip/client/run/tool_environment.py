@@ -1,6 +1,6 @@
 """Start the node and the proxy for a package tool, and provide the variables that lead to them.
 
-`way_through_node` prepares a run in four steps:
+`open_node_session` prepares a run in four steps:
 
 1. It looks for settings with which the tool would miss the proxy (`without_node.py`).
 2. It finds or starts the node, and asks it for which indexes it answers and whether it has rules.
@@ -24,7 +24,7 @@ from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import settings_on
 from dpip.base.http.public_hosts import PublicHosts
-from dpip.base.http.urls import index_root, origin
+from dpip.base.http.urls import index_root, origin_of
 from dpip.client import control
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.locked_hashes import LockedHashes, pins_of_command
@@ -35,15 +35,16 @@ from dpip.client.command.tool_settings import ToolSettings, has_own_certificates
 from dpip.client.git.named import git_sources
 from dpip.client.node_link import NodeLink
 from dpip.client.proxy.environment import (
+    ProxyOptions,
     as_activated,
     check_certificates,
-    through_node,
+    running_proxy,
     with_file_hosts,
     without_setup,
 )
-from dpip.client.proxy.proxy import NodeAccess, Proxy
+from dpip.client.proxy.routing import NodeAccess, Routing
 from dpip.client.run.failure import command_to_prefetch
-from dpip.client.run.node_way import NodeWay
+from dpip.client.run.node_session import NodeSession
 from dpip.client.run.tool_additions import ToolAdditions, ToolRun
 from dpip.client.run.without_node import (
     check_bypasses,
@@ -80,7 +81,7 @@ class _NodeFacts(NamedTuple):
     indirect_repositories: list[str]
 
 
-class _Routing(NamedTuple):
+class _RoutingChoices(NamedTuple):
     """Which of a command's requests go through the node."""
 
     relayed_indexes: list[NamedIndex]
@@ -95,13 +96,13 @@ class _Routing(NamedTuple):
 
 
 @contextlib.contextmanager
-def way_through_node(
+def open_node_session(
     argv: Sequence[str],
     fallback: str,
     variables: Mapping[str, str],
     report: ProxyReport,
     additions: ToolAdditions,
-) -> Iterator[NodeWay | None]:
+) -> Iterator[NodeSession | None]:
     """Yield how the command `argv` uses the node.
 
     Its environment includes `variables`. After the block, `report` has what the node has answered.
@@ -125,14 +126,14 @@ def way_through_node(
     # pip would fail for them, so the fast path must not succeed, although it needs no proxy.
     check_certificates(user_environ)
     _note_snapshots(command, node, report)
-    routing = _choose_routing(command, loaded, node, is_recording=report.is_recording)
+    choices = _choose_routing(command, loaded, node, is_recording=report.is_recording)
     run = ToolRun(
         command,
         loaded,
         node.link,
         # Now that the node runs, its answer about rules counts, and the home need not be read.
         has_rules=node.plan["has_rules"],
-        direct_indexes=routing.direct_indexes,
+        direct_indexes=choices.direct_indexes,
         variables={},
         report=report,
     )
@@ -144,25 +145,31 @@ def way_through_node(
         # This runs after the proxy has sent its report.
         stack.callback(_wait_until_stored, loaded, report, time.time())
         stack.callback(_store_what_pip_had, command, loaded, report)
-        proxy = _make_proxy(
-            run, node, routing, access=access, connections=connections, report=report
+        routing = _make_routing(
+            run, node, choices, access=access, connections=connections, report=report
         )
-        other_urls = [*routing.direct_indexes, *routing.find_links]
+        other_urls = [*choices.direct_indexes, *choices.find_links]
         if node.plan["has_routes"]:
             # Tools may then name the node itself: the proxy has the token for private packages.
             other_urls.append(access.url)
+        proxy_options = ProxyOptions(
+            other_urls=other_urls,
+            # A wrong "no" costs the cache, and the rules. A wrong "yes" may fail another program.
+            expects_tools=command.tool.is_known or run.has_rules,
+            may_run_long=command.runs_other_programs,
+        )
         tools = Home(loaded.home.absolute()).tools
 
         def start_proxy(may_fork: bool) -> Mapping[str, str]:
-            running = through_node(
-                proxy, tools, user_environ, other_urls, at_end, may_fork=may_fork
+            running = running_proxy(
+                routing, tools, user_environ, proxy_options, at_end, may_fork=may_fork
             )
             environ = stack.enter_context(running)
             _add_variables(environ, command, access.url, node.plan["urls"][0])
             environ |= stack.enter_context(_git_variables(command, loaded, node, report))
             return environ | run.variables
 
-        yield NodeWay({**user_environ, **run.variables}, proxy, start_proxy)
+        yield NodeSession({**user_environ, **run.variables}, routing, start_proxy)
 
 
 # Asking the node
@@ -224,7 +231,7 @@ def _indexes_of_node(node_url: str, answered: Sequence[str], loaded: Settings) -
 
 def _choose_routing(
     command: ToolCommand, loaded: Settings, node: _NodeFacts, *, is_recording: bool
-) -> _Routing:
+) -> _RoutingChoices:
     plan = node.plan
     # Offline, the node connects to nobody, and a tool must not do so either.
     has_own_tls = has_own_certificates(command) and not plan.get("is_offline")
@@ -238,7 +245,7 @@ def _choose_routing(
     files.add_link_pages(links)
     file_hosts = _hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)
     is_recorded = is_recording or node.has_recordings
-    return _Routing(
+    return _RoutingChoices(
         relayed_indexes=relayed,
         direct_indexes=direct,
         origins=[*plan["origins"], *file_hosts],
@@ -311,7 +318,7 @@ def _hosts_of_files(
         return []
     # As in `_is_relayed`, the cache alone is not worth a failed install.
     usable = [url for url in files.origins if not (has_own_tls and url.startswith("https:"))]
-    return [url for url in usable if origin(url) not in map(origin, direct)]
+    return [url for url in usable if origin_of(url) not in map(origin_of, direct)]
 
 
 # Starting the proxy
@@ -331,37 +338,32 @@ def _node_access(argv: Sequence[str], node: _NodeFacts) -> NodeAccess:
         connect=link.connect,
         # A node of an older version does not send these three.
         is_offline=plan.get("is_offline", False),
-        replaced_origins=frozenset(map(origin, plan.get("replaced_origins", ()))),
+        replaced_origins=frozenset(map(origin_of, plan.get("replaced_origins", ()))),
         sources_digest=plan.get("sources_digest", ""),
     )
 
 
-def _make_proxy(
+def _make_routing(
     run: ToolRun,
     node: _NodeFacts,
-    routing: _Routing,
+    choices: _RoutingChoices,
     *,
     access: NodeAccess,
     connections: ToolSettings,
     report: ProxyReport,
-) -> Proxy:
-    command = run.command
-    proxy = Proxy(
+) -> Routing:
+    return Routing(
         access,
-        routing.origins,
+        choices.origins,
         connections,
-        with_file_hosts(routing.relayed_indexes, node.plan["file_origins"]),
+        with_file_hosts(choices.relayed_indexes, node.plan["file_origins"]),
         report=report,
         has_rules=run.has_rules,
-        exempt=routing.direct_indexes if routing.takes_all_hosts else None,
-        # A wrong "no" costs the cache, and the rules. A wrong "yes" may fail another program.
-        expects_tools=command.tool.is_known or run.has_rules,
-        may_run_long=command.runs_other_programs,
-        named_files=routing.files,
-        locked=_locked_hashes(run, node, routing.find_links),
+        exempt=choices.direct_indexes if choices.takes_all_hosts else None,
+        expects_any_url=choices.expects_any_url,
+        named_files=choices.files,
+        locked=_locked_hashes(run, node, choices.find_links),
     )
-    proxy.expects_any_url = routing.expects_any_url
-    return proxy
 
 
 def _locked_hashes(run: ToolRun, node: _NodeFacts, find_links: Sequence[str]) -> LockedHashes:

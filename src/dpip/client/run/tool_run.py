@@ -8,13 +8,13 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base.system.children import run
 from dpip.client.command.command_files import ToolCommand, read_text
 from dpip.client.proxy.blocked_pypi import mirror_hint
-from dpip.client.proxy.environment import run
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.failure import command_to_prefetch, failure_reason, missing_offline
-from dpip.client.run.node_way import NodeWay
-from dpip.client.run.tool_environment import way_through_node
+from dpip.client.run.node_session import NodeSession
+from dpip.client.run.tool_environment import open_node_session
 from dpip.tools import CommandLine, lock_files_of
 from dpip.tools.pip import without_cert_option
 
@@ -31,17 +31,17 @@ def run_through_node(
     command: Sequence[str],
     fallback: str,
     additions: ToolAdditions,
-    launch: Callable[[Sequence[str], NodeWay], int] | None = None,
+    launch: Callable[[Sequence[str], NodeSession], int] | None = None,
     *,
     variables: Mapping[str, str] | None = None,
     report: ProxyReport | None = None,
 ) -> int:
     """Run a command in an environment that uses the node; returns its exit code.
 
-    For `fallback` and errors see `way_through_node`. If the command fails because of the
+    For `fallback` and errors see `open_node_session`. If the command fails because of the
     node, a line with the reason is printed: pip says "no matching distribution" in any case.
-    `launch` runs the command in place of `environment.run`. It gets the command, and the way to
-    the node, whose variables include `variables`. A `report` that is given has afterwards what the
+    `launch` runs the command in place of `children.run`. It gets the command, and its
+    `NodeSession`, whose variables include `variables`. A `report` that is given has afterwards what the
     node has answered.
     """
     parsed = ToolCommand(command, Path.cwd(), os.environ)
@@ -50,13 +50,13 @@ def run_through_node(
     variables, report = {**(variables or {}), **of_options, **marks}, report or ProxyReport()
     start = launch or _run_behind_proxy
     locks_before = _lock_texts(parsed)
-    with way_through_node(arguments, fallback, variables, report, additions) as way:
+    with open_node_session(arguments, fallback, variables, report, additions) as session:
         began = time.time()
         # Without the node, the command runs as it was given, with any `--cert`.
-        given = arguments if way else command
-        code = start(given, way or NodeWay({**os.environ, **marks}))
+        given = arguments if session else command
+        code = start(given, session or NodeSession({**os.environ, **marks}))
     reason = ""
-    if code != 0 and code not in _STOPPED and way:
+    if code != 0 and code not in _STOPPED and session:
         report.missing = missing_offline(began, parsed)
         reason = mirror_hint(report) or failure_reason(began, says_offline=not report.missing)
         if report.missing_commits:
@@ -82,8 +82,8 @@ def run_through_node(
     return code
 
 
-def _run_behind_proxy(argv: Sequence[str], way: NodeWay) -> int:
-    return run(argv, way.environ_for_tools())
+def _run_behind_proxy(argv: Sequence[str], session: NodeSession) -> int:
+    return run(argv, session.environ_for_tools())
 
 
 def _lock_texts(command: CommandLine) -> list[str] | None:

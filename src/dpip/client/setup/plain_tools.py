@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.http.connection_settings import from_environment
-from dpip.base.http.urls import origin, without_credentials
+from dpip.base.http.urls import origin_of, without_credentials
 from dpip.tools.files import rows, table
 
 if TYPE_CHECKING:
@@ -151,7 +151,7 @@ def plain_poetry(document: Mapping[str, Any], node_url: str, *, has_plugin: bool
 
 def proxy_problem(environ: Mapping[str, str], node_url: str, pip: PipSettings | None = None) -> str:
     """Return why a tool would ask a proxy for a node on this machine, and the remedy; else ""."""
-    _, host, _ = origin(node_url)
+    _, host, _ = origin_of(node_url)
     if host not in {"localhost", "::1"} and not host.startswith("127."):
         return ""
     if pip is not None and pip.get("proxy"):

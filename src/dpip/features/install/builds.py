@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.http.urls import without_credentials
 from dpip.base.requirement_lines import format_line, split_marker
-from dpip.client.proxy.environment import Children
+from dpip.base.system.children import Children
 from dpip.features.install.distributions import PackageMetadata
 from dpip.features.install.fetching import progress
 from dpip.features.install.option_names import FOR_BUILDS
@@ -119,7 +119,7 @@ class PipBuilds:
                 "--root-user-action=ignore",
             ]
             # The install is under way, with its lock and its workers.
-            environ = self._command.way.environ_for_tools(may_fork=False)
+            environ = self._command.session.environ_for_tools(may_fork=False)
             argv = self._kept.pip_argv(self._command, ["install", *arguments], output)
             with (
                 progress(self._options, "building") as line,

@@ -31,22 +31,22 @@ from dpip.settings import find_home
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from dpip.client.run.node_way import NodeWay
+    from dpip.client.run.node_session import NodeSession
     from dpip.features.install.options import PipOptions
 
 USE_PIP = "DPIP_USE_PIP"
 """The variable that means the same as `--use-pip`."""
 
 
-def run(argv: Sequence[str], way: NodeWay, *, use_pip: bool = False) -> int:
+def run(argv: Sequence[str], session: NodeSession, *, use_pip: bool = False) -> int:
     """Do the job of `PYTHON -m pip install …` or `download …`, and return its exit code.
 
     Raises the errors that `fast_path.py` does not leave to pip; the environment is then as it was.
     """
-    use_pip = use_pip or way.environ.get(USE_PIP, "0").lower() not in {"", *OFF}
+    use_pip = use_pip or session.environ.get(USE_PIP, "0").lower() not in {"", *OFF}
     try:
         with stopping_on_signals(), closing(KeptBuilds()) as builds:
-            return _choose(PipCommand(argv, way), builds, use_pip=use_pip)
+            return _choose(PipCommand(argv, session), builds, use_pip=use_pip)
     except Stopped as stopped:
         return stopped.exit_code
 
@@ -88,7 +88,7 @@ def _choose(command: PipCommand, builds: KeptBuilds, *, use_pip: bool) -> int:
 def _check_arguments(command: PipCommand, arguments: PipOptions, *, use_pip: bool) -> None:
     if use_pip:
         raise FallbackToPip(f"--use-pip or {USE_PIP} says so")
-    if command.way.proxy is None:
+    if command.session.routing is None:
         raise FallbackToPip("there is no node")
     decision.check_options(arguments)
 

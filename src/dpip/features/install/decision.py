@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.base.http.connection_settings import ConnectionSettings
-from dpip.base.http.urls import origin
+from dpip.base.http.urls import origin_of
 from dpip.features.install.option_names import FOR_INDEXES, FOR_TAGS, HANDLED, Option
 from dpip.features.install.options import FallbackToPip
 from dpip.tools import pip_versions
@@ -94,7 +94,7 @@ def check_sources(options: PipOptions, pip: PipFacts) -> None:
     trusting = ConnectionSettings().trusting(options.values(Option.TRUSTED_HOST))
     remote_links = [url for url in options.values(Option.FIND_LINKS) if url.startswith("http")]
     for url in (*options.indexes(pip.default_index), *remote_links):
-        scheme, host, _ = origin(url)
+        scheme, host, _ = origin_of(url)
         is_exempt = scheme == "http" and (host in _LOOPBACK or trusting.is_trusted(url))
         if scheme != "https" and not is_exempt:
             raise FallbackToPip("an index is neither HTTPS nor a trusted host")

@@ -21,7 +21,7 @@ from dpip.features.install.options import FallbackToPip
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from dpip.client.run.node_way import NodeWay
+    from dpip.client.run.node_session import NodeSession
     from dpip.features.install.options import PipOptions
 
 
@@ -96,9 +96,9 @@ class PythonFacts(msgspec.Struct, frozen=True):
 class PipCommand:
     """`PYTHON -m pip [--python TARGET] ARGUMENTS`, taken apart, and its variables."""
 
-    def __init__(self, argv: Sequence[str], way: NodeWay) -> None:
-        self.way = way
-        self.environ = way.environ
+    def __init__(self, argv: Sequence[str], session: NodeSession) -> None:
+        self.session = session
+        self.environ = session.environ
         self.start, self.arguments = list(argv[:3]), list(argv[3:])
         self.python = argv[0]
         self.pip_folder = ""

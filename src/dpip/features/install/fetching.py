@@ -139,10 +139,10 @@ class PipFetcher:
             if "://" not in place.removeprefix("file://") and any(local_path(place).glob("*.htm*")):
                 raise FallbackToPip("a folder of --find-links has pages")
         self.sources = ("",) * bool(links) + tuple(indexes)
-        proxy, agent = examined.command.way.proxy, f"pip/{pip.version} dpip/{__version__}"
-        assert proxy is not None, "without a node, pip does the job"
+        routing, agent = examined.command.session.routing, f"pip/{pip.version} dpip/{__version__}"
+        assert routing is not None, "without a node, pip does the job"
         # These are for the hosts that the node does not answer for.
-        connection = proxy.settings.of(agent)._replace(
+        connection = routing.settings.of(agent)._replace(
             client_certificate=options.get(Option.CLIENT_CERT),
             trusted_hosts=tuple(options.values(Option.TRUSTED_HOST)),
         )
@@ -153,17 +153,17 @@ class PipFetcher:
             attempts=1,
             use_keyring=False,
             user_agent=agent,
-            relay=NodeRelay(proxy),
+            relay=NodeRelay(routing),
         )
         transport.needs_upload_times = bool(options.get(Option.UPLOADED_PRIOR_TO))
-        refresh = confirms_pages(options, pip, has_rules=proxy.has_rules)
+        refresh = confirms_pages(options, pip, has_rules=routing.has_rules)
         # Each index is asked by name, see `page_key`.
         config = IndexConfig(
             indexes=(),
             find_links=tuple(links),
             refresh=refresh,
             relay_kind=RelayKind.FILTER,
-            sources_digest=proxy.node.sources_digest,
+            sources_digest=routing.node.sources_digest,
             may_build=False,
             whole_up_to=WHOLE_UP_TO,
         )

@@ -6,7 +6,7 @@ import contextlib
 import signal
 from typing import TYPE_CHECKING, NoReturn
 
-from dpip.client.proxy.environment import handled_signals
+from dpip.base.system.children import handled_signals
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

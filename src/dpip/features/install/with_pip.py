@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING
 
 import dpip
 from dpip.base.safe_path import with_safe_path
+from dpip.base.system.children import run
 from dpip.client.environments.target_environment import pip_process
-from dpip.client.proxy.environment import run
 from dpip.features.install.bytecode import LEGACY_RECORD, RECORD, Compiler, InstalledFiles
 from dpip.features.install.option_names import ELSEWHERE, Option
 from dpip.features.install.workers import Workers
@@ -91,7 +91,7 @@ def run_pip(
     `after_fast_path` says that dpip has begun the job and given up. A package can bring that about,
     so this then raises UnsafeWheel for the same wheels as the fast path.
     """
-    environ = command.way.environ_for_tools()
+    environ = command.session.environ_for_tools()
     if after_fast_path:
         # It may have failed because its pages lack a release that is a minute old. So pip has the
         # index confirm each page, as it always did before 26.3.

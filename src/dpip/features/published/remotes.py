@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.transport import Request, Transport
-from dpip.base.http.urls import origin, without_credentials
+from dpip.base.http.urls import origin_of, without_credentials
 from dpip.features.identity.protocol import connection_for
 from dpip.features.published import kubo
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
@@ -49,7 +49,7 @@ class GatewayHttp:
         try:
             with self._opened().send(Request(url, request.headers, request.method)) as response:
                 # A gateway must not make us repeat the errors of a server in our own network.
-                if response.status == 200 or origin(response.url) == origin(url):
+                if response.status == 200 or origin_of(response.url) == origin_of(url):
                     for chunk in response.chunks():
                         body += chunk
                         if len(body) >= limit:

@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import is_on_node, is_public_index
-from dpip.base.http.urls import index_root, is_on_web, local_path, origin, without_secrets
+from dpip.base.http.urls import index_root, is_on_web, local_path, origin_of, without_secrets
 from dpip.base.invitation import Invitation
 from dpip.base.system.places import environment_of
 from dpip.cli.text import printable
@@ -217,7 +217,7 @@ def _is_own_node(url: str, given: CommandInputs) -> bool:
     loaded = settings.load()
     if is_on_node(url, loaded.url):
         return True
-    if loaded.team and origin(url) == origin(Invitation.parse(loaded.team).url):
+    if loaded.team and origin_of(url) == origin_of(Invitation.parse(loaded.team).url):
         return True
     return given.node is not None and is_on_node(url, given.node.url)
 

@@ -131,7 +131,7 @@ def _stored_repository(given: CommandInputs, source: GitSource) -> Path | None:
     for error in report.repository_errors:
         given.options.warn(f"cannot use a stored copy of {error}")
     for line in report.about_recorded_refs():
-        given.options.warn(line.removeprefix("note: "))
+        given.options.warn(line)
     return repository
 
 

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.http.public_hosts import PublicHosts, is_plain_url
-from dpip.base.http.urls import decoded_location, host_in, index_root, location_of, origin
+from dpip.base.http.urls import decoded_location, host_in, index_root, location_of, origin_of
 from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.page import PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
@@ -177,7 +177,10 @@ class DefaultIndexes:
             return True
         if not (self.public_hosts.has_public_index and self.public and is_plain_url(url)):
             return False
-        return origin(url) in {origin(self.public.url), origin(f"https://{self.public.files}")}
+        return origin_of(url) in {
+            origin_of(self.public.url),
+            origin_of(f"https://{self.public.files}"),
+        }
 
     def canonical(self, location: str, urls: dict[str, str]) -> dict[str, str]:
         """Return the URLs of files by name for a page at `location`, as far as its host has them.
@@ -216,7 +219,7 @@ def origins_of_files(catalog: Catalog, names: list[str]) -> set[str]:
 def _is_on_host(location: str, url: str) -> bool:
     """Return whether a location has the host of a URL, also in capitals or with a default port."""
     try:
-        return origin(f"{urlsplit(url).scheme}://{host_in(location)}") == origin(url)
+        return origin_of(f"{urlsplit(url).scheme}://{host_in(location)}") == origin_of(url)
     except ValueError:
         return False
 

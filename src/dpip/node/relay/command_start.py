@@ -6,7 +6,7 @@ import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from dpip.base.http.urls import origin
+from dpip.base.http.urls import origin_of
 from dpip.ipc.certificates import keep_certificate
 from dpip.node.index.default_indexes import SAMPLE, origins_of_files
 from dpip.store.catalog.file_records import UNVERIFIED
@@ -51,7 +51,7 @@ class CommandStart:
         origins = {url: await asyncio.to_thread(self._file_origins, url) for url in extra}
         # Most commands need a certificate for just these hosts. This process has the library for
         # that loaded, which a command would have to import first.
-        keep_certificate({origin(url)[1] for url in hosts["origins"]}, self.certificates)
+        keep_certificate({origin_of(url).host for url in hosts["origins"]}, self.certificates)
         return {
             **hosts,
             "file_origins": origins,

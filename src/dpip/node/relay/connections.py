@@ -15,7 +15,7 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import header
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.credentials import FixedCredentials
-from dpip.base.http.urls import filename_in, origin
+from dpip.base.http.urls import Origin, filename_in, origin_of
 from dpip.cache.outages import HostHealth
 from dpip.cache.pages.clients import IndexFailure
 from dpip.simple.client import TEMPORARY_STATUSES, IndexClient
@@ -57,7 +57,7 @@ class ToolConnections:
     def __init__(self, settings: Settings, upstream: HostHealth) -> None:
         self._upstream = upstream
         self._settings = settings
-        self._hosts: dict[tuple[tuple[str, str, int], ConnectionSettings], _Host] = {}
+        self._hosts: dict[tuple[Origin, ConnectionSettings], _Host] = {}
         self._closing: set[asyncio.Task[None]] = set()
         self._cookies: LRUCache[int, None] = LRUCache(MAX_COOKIES)
         """The `_cookie_key` of cookies that came with pages."""
@@ -134,7 +134,7 @@ class ToolConnections:
         return _ToolIndexClient(request.url, transport, host.health, self._settings)
 
     def _host(self, request: ToolRequest) -> _Host:
-        key = origin(request.url), request.context.connection
+        key = origin_of(request.url), request.context.connection
         # The last one in the dictionary is the one used last.
         host = self._hosts.pop(key) if key in self._hosts else _Host(self._health_of(request))
         self._hosts[key] = host
@@ -156,11 +156,11 @@ class ToolConnections:
 
 def _way_to(url: str, connection: ConnectionSettings) -> object:
     """Return the host of a URL, and the proxy for it. Raises Unreachable for an unusable proxy."""
-    return origin(url), connection.proxy_for(url)
+    return origin_of(url), connection.proxy_for(url)
 
 
 def _cookie_key(request: ToolRequest, cookie: str) -> int:
-    return hash((origin(request.url), request.identity(request.url), cookie.strip()))
+    return hash((origin_of(request.url), request.identity(request.url), cookie.strip()))
 
 
 class _ToolIndexClient(IndexClient):
@@ -186,7 +186,7 @@ class _ToolIndexClient(IndexClient):
     async def read_range(self, url: str, offset: int, length: int) -> Range:
         if self.health.is_unresponsive(patient=True):
             # Peers may have the file, and the tool must not wait for a time-out first.
-            raise NoResponse(f"{origin(self.requested)[1]} does not respond", retry_after=0)
+            raise NoResponse(f"{origin_of(self.requested).host} does not respond", retry_after=0)
         return await super().read_range(self._as_requested(url), offset, length)
 
     @contextlib.asynccontextmanager

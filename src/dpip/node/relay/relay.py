@@ -34,7 +34,7 @@ import msgspec
 from dpip.base.handlers.requests import header, resources
 from dpip.base.handlers.responses import uncached_json
 from dpip.base.http.async_transport import noting_asked_servers
-from dpip.base.http.urls import origin
+from dpip.base.http.urls import origin_of
 from dpip.ipc.relay_protocol import ASKED_SERVERS, OWN_SOURCE, RELAY, RelayContext
 from dpip.node.access.sessions import has_token
 from dpip.node.index.default_indexes import project_in_json_api
@@ -152,11 +152,11 @@ class Relay:
     def _describe_servers(self, asked: AskedServers) -> str:
         """Return the value of the header ASKED_SERVERS, for the debug log of a command."""
         sources = self.index.named_sources.values()
-        names = {origin(source.url): source.name for source in sources if source.url}
+        names = {origin_of(source.url): source.name for source in sources if source.url}
         parts = []
         for server, route in asked.items():
             label = f"the {names[server]} server " if server in names else ""
-            parts.append("{}{}://{}:{} {}".format(label, *server, route))
+            parts.append(f"{label}{server.scheme}://{server.host}:{server.port} {route}")
         # A header cannot have all the characters that a host of a link may have.
         return quote(", ".join(parts), safe=" ,:/[]")
 

@@ -10,7 +10,7 @@ from urllib.parse import quote, unquote
 
 from dpip.base.handlers.requests import header
 from dpip.base.http.connection_settings import Identity
-from dpip.base.http.urls import decoded_location, host_in, origin
+from dpip.base.http.urls import decoded_location, host_in, origin_of
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, LOCKED_HASHES
 from dpip.simple.client import ACCEPT
 from dpip.simple.names import project_from_filename
@@ -98,7 +98,7 @@ class ToolRequest:
         path = self.location.removesuffix(METADATA_SUFFIX).partition("/")[2]
         try:
             return (
-                origin(link) == origin(self.url)
+                origin_of(link) == origin_of(self.url)
                 and decoded_location(link).partition("/")[2] == path
             )
         except ValueError:
@@ -141,7 +141,7 @@ class ToolRequest:
         return self._for_host(b"cookie")
 
     def _for_host(self, name: bytes) -> str | None:
-        return header(self.http, name) if origin(self.url) == origin(self._target) else None
+        return header(self.http, name) if origin_of(self.url) == origin_of(self._target) else None
 
     def has_password_in(self, response: PageResponse) -> bool:
         """Return whether the response to an authenticated request has links with credentials."""

@@ -22,7 +22,7 @@ from typing import IO, TYPE_CHECKING
 
 from dpip.base.http.errors import BadAnswer, HttpFailure
 from dpip.base.http.transport import Request, Transport
-from dpip.base.http.urls import origin, without_credentials
+from dpip.base.http.urls import origin_of, without_credentials
 from dpip.ipfs.archive.zips import TAIL
 
 if TYPE_CHECKING:
@@ -203,7 +203,8 @@ class RemoteFile:
 
 def host_of(url: str) -> str:
     """Return the host of a URL as `name:port`."""
-    return ":".join(map(str, origin(url)[1:]))
+    server = origin_of(url)
+    return f"{server.host}:{server.port}"
 
 
 def _partial(response: Response, limit: int) -> Part | None:

@@ -36,7 +36,7 @@ import msgspec
 from dpip.base import debug_log
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline, Unreachable
 from dpip.base.http.transport import Request
-from dpip.base.http.urls import origin
+from dpip.base.http.urls import origin_of
 from dpip.ipfs.archive import zips
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata, BuildFailed, HashMismatch
@@ -278,7 +278,7 @@ def is_readable(url: str) -> bool:
     if url.startswith("file:"):
         return True
     try:
-        scheme, host, _ = origin(url)
+        scheme, host, _ = origin_of(url)
     except ValueError:
         return False
     return scheme in {"http", "https"} and bool(host)

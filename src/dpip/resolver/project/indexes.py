@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
-from dpip.base.http.urls import index_root, origin
+from dpip.base.http.urls import Origin, index_root, origin_of
 from dpip.tools import TOOLS, Tool
 from dpip.tools.files import read_toml, table
 from dpip.tools.poetry import poetry_folder
@@ -101,9 +101,9 @@ def _is_users_name_for_other_host(name: str, url: str, environ: Mapping[str, str
     return bool(hosts) and _host(url) not in hosts
 
 
-def _host(url: str) -> tuple[str, str, int] | None:
+def _host(url: str) -> Origin | None:
     root = index_root(url)
-    return origin(root) if root else None
+    return origin_of(root) if root else None
 
 
 def name_in_variables(name: str) -> str:

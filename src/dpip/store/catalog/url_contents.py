@@ -17,7 +17,13 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urljoin
 
 from dpip.base.hashes import is_sha256
-from dpip.base.http.urls import MAX_REDIRECTS, filename_in, location_of, origin, without_credentials
+from dpip.base.http.urls import (
+    MAX_REDIRECTS,
+    filename_in,
+    location_of,
+    origin_of,
+    without_credentials,
+)
 from dpip.simple.filenames import has_standard_name, is_safe_filename
 from dpip.simple.page import Validators
 from dpip.store.catalog.file_records import PUBLIC_URLS, UNVERIFIED, FileRecord
@@ -49,7 +55,7 @@ def storable_url(url: str) -> str:
 def url_digest(storable: str) -> str:
     """Return a hash of a `storable_url` that does not depend on how a tool quotes its path."""
     segments = [unquote(each) for each in location_of(storable).split("/")[1:]]
-    identity = json.dumps([origin(storable), segments, storable.partition("?")[2]])
+    identity = json.dumps([origin_of(storable), segments, storable.partition("?")[2]])
     return hashlib.sha256(identity.encode()).hexdigest()
 
 

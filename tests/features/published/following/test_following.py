@@ -24,7 +24,7 @@ from dpip.__main__ import main
 from dpip.base.errors import DpipError, UsageError
 from dpip.client import control
 from dpip.client.proxy.report import ProxyReport
-from dpip.client.run.tool_environment import way_through_node
+from dpip.client.run.tool_environment import open_node_session
 from dpip.features.published.following.comparison import IndexComparison
 from dpip.ipc.admin import RELOAD_SETTINGS
 from dpip.ipc.relay_protocol import RELAY
@@ -308,7 +308,7 @@ def test_closed_index_keeps_tools_from_running_without_a_node(
     command = ["pip", "install", "--proxy=http://127.0.0.1:9"]
     with (
         pytest.raises(UsageError, match="bypasses"),
-        way_through_node(command, "", {}, ProxyReport(), command_table),
+        open_node_session(command, "", {}, ProxyReport(), command_table),
     ):
         pass
 

@@ -32,7 +32,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 from msgspec import structs
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import filename_in, index_root, location_of, origin, without_credentials
+from dpip.base.http.urls import filename_in, index_root, location_of, origin_of, without_credentials
 from dpip.base.popular_names import PROJECTS
 from dpip.features.guard.copies.copies import Fault, Judgement, Suspects
 from dpip.features.guard.rules import NoticeKind, Subject, short_line
@@ -342,14 +342,14 @@ class RulesJudge:
         if it is that of a popular project, or if its file is from upstream or PyPI. Any other name,
         such as that of a wheel in a local folder, may be a secret that no index must learn.
         """
-        defaults, upstream_origin = self._core.defaults, origin(self._core.index.upstream.url)
+        defaults, upstream_origin = self._core.defaults, origin_of(self._core.index.upstream.url)
         http_urls = {name: url for name, url in urls.items() if index_root(url.partition("?")[0])}
         if http_urls:
             await defaults.load()
         from_public_index = [
             name
             for name, url in http_urls.items()
-            if origin(url) == upstream_origin or defaults.is_at_public_index(location_of(url))
+            if origin_of(url) == upstream_origin or defaults.is_at_public_index(location_of(url))
         ]
         popular = [name for name in urls if name in PROJECTS]
         await self._pages({*from_public_index, *popular}, freshness)

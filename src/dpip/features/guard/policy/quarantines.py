@@ -23,7 +23,7 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import index_root, origin
+from dpip.base.http.urls import index_root, origin_of
 from dpip.base.units import moment
 from dpip.features.guard.rules import short_line
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -158,7 +158,7 @@ def _has_files_at(index: str, url: str, indexes: Collection[str]) -> bool:
     """Return whether a URL belongs to an index, whatever its pages say."""
     if (location := index_root(url.partition("#")[0].partition("?")[0])) is None:
         return False
-    if origin(index) != origin(location):
+    if origin_of(index) != origin_of(location):
         # A host such as a CDN belongs to an index if the command uses it for no other one.
         return set(indexes) == {index}
     # Servers have the files of /team/simple/ at a place such as /team/packages/.

@@ -30,7 +30,7 @@ from dpip.base.safe_path import with_safe_path
 from dpip.base.system.places import PYTHON
 from dpip.base.system.programs import find_program
 from dpip.client.proxy.report import ProxyReport
-from dpip.client.run.tool_environment import way_through_node
+from dpip.client.run.tool_environment import open_node_session
 from dpip.features.prefetch.fetching.fetch import plan_without_wheels
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.conda import is_environment_file
@@ -220,13 +220,13 @@ class TrialInstall:
                 raise UsageError(f"cannot create an environment with {self.python}: {error}")
             variables = {**_isolating(environment, caches), **variables}
             report, fallback = ProxyReport(is_recording=True), "the project is not installed"
-            through_node = way_through_node(argv, fallback, variables, report, self.additions)
-            with contextlib.chdir(folder), through_node as way:
-                if way is None:
+            opening = open_node_session(argv, fallback, variables, report, self.additions)
+            with contextlib.chdir(folder), opening as session:
+                if session is None:
                     raise NotRunning(f"{command[0]} cannot use the node")
                 if package_tool(command).runs_as_module:
                     argv = with_safe_path(*argv)
-                error = _run(argv, folder, way.environ_for_tools())
+                error = _run(argv, folder, session.environ_for_tools())
             if error:
                 return _Run(error, report)
             installed = tuple(installed_in(environment))

@@ -14,7 +14,7 @@ from dpip.base.http.pip_config import (
     public_index_url,
     user_environment,
 )
-from dpip.base.http.urls import index_root, origin
+from dpip.base.http.urls import index_root, origin_of
 from dpip.base.invitation import Invitation
 from dpip.client import control
 from dpip.client.command.project_indexes import MAX_INDEXES
@@ -191,12 +191,12 @@ def offline_packages(
             known = {url for url in known if not is_public_index(url)}
         upstream = _urls_of_upstream(settings, catalog)
         record = read_record(home)
-        ports = {settings.port, origin(record.url)[2] if record else None}
+        ports = {settings.port, origin_of(record.url).port if record else None}
         named = {url for task in tasks for url in task.needs.indexes.named_as_extra}
 
         def is_node(url: str) -> bool:
             # A lock file may be from a time when the node had another port.
-            _, host, port = origin(url)
+            _, host, port = origin_of(url)
             return host in _LOOPBACK and (port in ports or url not in named)
 
         extra = extra_indexes_of(

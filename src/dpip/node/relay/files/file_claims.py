@@ -21,7 +21,7 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass
 
-from dpip.base.http.urls import origin
+from dpip.base.http.urls import origin_of
 
 
 class ClaimDecision(enum.Enum):
@@ -98,8 +98,8 @@ def _query(url: str) -> str:
 
 
 def _has_files_at_host(claim: PageClaim, wanted: WantedFile) -> bool:
-    host = origin(wanted.url)
-    if origin(claim.index_url) == host:
+    host = origin_of(wanted.url)
+    if origin_of(claim.index_url) == host:
         return True
-    is_someone_elses = wanted.has_credentials or host in map(origin, wanted.indexes)
+    is_someone_elses = wanted.has_credentials or host in map(origin_of, wanted.indexes)
     return claim.is_default and wanted.is_at_default_host and not is_someone_elses

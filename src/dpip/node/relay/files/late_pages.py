@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.handlers.requests import client_address
-from dpip.base.http.urls import origin
+from dpip.base.http.urls import origin_of
 from dpip.cache.files.sources import ORIGIN
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import ProjectNotFound
@@ -58,7 +58,7 @@ class LatePages:
             await self._join_with_page(query.project)
 
         if not self.connections.is_down(request):
-            self.own_pages.writes.fetch_later((origin(request.url), query.project), fetch)
+            self.own_pages.writes.fetch_later((origin_of(request.url), query.project), fetch)
 
     def fetch_as_node(self, query: FileQuery) -> None:
         """Have upstream's page fetched later with the node's credentials, for a plain tool."""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.hashes import is_sha256
-from dpip.base.http.urls import index_root, origin
+from dpip.base.http.urls import index_root, origin_of
 from dpip.ipc.relay_protocol import FOLLOWED_FILES
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.files.decision import is_for_anybody
@@ -134,7 +134,9 @@ class FileLookups:
 
     def _has_nodes_credentials(self, request: ToolRequest) -> bool:
         upstream = self.index.upstream
-        if self.connections.has_session(request) or origin(request.url) != origin(upstream.root):
+        if self.connections.has_session(request) or origin_of(request.url) != origin_of(
+            upstream.root
+        ):
             return False
         return upstream.identity() == request.identity(upstream.root)
 
@@ -144,7 +146,7 @@ class FileLookups:
         # The URL of a metadata file has the digest of its wheel.
         if path is None or pypi is None or request.is_metadata:
             return ""
-        is_pypis = origin(request.url) == origin(f"https://{pypi.files}")
+        is_pypis = origin_of(request.url) == origin_of(f"https://{pypi.files}")
         return path.key if is_pypis and path.filename == request.filename else ""
 
     async def _block(self, request: ToolRequest) -> DpipError | None:

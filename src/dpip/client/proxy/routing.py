@@ -1,0 +1,212 @@
+"""The routing of one command: which of its requests go to the node, and what the node is told.
+
+The node is dpip's caching server. A request reaches it in one of two ways, which both ask the
+command's `Routing`. Tools such as pip and uv send their requests to a proxy (`proxy.py`). dpip's
+own installer and resolver send theirs straight to the node (`direct.py`), and need no proxy.
+
+The node answers for the hosts of the command's indexes. If the user has rules, such as blocks or
+private names, it answers for all hosts, because a script may name an index that dpip has not found.
+"""
+
+from __future__ import annotations
+
+import re
+import threading
+from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import unquote, urljoin
+
+from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
+from dpip.base.errors import DpipError
+from dpip.base.http.urls import index_root, origin_of
+from dpip.client.command.locked_hashes import LockedHashes
+from dpip.client.command.named_files import NamedFile, NamedFiles
+from dpip.client.proxy.report import ProxyReport
+from dpip.simple.names import normalize, project_from_filename
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Callable, Collection, Iterable
+
+    from dpip.base.http.urls import Origin
+    from dpip.client.command.tool_settings import ToolSettings
+    from dpip.tools import NamedIndex
+
+MAX_READ_FROM = 32
+"""Indexes of one project that are named in a request to the node."""
+MAX_LOCKED = 400
+"""Hashes of one project that are named in such a request."""
+
+
+class NodeAccess(NamedTuple):
+    """A node, and the token with which it serves private packages."""
+
+    url: str
+    token: str
+    connect: Callable[[], socket.socket | None]
+    """Opens a connection on which the node has proved its identity, see `NodeLink.connect`."""
+    started: float | None = None
+    """When a single install began. Pages that upstream has confirmed since then are current."""
+    is_own_command: bool = False
+    """Whether the only client is dpip itself, see `own_commands.py`."""
+    is_offline: bool = False
+    replaced_origins: frozenset[Origin] = frozenset()
+    """The origins of PyPI, if the node answers for them from another index."""
+    sources_digest: str = ""
+    """Identifies who may answer in the place of an index, see `Index.sources_digest`."""
+
+    def is_at(self, origin: Origin) -> bool:
+        """Return whether an origin is the node. One on all addresses is also on loopback."""
+        own = origin_of(self.url)
+        names = {own.host}
+        if own.host in {"127.0.0.1", "0.0.0.0"}:
+            names |= {"127.0.0.1", "localhost"}
+        return (origin.scheme, origin.port) == (own.scheme, own.port) and origin.host in names
+
+
+class Routing:
+    """Decides which hosts a command reaches through the node. Thread-safe.
+
+    It also remembers which pages the command has read, because the node has to know which index
+    vouches for a file.
+
+    Args:
+        node: The node, and how to connect to it.
+        indexes: URLs on the hosts of the node's own indexes, such as "https://index.example".
+        settings: The proxy and certificates with which each tool would connect without dpip.
+        extra: The command's other indexes for which the node answers.
+        report: Collects what the user is told after the command.
+        has_rules: Whether tools must never reach these hosts without the node.
+        exempt: If not None, the node answers for all hosts except those of these URLs.
+        expects_any_url: Whether the command may require archives that are not in `named_files`.
+        named_files: The files that the command names by their URL, with their hashes.
+        locked: The hashes in the command's lock files.
+    """
+
+    def __init__(
+        self,
+        node: NodeAccess,
+        indexes: Collection[str],
+        settings: ToolSettings,
+        extra: Iterable[NamedIndex] = (),
+        *,
+        report: ProxyReport | None = None,
+        has_rules: bool = False,
+        exempt: Collection[str] | None = None,
+        expects_any_url: bool = False,
+        named_files: NamedFiles | None = None,
+        locked: LockedHashes | None = None,
+    ) -> None:
+        self.node = node
+        self.settings = settings
+        self.report = report or ProxyReport()
+        self.has_rules = self.report.has_rules = has_rules
+        self.takes_all_hosts = exempt is not None
+        self.expects_any_url = expects_any_url
+        self.named_files = named_files or NamedFiles()
+        self.locked = locked or LockedHashes()
+        self.extra: dict[Origin, dict[str, bool]] = {}
+        """For each host with pages or files of extra indexes: the URLs of those indexes, and
+        whether tools ask each for all project names."""
+        self.add_extra(extra, {*map(origin_of, indexes)})
+        self.index_origins = {*map(origin_of, indexes), *self.extra}
+        """The origins of the indexes that are known at the start of the command."""
+        self.indexes = {origin_of(node.url), *self.index_origins}
+        """The origins for which the node answers now."""
+        self._left_to_tools: set[Origin] = {*map(origin_of, exempt or ())}
+        """Origins that tools reach by themselves: exempt ones, and those of `leave_to_tools`."""
+        self._read_from: dict[str, frozenset[str]] = {}
+        """By project, the indexes from which tools have got its page."""
+        self._noting = threading.Lock()
+
+    def add_extra(self, extra: Iterable[NamedIndex], upstream: Collection[Origin]) -> None:
+        """Add indexes. Files that they link to on the hosts of `upstream` belong to upstream."""
+        for index in extra:
+            files = {origin_of(index.file_origin or index.url)}.difference(upstream)
+            for origin in {origin_of(index.url), *files}:
+                # A new dictionary, because other threads may be reading the old one.
+                known = self.extra.get(origin, {})
+                for_all_names = index.for_all_names or known.get(index.url, False)
+                self.extra[origin] = known | {index.url: for_all_names}
+
+    def set_locked(self, locked: LockedHashes) -> None:
+        """Replace the hashes that the command allows, once it has read another lock file."""
+        self.locked = locked
+
+    def indexes_for_all_names(self) -> tuple[str, ...]:
+        """Return the URLs of the extra indexes that tools ask for every project."""
+        # A copy, because another thread may add a host.
+        urls = {url for known in self.extra.copy().values() for url in known if known[url]}
+        return tuple(sorted(urls))[:MAX_READ_FROM]
+
+    def leave_to_tools(self, origin: Origin) -> bool:
+        """Make the next connections to a host tunnels; return whether that is allowed."""
+        if self.has_rules or self.node.is_offline or origin in self.node.replaced_origins:
+            # A blocked release would pass through a tunnel, or a stranger's package from PyPI in
+            # place of the company's. The command fails, and dpip says why.
+            self.report.refused.add(origin.host)
+            return False
+        self.indexes.discard(origin)
+        self._left_to_tools.add(origin)
+        return True
+
+    def guards(self, origin: Origin) -> bool:
+        """Return whether package tools reach a host through the node."""
+        return origin in self.indexes or (
+            self.takes_all_hosts and origin not in self._left_to_tools
+        )
+
+    def note_page(self, url: str) -> str:
+        """Note that a tool may now request the files on the page at `url`; return its project."""
+        # From https://host/simple/flask/ to https://host/simple. A script may name an index that
+        # dpip has not found.
+        parent, _, name = url.partition("?")[0].removesuffix("/").rpartition("/")
+        project, index = normalize(unquote(name)), index_root(parent)
+        with self._noting:
+            known = self._read_from.get(project, frozenset())
+            if index and len(known) < MAX_READ_FROM:
+                self._read_from[project] = known | {index}
+        return project
+
+    def note_redirect(self, url: str, location: str) -> None:
+        """Note where a page of `--find-links` has moved, as when it lacks its final slash."""
+        with self._noting:
+            if url in self.named_files.link_pages:
+                self.named_files.add_link_pages([urljoin(url, location)])
+
+    def expected(self, url: str) -> tuple[tuple[str, ...], NamedFile]:
+        """Return who says which file a URL has: the indexes in `read_from`, and the command."""
+        filename = unquote(url.partition("?")[0].rpartition("/")[2])
+        project = project_from_filename(filename.removesuffix(".metadata"))
+        # A tool that has the URL from no page has it from a requirement, as in a tox.ini.
+        is_unlisted = (
+            self.expects_any_url
+            and filename.endswith(ARCHIVE_SUFFIXES)
+            and not (
+                project in self._read_from
+                or self.named_files.link_pages
+                or origin_of(url) in self.indexes
+            )
+        )
+        named = self.named_files.get(url) or NamedFile("", is_direct=is_unlisted)
+        if project is None or named.is_direct:
+            # If the command requires this very URL, a page cannot speak for it.
+            return (), named
+        return tuple(self._read_from.get(project, ())), named
+
+    def locked_for(self, url: str, sha256: str) -> list[str]:
+        """Return the locked hashes for a page. For a file, that is at most its own `sha256`."""
+        last = unquote(url.partition("?")[0].removesuffix("/").rpartition("/")[2])
+        if project := project_from_filename(last):
+            return [sha256] if sha256 and sha256 in self.locked.of(project) else []
+        if release := re.search("/pypi/([^/]+)/[^/]+/json$", url):
+            # poetry looks for the files of PyPI in its JSON API.
+            last = release[1]
+        return sorted(self.locked.of(normalize(last)))[:MAX_LOCKED]
+
+    def connect_to_node(self) -> socket.socket | None:
+        """Return a connection that has proved to lead to the node; None to go on without it."""
+        try:
+            return self.node.connect()
+        except DpipError as error:
+            self.report.node_errors.add("; ".join(filter(None, (error.message, error.hint))))
+            raise
