@@ -168,7 +168,7 @@ def try_seeds(
     first, second = twins.both
     first.uses_node = second.uses_node = uses_node
     home = Path(first.environ["DPIP_HOME"])
-    running = node_process(home) if uses_node else nullcontext()
+    running = node_process(home, DPIP_LOG_LEVEL="error") if uses_node else nullcontext()
     with FixtureIndex() as main, FixtureIndex() as extra, twins, running:
         # As behind a node. The wheels of the other index are downloaded even if they are prepared.
         main.switches.etag_is_hash = True

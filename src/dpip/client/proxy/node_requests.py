@@ -15,7 +15,7 @@ from urllib.parse import unquote, urlsplit
 from dpip.base import debug_log
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.http.urls import REDIRECTS
-from dpip.client.routing.report import OWN_NODE
+from dpip.client.proxy.report import OWN_NODE
 from dpip.ipc.relay_protocol import (
     ASKED_SERVERS,
     FOLLOWED_PROJECT,
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.http.urls import Origin
     from dpip.client.proxy.routing import Routing
-    from dpip.client.routing.report import ProxyReport
+    from dpip.client.proxy.report import ProxyReport
 
 HASHES_IN_HEADER = 100
 """The node refuses a much longer header."""

@@ -40,9 +40,9 @@ def run_through_node(
 
     For `fallback` and errors see `open_node_session`. If the command fails because of the
     node, a line with the reason is printed: pip says "no matching distribution" in any case.
-    `launch` runs the command in place of `children.run`. It gets the command, and its
-    `NodeSession`, whose variables include `variables`. A `report` that is given has afterwards what the
-    node has answered.
+    `launch` runs the command in place of `children.run`. It gets the command and its `NodeSession`,
+    whose variables include `variables`. A `report` that is given has afterwards what the node has
+    answered.
     """
     parsed = ToolCommand(command, Path.cwd(), os.environ)
     marks = parsed.tool.variables
