@@ -16,8 +16,8 @@ from tests.client.proxy.routings import routing_for
 
 from dpip.base.http.credentials import basic
 from dpip.base.http.urls import Origin
-from dpip.base.system import children
 from dpip.base.system.children import CommandNotFound, run
+from dpip.client.proxy import environment
 from dpip.client.proxy.environment import (
     OUTSIDE,
     proxy_variables,
@@ -65,13 +65,13 @@ def test_parallel_commands_trust_their_own_proxy(
     def after_another_command(own: str, certificate: Path) -> bytes:
         """Let a second command create its certificate between two steps of the first."""
         with monkeypatch.context() as patch:
-            patch.setattr(children, "trusted", trusted)
+            patch.setattr(environment, "trusted", trusted)
             spoil_cache()
             with start() as second:
                 shake_hands(second, "SSL_CERT_FILE")
         return trusted(own, certificate)
 
-    monkeypatch.setattr(children, "trusted", after_another_command)
+    monkeypatch.setattr(environment, "trusted", after_another_command)
     with start() as first:
         shake_hands(first, "SSL_CERT_FILE")
         shake_hands(first, "REQUESTS_CA_BUNDLE")

@@ -38,8 +38,8 @@ if TYPE_CHECKING:
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.http.urls import Origin
-    from dpip.client.proxy.routing import Routing
     from dpip.client.proxy.report import ProxyReport
+    from dpip.client.proxy.routing import Routing
 
 HASHES_IN_HEADER = 100
 """The node refuses a much longer header."""
