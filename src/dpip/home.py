@@ -6,8 +6,10 @@ import contextlib
 import errno
 import os
 import stat
+import sys
 import time
 from functools import lru_cache
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,12 +17,13 @@ from dpip.base.errors import (
     DiskFull,
     DpipError,
     HomeNotWritable,
+    HomeOfAnotherUser,
     HomeTooOld,
     OnAnotherMachine,
     SqliteTooOld,
 )
-from dpip.base.system import machines
-from dpip.base.system.files import create, is_private, make_private
+from dpip.base.system import machines, users
+from dpip.base.system.files import create, is_private, make_private, user_id
 from dpip.base.system.locks import is_held
 
 if TYPE_CHECKING:
@@ -34,7 +37,11 @@ CATALOG_FORMAT = 11
 OLDEST_SQLITE = (3, 34)
 """That of RHEL 9 and Debian 11. It lacks RETURNING, DROP COLUMN, STRICT tables and `->>`."""
 
+OWN_HOME_HINT = "give root a data directory of its own, with `sudo -H` or DPIP_HOME"
+
 _DAY = 24 * 3600
+_MAX_CHECKED = 2000
+"""Files whose owner `check_owner` looks at. A large store must not delay the start of a node."""
 
 _BEFORE_STATE_DB = ("catalog.sqlite3", "private.sqlite3", "guard/rulings.sqlite3")
 """Files of the very first homes. To take such a home for empty would make private names public."""
@@ -318,8 +325,10 @@ def prepare(home: Path, *, checks_format: bool = True) -> None:
     """Create a home that only its owner can access and git ignores, or make an existing one so.
 
     A directory that has other files too, or is shared like /tmp, does not change. Whatever writes
-    to a home calls this first. Raises HomeTooOld, SqliteTooOld and HomeNotWritable.
+    to a home calls this first. Raises HomeTooOld, SqliteTooOld, HomeNotWritable and
+    HomeOfAnotherUser.
     """
+    _refuse_root(home)
     try:
         if checks_format:
             check_format(home)
@@ -334,6 +343,88 @@ def prepare(home: Path, *, checks_format: bool = True) -> None:
             _hide_from_git(home)
     except OSError as error:
         raise HomeNotWritable(f"cannot write {home}: {error.strerror or error}") from None
+
+
+def check_owner(home: Path, *, looks_deeper: bool = False) -> None:
+    """Raise HomeOfAnotherUser if this user must not use a home, or cannot because of root's files.
+
+    A home that is merely read-only passes. Each command calls this, so it looks only at the top of
+    the home, unless `looks_deeper` allows it some milliseconds.
+    """
+    if sys.platform == "win32":
+        return
+    if users.is_root():
+        if os.path.lexists(home):
+            _refuse_root(home)
+        return
+    home = home.absolute()
+    with contextlib.suppress(OSError):  # whoever uses the home reports that
+        nearest = next(filter(os.path.lexists, (home, *home.parents)))
+        owner = nearest.stat().st_uid
+        if owner == user_id():
+            if nearest == home and (path := _blocking_file_of_root(home, looks_deeper)):
+                raise _left_by_root(path, home, repaired=home)
+        elif not os.access(nearest, os.R_OK | os.X_OK if nearest == home else os.X_OK):
+            if owner == 0 and (top := _folder_made_by_root(nearest, home)):
+                raise _left_by_root(nearest, home, repaired=top)
+            raise HomeOfAnotherUser(
+                f"cannot use {home}: {nearest} belongs to {users.name_of(owner)}"
+            )
+
+
+def _refuse_root(home: Path) -> None:
+    """Keep root out of another user's home. Commands do not get here, see `cli/as_root.py`."""
+    if (owner := users.other_owner(home)) is not None:
+        raise HomeOfAnotherUser(
+            f"root does not use the data directory {home}, which belongs to {users.name_of(owner)}",
+            hint=f"run this as that user, or {OWN_HOME_HINT}",
+        )
+
+
+def _blocking_file_of_root(home: Path, looks_deeper: bool) -> Path | None:
+    """Return a file or folder of root in a home that this user cannot work with, if any."""
+    # An administrator may provide these, for example as read-only mounts of a container.
+    only_read = {Home(home).config, Home(home).mirror_config, Home(home).owner_key}
+    paths = [path for path in home.iterdir() if _stem(path.name) in ENTRIES - {"lost+found"}]
+    # The list grows during the loop, so the upper levels come first.
+    for path in paths:
+        with contextlib.suppress(OSError):  # A running node renames and deletes files.
+            status = path.lstat()
+            if status.st_uid == 0 and not stat.S_ISLNK(status.st_mode):
+                needed = os.R_OK if path in only_read else os.R_OK | os.W_OK
+                if not os.access(path, needed):
+                    return path
+            if looks_deeper and stat.S_ISDIR(status.st_mode):
+                with os.scandir(path) as entries:
+                    paths += map(Path, islice(entries, max(0, _MAX_CHECKED - len(paths))))
+    return None
+
+
+def _folder_made_by_root(folder: Path, home: Path) -> Path | None:
+    """Return the topmost folder of root on the way to a home that is rightly this user's.
+
+    That is ~/.local if root has created it. None for a folder such as /root.
+    """
+    for each in (folder, *folder.parents):
+        if each.parent.stat().st_uid == user_id():
+            return each
+    return home if folder == home else None
+
+
+def _left_by_root(path: Path, home: Path, *, repaired: Path) -> HomeOfAnotherUser:
+    """Return the error for a path of root. The repair gives the folder `repaired` to this user."""
+    import shlex  # noqa: PLC0415 - every command imports this module
+
+    commands = [["chown", "-hR", str(user_id()), str(repaired)]]
+    record = Home(home).node_record
+    if not os.access(home, os.X_OK) or (record.exists() and record.lstat().st_uid == 0):
+        # Root's node would go on writing. And sudo has a PATH of its own, which may lack dpip.
+        commands.insert(0, [sys.executable, "-Pm", "dpip", "node", "stop", "--home", str(home)])
+    repair = ", and then ".join(f"`sudo {shlex.join(command)}`" for command in commands)
+    return HomeOfAnotherUser(
+        f"{path} belongs to root, probably because dpip has run with sudo",
+        hint=f"if this data directory is yours, run {repair}",
+    )
 
 
 def renew_times(home: Path) -> None:

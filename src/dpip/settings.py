@@ -15,7 +15,7 @@ from dpip.base.invitation import Invitation
 from dpip.base.quantities import OFF, parse_duration, parse_size
 from dpip.base.system.places import default_home
 from dpip.base.timeouts import Timeouts
-from dpip.home import Home, on_this_machine
+from dpip.home import Home, check_owner, on_this_machine
 
 DEFAULT_HOST = "127.0.0.1"
 DEFAULT_PORT = 4747
@@ -459,9 +459,18 @@ def _kind_of(name: str) -> _Kind:
 
 
 def find_home(flag: str | Path | None = None, environ: Mapping[str, str] = os.environ) -> Path:
-    """Return the home directory as `on_this_machine` does, without reading its configuration."""
-    named = flag or environ.get(ENVIRONMENT_PREFIX + "HOME") or default_home()
-    return on_this_machine(Path(named).expanduser())
+    """Return the home directory as `on_this_machine` does, without reading its configuration.
+
+    Raises HomeOfAnotherUser.
+    """
+    home = named_home(flag, environ)
+    check_owner(home)
+    return on_this_machine(home)
+
+
+def named_home(flag: str | Path | None = None, environ: Mapping[str, str] = os.environ) -> Path:
+    """Return the path of the home directory, without looking at what is there."""
+    return Path(flag or environ.get(ENVIRONMENT_PREFIX + "HOME") or default_home()).expanduser()
 
 
 def names() -> tuple[str, ...]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import shutil
@@ -19,6 +20,8 @@ from tests.timeouts import expiring
 from tests.waiting import until
 
 from dpip.base.system import services
+from dpip.base.system.locks import try_lock
+from dpip.base.system.processes import is_suspended
 from dpip.home import Home
 from dpip.ipc.process import is_locked, read_record
 from dpip.settings import find_home
@@ -68,6 +71,41 @@ def test_a_slow_node_is_announced_and_outlives_the_command_that_gives_up(tmp_pat
     assert "is still starting" in done.stderr
     gate.write_text("")
     until(lambda: dpip("status").returncode == 0)
+
+
+@pytest.mark.full_except("hung Python")
+@pytest.mark.parametrize("obstacle", ["hung Python", "slow node", "held lock"])
+def test_a_new_shell_does_not_wait_for_long(user: Path, tmp_path: Path, obstacle: str) -> None:
+    assert dpip("setup", **expiring(new_shell=1)).returncode == 0
+    kill_node()
+    with contextlib.ExitStack() as stack:
+        gate = tmp_path / "gate"
+        stack.callback(try_lock(gate))
+        if obstacle == "held lock":
+            stack.callback(try_lock(Home(find_home()).node_users / "users.lock"))
+        else:
+            word = "--background" if obstacle == "slow node" else "--version"
+            wait = f"fcntl.flock(open({str(gate)!r}), fcntl.LOCK_SH)"
+            code = f"import fcntl, sys\nif {word!r} in sys.orig_argv: {wait}"
+            (tmp_path / "sitecustomize.py").write_text(code)
+        # Like a login bash, this reads the startup file twice. `run` also waits for its pipes.
+        shell = run("env", f"PYTHONPATH={tmp_path}", "sh", "-euc", ". ~/.profile; . ~/.profile")
+    note = "dpip: The node is not ready yet. If pip or uv fail, run `dpip doctor`.\n"
+    assert (shell.returncode, shell.stderr) == (0, note)
+    # The start has gone on.
+    until(lambda: read_record(find_home()))
+    assert dpip("doctor").returncode == 0
+
+
+@pytest.mark.full
+def test_a_new_shell_resumes_a_suspended_node() -> None:
+    assert dpip("setup").returncode == 0
+    record = read_record(find_home())
+    assert record is not None
+    os.kill(record.pid, signal.SIGSTOP)
+    until(lambda: is_suspended(record.pid))
+    assert "was suspended; it now goes on" in in_new_shell("true").stderr
+    assert not is_suspended(record.pid)
 
 
 @pytest.mark.full_except("variables")

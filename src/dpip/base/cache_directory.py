@@ -8,7 +8,7 @@ import os
 import sys
 from zlib import crc32
 
-from dpip.base.system import files
+from dpip.base.system import files, users
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -23,6 +23,28 @@ MAX_LIFETIME = 3600.0
 
 def default_directory() -> str:
     """Return the cache directory: `DPIP_CACHE_DIR`, else the platform's default."""
+    return own_cache(_usual_directory())
+
+
+def own_cache(directory: str) -> str:
+    """Return a cache directory as it is, unless this is root and the directory is another user's.
+
+    Root then gets a private one among the temporary files. The owner could not delete root's files,
+    and root must not trust the owner's.
+    """
+    if users.other_owner(directory) is None:
+        return directory
+    from pathlib import Path
+
+    from dpip.base.system.machines import make_local_folder
+
+    try:
+        return str(make_local_folder(Path(directory)))
+    except OSError:
+        return os.devnull  # Nothing can be stored below it, as in any cache that cannot be written.
+
+
+def _usual_directory() -> str:
     named = os.environ.get("DPIP_CACHE_DIR")
     if named:
         return os.path.expanduser(named)

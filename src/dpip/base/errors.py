@@ -102,6 +102,14 @@ class HomeNotWritable(DpipError):
     default_hint = "choose another directory with --home or DPIP_HOME, or fix its permissions"
 
 
+class HomeOfAnotherUser(DpipError):
+    """The data directory, or a file in it, belongs to another user, such as root after `sudo`."""
+
+    slug = "home-of-another-user"
+    exit_code = 3
+    default_hint = "run the command as that user, or choose another directory with DPIP_HOME"
+
+
 UPGRADING_COMMIT = "9c8ab00f"
 """The last commit of dpip that can upgrade the formats from before the first release.
 

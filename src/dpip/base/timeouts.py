@@ -137,6 +137,9 @@ class Timeouts(NamedTuple):
     node_start: float = 120.0
     """For a node to start, which may have to compile its modules on a busy machine. Then the
     command fails, and the node goes on starting."""
+    new_shell: float = 4.0
+    """For a new shell to start the node, rounded up. The node then goes on starting. `dpip setup`
+    writes this value into the shell's script."""
     node_stop: float = 15.0
     """For a node to stop, which gives its clients ten seconds. Then it is killed."""
     node_settling: float = 15.0

@@ -222,6 +222,7 @@ def _run(name: str, argv: list[str], table: CommandTable) -> int:
     if name in table.RAW_COMMANDS:
         return int(table.import_command(name).run_raw(argv, table))
     from dpip.base.once import start_command
+    from dpip.cli import as_root
     from dpip.cli.arguments import subcommands
     from dpip.cli.command_tree import parser_of
 
@@ -240,21 +241,23 @@ def _run(name: str, argv: list[str], table: CommandTable) -> int:
     if home := getattr(args, "home", None):
         # For all that reads settings, also in child processes.
         os.environ["DPIP_HOME"] = str(home)
-    names = {name, f"{name} {getattr(args, 'action', '')}"}
+    action = getattr(args, "action", "")
+    names = {name, f"{name} {action}"}
     try:
-        for command in table.NEED_PRIMARY & names:
-            from dpip.home import Home
-            from dpip.settings import find_home
-
-            Home(find_home()).require_primary(f"`dpip {command}`")
-        try:
-            return int(args.run(args))
-        finally:
-            if table.CHANGE_RULES & names:
-                from dpip.client.run.without_node import update_no_rules_mark
+        with as_root.for_command(name, action, table):
+            for command in table.NEED_PRIMARY & names:
+                from dpip.home import Home
                 from dpip.settings import find_home
 
-                update_no_rules_mark(find_home(), table)
+                Home(find_home()).require_primary(f"`dpip {command}`")
+            try:
+                return int(args.run(args))
+            finally:
+                if table.CHANGE_RULES & names:
+                    from dpip.client.run.without_node import update_no_rules_mark
+                    from dpip.settings import find_home
+
+                    update_no_rules_mark(find_home(), table)
     finally:
         if before is not None:
             os.environ["DPIP_HOME"] = before

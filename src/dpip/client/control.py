@@ -45,6 +45,7 @@ from dpip.base.errors import (
     DiskFull,
     DpipError,
     HomeNotWritable,
+    HomeOfAnotherUser,
     HomeTooOld,
     NotRunning,
     PortTaken,
@@ -106,7 +107,15 @@ if TYPE_CHECKING:
 
 _KNOWN: dict[str, type[DpipError]] = {
     kind.slug: kind
-    for kind in (AlreadyRunning, DiskFull, HomeNotWritable, HomeTooOld, PortTaken, UsageError)
+    for kind in (
+        AlreadyRunning,
+        DiskFull,
+        HomeNotWritable,
+        HomeOfAnotherUser,
+        HomeTooOld,
+        PortTaken,
+        UsageError,
+    )
 }
 SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
 HEALTH_TIMEOUT = 20.0
@@ -628,6 +637,16 @@ def stop(home: Path) -> RunningNode:
         f"the node (process {node.pid}) did not stop in time",
         hint="check that this process is the node, and end it yourself",
     )
+
+
+def stop_process(node: RunningNode) -> None:
+    """Like `stop`, for a record that is known to be true. It opens no file of the node's home."""
+    for end in (request_stop, kill):
+        if is_alive(node):
+            end(node.pid)
+        if any(not is_alive(node) for _ in attempts(Timeouts.from_environment().node_stop, 0.02)):
+            return
+    raise StopFailed(f"the node (process {node.pid}) did not stop in time")
 
 
 def _ends_within(seconds: float, home: Path, node: RunningNode) -> bool:

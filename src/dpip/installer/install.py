@@ -13,9 +13,7 @@ import contextlib
 import json
 import os
 import shutil
-import stat
 import sys
-import tempfile
 import time
 import venv
 import zipfile
@@ -65,30 +63,11 @@ def _writable_place(preferred: Path, key: str) -> Path:
         probe.mkdir()
         probe.rmdir()
     except OSError as error:
-        fallback = None if os.environ.get("DPIP_CACHE_DIR") else _private_temporary_directory()
-        if fallback is None:
+        fallback = "" if os.environ.get("DPIP_CACHE_DIR") else places.temporary_cache()
+        if not fallback:
             raise cannot_write(preferred.parent, error) from None
-        return Path(places.environment_path(str(fallback), key))
+        return Path(places.environment_path(fallback, key))
     return preferred
-
-
-def _private_temporary_directory() -> Path | None:
-    """Return a lasting directory among the temporary files that only this user can write.
-
-    Its name is predictable, so another user may have created it, with a program of theirs in it.
-    """
-    user = 0  # Windows has a temporary directory for each user
-    if sys.platform != "win32":
-        user = os.geteuid()
-    try:
-        path = Path(tempfile.gettempdir(), f"dpip-packs-{user}")
-        with contextlib.suppress(FileExistsError):
-            path.mkdir(0o700)
-        status = path.lstat()
-    except OSError:
-        return None
-    is_private = os.name == "nt" or (status.st_uid == user and not status.st_mode & 0o077)
-    return path if is_private and stat.S_ISDIR(status.st_mode) else None
 
 
 def _install(archive: str, lock: dict[str, Any], entry: dict[str, Any], environment: Path) -> None:

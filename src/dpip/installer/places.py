@@ -10,6 +10,45 @@ COMMAND = "dpip-command"
 
 def cache() -> str:
     """Return dpip's cache directory, which contains the environments."""
+    usual = _usual_cache()
+    if sys.platform != "win32" and os.geteuid() == 0 and _is_of_another_user(usual):
+        # As after `sudo -E`. That user could not delete root's files, and could replace the
+        # program that root runs. Nothing can be created below the null device.
+        return temporary_cache() or os.devnull
+    return usual
+
+
+def _is_of_another_user(path: str) -> bool:
+    """Return whether a path, or the folder in which it would be created, is not root's."""
+    while path and not os.path.exists(path):
+        path = os.path.dirname(path)
+    return bool(path) and (os.stat(path).st_uid != 0 or os.lstat(path).st_uid != 0)
+
+
+def temporary_cache() -> str:
+    """Return a lasting directory among the temporary files that only this user can write, or "".
+
+    Its name is predictable, so another user may have created it, with a program of theirs in it.
+    """
+    import contextlib  # noqa: PLC0415 - each start would wait for these
+    import stat  # noqa: PLC0415
+    import tempfile  # noqa: PLC0415
+
+    user = 0  # Windows has a temporary directory for each user
+    if sys.platform != "win32":
+        user = os.geteuid()
+    try:
+        path = os.path.join(tempfile.gettempdir(), f"dpip-packs-{user}")
+        with contextlib.suppress(FileExistsError):
+            os.mkdir(path, 0o700)
+        status = os.lstat(path)
+    except OSError:
+        return ""
+    is_private = os.name == "nt" or (status.st_uid == user and not status.st_mode & 0o077)
+    return path if is_private and stat.S_ISDIR(status.st_mode) else ""
+
+
+def _usual_cache() -> str:
     named = os.environ.get("DPIP_CACHE_DIR")
     if named:
         return os.path.abspath(os.path.expanduser(named))

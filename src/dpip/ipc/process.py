@@ -19,7 +19,7 @@ from dpip.base.errors import AlreadyRunning, HomeNotWritable
 from dpip.base.system.files import open_shared, remove, replace
 from dpip.base.system.locks import is_held, try_lock
 from dpip.base.system.processes import is_suspended, resume, start_time
-from dpip.home import Home, disk_errors, prepare
+from dpip.home import Home, check_owner, disk_errors, prepare
 from dpip.ipc.code import code_digest, code_state, installation_paths
 
 if TYPE_CHECKING:
@@ -78,7 +78,11 @@ def wait_for_lock(lock: Path, seconds: float) -> Callable[[], None]:
 
 @contextlib.contextmanager
 def home_lock(home: Path) -> Iterator[None]:
-    """Lock a home for one node. Raises AlreadyRunning, OnAnotherMachine and HomeNotWritable."""
+    """Lock a home for one node.
+
+    Raises AlreadyRunning, OnAnotherMachine, HomeNotWritable and HomeOfAnotherUser.
+    """
+    check_owner(home, looks_deeper=True)
     try:
         prepare(home)
         Home(home).claim_databases()

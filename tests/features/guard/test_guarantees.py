@@ -364,6 +364,10 @@ def test_each_gap_is_named() -> None:
         assert any(word in line for line in named for word in words), (rule, source, way)
 
 
+def test_other_accounts_are_named_as_a_gap() -> None:
+    assert "other accounts, all rules: root, as with sudo" in dpip("doctor", "--gaps").stdout
+
+
 def test_the_docs_have_this_table() -> None:
     docs = Path(__file__).parents[3] / "docs"
     rows = runpy.run_path(str(docs / "generate.py"))["GENERATED"]["guarantees"]()

@@ -184,8 +184,13 @@ def describe(
     environ: Mapping[str, str],
     home: Path,
     writable: Sequence[Path] = (),
+    *,
+    user: int | None = None,
 ) -> str:
-    """Return the text of a service's file. `writable` are more folders, which need not exist."""
+    """Return the text of a service's file. `writable` are more folders, which need not exist.
+
+    A service of the system runs as `user`, by default the owner of `home`.
+    """
     if path.suffix == ".pyw":
         variables = {name.upper(): value for name, value in environ.items()}
         return _SCRIPT.format(command=command, environment=variables)
@@ -205,12 +210,12 @@ def describe(
         # Without this condition, systemd would try for ever to start a dpip that was uninstalled.
         program=command[0].replace("%", "%%"),
         environment="".join(lines),
-        sandbox=_sandbox(home, Path(command[0]), writable),
+        sandbox=_sandbox(home, Path(command[0]), writable, user),
         target="multi-user.target" if _is_root() else "default.target",
     )
 
 
-def _sandbox(home: Path, python: Path, writable: Sequence[Path]) -> str:
+def _sandbox(home: Path, python: Path, writable: Sequence[Path], user: int | None) -> str:
     lines = f"{_SANDBOX}ReadWritePaths={_quoted(str(home))}\n"
     lines += "".join(f"ReadWritePaths={_quoted(f'-{folder}')}\n" for folder in writable)
     # A private /tmp would hide what is in the real one.
@@ -218,12 +223,14 @@ def _sandbox(home: Path, python: Path, writable: Sequence[Path]) -> str:
         path.is_relative_to(tmp) for path in (home, python) for tmp in ("/tmp", "/var/tmp")
     )
     lines += "ReadWritePaths=/tmp\n" if in_tmp else "PrivateTmp=yes\n"
-    return f"{lines}{_SYSTEM_SANDBOX}User={home.stat().st_uid}\n" if _is_root() else lines
+    return f"{lines}{_SYSTEM_SANDBOX}User={user or home.stat().st_uid}\n" if _is_root() else lines
 
 
 def _quoted(arg: str) -> str:
     r"""Quote an argument for systemd, where `%`, `\` and `"` have a meaning."""
     escaped = arg.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
+    # A line break in a path would begin another setting.
+    escaped = escaped.replace("\n", "\\n").replace("\r", "\\r")
     return f'"{escaped}"'
 
 

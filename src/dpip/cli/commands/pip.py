@@ -13,6 +13,7 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.cli.as_root import in_own_directories
 from dpip.client.command.pip_commands import INSTALLS, LOCAL, command_name
 from dpip.client.environments.target_environment import pip_command, pip_process
 from dpip.client.proxy.environment import run
@@ -81,5 +82,6 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
         return command_table.run_install(args, way, use_pip=USE_PIP in argv)
 
     wants_no_cache = name == "install" and not NO_CACHE_OPTIONS.isdisjoint(argv)
-    with without_new_home() if wants_no_cache else nullcontext():
+    home_for_no_cache = without_new_home() if wants_no_cache else nullcontext()
+    with in_own_directories(command_table), home_for_no_cache:
         return run_through_node(command, "pip runs with your own settings", command_table, launch)

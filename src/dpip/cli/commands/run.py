@@ -7,6 +7,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.cli.as_root import in_own_directories
 from dpip.client.environments.target_environment import users_path
 from dpip.client.proxy.environment import run
 from dpip.client.run.tool_run import run_through_node
@@ -47,4 +48,6 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     os.environ["PATH"] = users_path(os.environ.get("PATH", os.defpath))
     if without_node:
         return run(arguments, os.environ)
-    return run_through_node(arguments, f"{arguments[0]} runs with its own settings", command_table)
+    fallback = f"{arguments[0]} runs with its own settings"
+    with in_own_directories(command_table):
+        return run_through_node(arguments, fallback, command_table)

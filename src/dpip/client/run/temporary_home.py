@@ -3,6 +3,8 @@
 Dockerfiles have this option to keep the image small. Such a command gets a temporary home, rather
 than emptying the real one afterwards: so it cannot delete what another command has stored
 meanwhile, and the next line of the Dockerfile finds no home either.
+
+Root gets such a home in place of another user's, see `cli/as_root.py`.
 """
 
 from __future__ import annotations
@@ -29,12 +31,19 @@ def without_new_home() -> Iterator[None]:
     if _is_wanted(find_home().absolute()):
         yield
         return
+    with temporary_home():
+        start_node()
+        yield
+
+
+@contextlib.contextmanager
+def temporary_home() -> Iterator[None]:
+    """Give this process an empty home for a block. Its node, if any, is stopped at the end."""
     with tempfile.TemporaryDirectory(prefix="dpip-home-", ignore_cleanup_errors=True) as folder:
         variables = {"DPIP_HOME": folder, "DPIP_PORT": "0"}
         before = {name: os.environ[name] for name in variables if name in os.environ}
         os.environ.update(variables)
         try:
-            _start_node()
             yield
         finally:
             for name in variables:
@@ -44,7 +53,7 @@ def without_new_home() -> Iterator[None]:
                 control.stop(Path(folder))
 
 
-def _start_node() -> None:
+def start_node() -> None:
     """Start the node, and obey a signal only afterwards: one that is starting cannot be stopped."""
     # The command tries again, and decides what a failure means.
     with Children() as waiting, contextlib.suppress(DpipError):

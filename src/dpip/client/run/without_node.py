@@ -6,16 +6,21 @@ private packages, routes or other rules, or the setting `index_url` or `offline`
 is only a cache, and a tool that misses it is merely slower, so dpip warns. If it has, the tool
 might install what the rules forbid, or a stranger's package from PyPI in place of the company's, so
 dpip refuses. The option `--no-node` runs a command without the node in any case.
+
+Root never uses the node of another user's home (`cli/as_root.py`), so the same question decides
+whether `sudo -E dpip install` may go on.
 """
 
 from __future__ import annotations
 
 import contextlib
 import sys
+from importlib import import_module
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import DpipError, PortTaken, UsageError
+from dpip.base.errors import DpipError, HomeOfAnotherUser, PortTaken, UsageError
 from dpip.base.http.pip_config import is_public_index
+from dpip.base.system import users
 from dpip.client import control
 from dpip.client.command.pip_bypasses import BYPASSES, first_unknown, unsafe_options
 from dpip.client.command.tool_settings import (
@@ -24,8 +29,8 @@ from dpip.client.command.tool_settings import (
     unknown_settings,
 )
 from dpip.client.node_settings import index_url_and_offline
-from dpip.home import Home
-from dpip.settings import saved
+from dpip.home import OWN_HOME_HINT, Home
+from dpip.settings import find_home, saved
 from dpip.store.state.rules_in_force import RulesInForce, mark_for_shells
 
 if TYPE_CHECKING:
@@ -123,10 +128,42 @@ def may_go_without_node(loaded: Settings, additions: ToolAdditions, error: DpipE
     # tool alone would ignore.
     if isinstance(error, PortTaken | control.SettingsDiffer):
         return False
+    # It would stay so for every command, and a warning does not show the repair.
+    if isinstance(error, HomeOfAnotherUser):
+        return False
     # After `dpip setup`, the user's own settings lead to the very node that has not started.
     if isinstance(error, control.StartFailed) and control.needs_port(loaded.home):
         return False
     return not _needs_node(loaded, additions)
+
+
+def require_nothing_lost(home: Path, owner: int, additions: ToolAdditions) -> str:
+    """Raise HomeOfAnotherUser unless root gets the same packages without another user's home.
+
+    Returns the URL of that home's node, which `dpip setup` may have put into pip's settings.
+    """
+
+    def examine() -> str:
+        # Root's own variables apply to its command in any case, so only saved settings count.
+        loaded = saved(home)
+        if lost := _lost_without_node(loaded, additions):
+            raise HomeOfAnotherUser(f"root would ignore {lost}")
+        return loaded.url
+
+    # dpip may be installed where the owner cannot read, so what `examine` needs is loaded first.
+    _lost_without_node(saved(find_home()), additions)
+    for module in ("dpip.store.state.state", "encodings.idna", "tomllib"):
+        import_module(module)
+    try:
+        # As the owner, because even reading a database creates files beside it.
+        return users.call_as(owner, examine)
+    except ChildProcessError as error:
+        name = users.name_of(owner)
+        raise HomeOfAnotherUser(
+            f"the data directory {home} belongs to {name}, and {error}",
+            hint=f"run the command as {name}, without sudo. To do without the rules and the index"
+            f" of {name}, {OWN_HOME_HINT}",
+        ) from None
 
 
 def _needs_node(loaded: Settings, additions: ToolAdditions) -> bool:

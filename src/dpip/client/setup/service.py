@@ -11,14 +11,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base import output
-from dpip.base.errors import DpipError, NotRunning
+from dpip.base.errors import DpipError, HomeOfAnotherUser, NotRunning
 from dpip.base.http.pip_config import with_absolute_paths
-from dpip.base.system import services
+from dpip.base.system import services, users
 from dpip.base.system.places import PIP_FILE, default_home
 from dpip.client import control
 from dpip.client.command.uv_caches import caches_of_user, default_cache, known_caches
 from dpip.home import Home, prepare
 from dpip.ipc.process import read_record
+from dpip.settings import saved
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -50,29 +51,62 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
     with _manager_errors():
         services.require_manager(path)
     # Machines that share a home share this file too.
-    shared = Home(home).shared.root
+    shared = _shared(home)
     command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--home", str(shared.absolute())]
-    # The sandbox would not let the node create it.
-    if not home.is_dir():
-        prepare(home)
-    writable = _caches_to_sweep(home, environ)
-    text = services.describe(path, command, node_variables(environ), shared.resolve(), writable)
-    node = read_record(home)
-    if (
-        path.is_file()
-        and path.read_text("utf-8") == text
-        and node
-        and not control.is_outdated(node)
-    ):
+    _as_owner(home, _create)
+    owner = users.other_owner(home)
+    # The caches of root are not for a service that runs as another user.
+    writable = _caches_to_sweep(home, environ) if owner is None else []
+    variables = node_variables(environ)
+    text = services.describe(path, command, variables, shared.resolve(), writable, user=owner)
+    if path.is_file() and path.read_text("utf-8") == text and _as_owner(home, _current_node):
         return path
-    with contextlib.suppress(NotRunning):
-        control.stop(home)
+    _as_owner(home, _stop)
     path.parent.mkdir(parents=True, exist_ok=True)
     # Proxies and the index may have passwords.
     output.write(path, text.encode(), private=True)
     with _manager_errors():
         services.enable(path)
     return path
+
+
+def _as_owner(home: Path, step: Callable[[Path], str]) -> str:
+    """Run a step that opens a home. Root leaves it to the owner of that home (decision 73)."""
+    if (owner := users.other_owner(home)) is None:
+        return step(home)
+    try:
+        return users.call_as(owner, lambda: step(home))
+    except ChildProcessError as error:
+        name = users.name_of(owner)
+        raise HomeOfAnotherUser(
+            f"the service would run as {name}, who cannot use {home}: {error}",
+            hint=f"run `dpip doctor` as {name}",
+        ) from None
+
+
+def _create(home: Path) -> str:
+    # The sandbox would not let the node create it.
+    if not home.is_dir():
+        prepare(home)
+    saved(home)  # With invalid settings, the service would fail at each start.
+    return ""
+
+
+def _current_node(home: Path) -> str:
+    """Return the URL of the home's node; "" if none runs, or an outdated one."""
+    node = read_record(home)
+    return node.url if node and not control.is_outdated(node) else ""
+
+
+def _stop(home: Path) -> str:
+    with contextlib.suppress(NotRunning):
+        control.stop(home)
+    return ""
+
+
+def _shared(home: Path) -> Path:
+    """Return a home as all machines know it. Root follows no link in another user's home."""
+    return Home(home).shared.root if users.other_owner(home) is None else home
 
 
 def _caches_to_sweep(home: Path, environ: Mapping[str, str]) -> list[Path]:
@@ -143,8 +177,7 @@ def uninstall(home: Path) -> Path | None:
     with _manager_errors():
         services.disable(path)
     path.unlink()
-    with contextlib.suppress(NotRunning):
-        control.stop(home)
+    _as_owner(home, _stop)
     return path
 
 
@@ -154,7 +187,7 @@ def advice(home: Path) -> str:
 
 
 def _file(home: Path) -> Path:
-    home = Home(home).shared.root
+    home = _shared(home)
     digest = sha256(os.fsencode(home.resolve())).hexdigest()[:8]
     is_default = home.resolve() == default_home().resolve()
     return services.file_of("dpip" if is_default else f"dpip-{digest}")

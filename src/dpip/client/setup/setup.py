@@ -19,6 +19,7 @@ from __future__ import annotations
 import enum
 import hashlib
 import json
+import math
 import os
 import re
 import subprocess
@@ -231,6 +232,7 @@ def shell_changes(
         uv_toml=uv_configuration(scope, environ).resolve(),
         files=tool_files,
         scripts=[script, check_path],
+        seconds=math.ceil(settings.timeouts.new_shell),
         last_shell=script.with_name(shell_files.LAST_SHELL_NAME),
     )
     run_check = shell_files.check_line(check_path, has_variables=bool(variables))

@@ -4,7 +4,7 @@ After `dpip setup`, pip and uv fail without the node. The script has to work whe
 gone, so it is written for sh, and `shell_files.py` has the line that runs it (decision 60).
 
     the node runs                        no Python is started
-    it does not                          it is started
+    it does not, or is suspended         it is started; the shell waits only a few seconds for that
     dpip is gone, and had no rules       uv is released from the node, and a note says so
     dpip is gone, and may have had some  the tools keep failing, and a note says how to undo that
 
@@ -35,9 +35,13 @@ _SCRIPT = r"""
 say() { printf 'dpip: %s\n' "$@" >&2; }
 
 # A login bash runs this twice, from .profile and from .bashrc, but should show a note once.
-say_only_once() {
+has_seen_note() {
     shell="$PPID $(cut -d ' ' -f 22 "/proc/$PPID/stat" 2> /dev/null)"
-    if test "$(cat "$last_shell" 2> /dev/null)" = "$shell"; then
+    test "$(cat "$last_shell" 2> /dev/null)" = "$shell$1"
+}
+
+say_only_once() {
+    if has_seen_note; then
         say() { :; }
     fi
     echo "$shell" 2> /dev/null > "$last_shell"
@@ -62,7 +66,38 @@ node_runs() {
     started=${record#*'"started": "'}; started=${started%%'"'*}
     read -r stat < "/proc/$pid/stat"
     set -- ${stat##*') '}
-    test "$1" != Z && test "${20}" = "$started"
+    state=$1
+    test "$state" != Z && test "${20}" = "$started"
+}
+
+start_node() {
+    # Variables for another Python can break dpip's own, which would then seem to be uninstalled.
+    is_installed || { unset PYTHONHOME PYTHONPATH; is_installed; } || return
+    "$python" -P -m dpip node start --for-shell --home "$dpip_home" 2>&1 > /dev/null
+    return 0
+}
+
+# Prints the messages of start_node, and then a line with the outcome, or "= late" if time is up
+# first. The start then goes on, so it must not hold the terminal or any pipe of the shell.
+start_and_report() {
+    sleep "$seconds" > /dev/null &
+    timer=$!
+    {
+        if start_node; then outcome=installed; else outcome=uninstalled; fi
+        printf '\n= %s\n' "$outcome" && kill "$timer"
+    } &
+    wait "$timer" && printf '\n= late\n'
+}
+
+# Shows those messages, and prints the outcome as soon as there is one.
+read_outcome() {
+    while IFS= read -r line; do
+        case $line in
+            '= '*) echo "${line#= }"; return;;
+            '' | *', please wait') ;;
+            *) printf '%s\n' "$line" >&2;;
+        esac
+    done
 }
 
 has_no_rules() {
@@ -82,14 +117,20 @@ remove_proxy_key() {
 
 # Other users can neither start the node nor see its rules.
 test -O "$0" || exit 1
-if test -x "$python" && test -f "$module" && node_runs; then
+state=
+if test -x "$python" && test -f "$module" && node_runs && test "$state" != T; then
     ask_to_sign_in
     exit 1
 fi
 
-# Variables for another Python can break dpip's own, which would then seem to be uninstalled.
-if is_installed || { unset PYTHONHOME PYTHONPATH; is_installed; }; then
-    "$python" -P -m dpip node start --for-shell --home "$dpip_home" < /dev/null > /dev/null
+# A login bash has waited once already.
+has_seen_note ' late' && exit 1
+outcome=$({ exec < /dev/null 2> /dev/null; start_and_report; } | read_outcome)
+if test "$outcome" = late; then
+    say "The node is not ready yet. If pip or uv fail, run \`dpip doctor\`."
+    echo "$shell late" 2> /dev/null > "$last_shell"
+    exit 1
+elif test "$outcome" != uninstalled; then
     ask_to_sign_in
     exit 1
 fi
@@ -132,6 +173,8 @@ class ShellCheck(NamedTuple):
     """This script, and the one that runs it."""
     last_shell: Path
     """Where the script records the ID and start time of the shell that has last shown its note."""
+    seconds: int
+    """How long a shell waits for the node to start."""
 
     def lines(self) -> list[str]:
         """Return the lines of the script."""
@@ -150,6 +193,7 @@ class ShellCheck(NamedTuple):
             "files": " and ".join(map(str, self.files)),
             "scripts": " and ".join(map(str, [*self.scripts, self.last_shell])),
             "last_shell": self.last_shell,
+            "seconds": self.seconds,
             **{_EXPORT + name: text for name, text in self.variables.items() if _is_name(name)},
         }
         head = "".join(f"{name}={shlex.quote(str(value))}\n" for name, value in values.items())

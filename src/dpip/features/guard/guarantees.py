@@ -146,6 +146,7 @@ def gap_lines() -> Iterator[str]:
         yield f"    {who}, {named}: {'; '.join(each_source)}"
     yield f"    {Way.UV}, all rules: an older uv, or one that lacks the variables of `dpip setup`"
     yield f"    {Way.PACKED}, all rules: a machine without a running node"
+    yield "    other accounts, all rules: root, as with sudo, and other users of this machine"
 
 
 def _rules(rules: Collection[RuleKind]) -> str:

@@ -14,7 +14,7 @@ import sys
 import time
 
 from dpip import __version__
-from dpip.base.cache_directory import RecordCache, default_directory, is_fresh, state
+from dpip.base.cache_directory import RecordCache, default_directory, is_fresh, own_cache, state
 from dpip.base.system.venv_file import venv_in
 from dpip.cli.streams import print_summary
 
@@ -149,7 +149,7 @@ def _facts_directory(argv: "Sequence[str]") -> str | None:
             directory = arg.partition("=")[2]
         elif arg == "--cache-dir":
             directory = argv[at + 1] if at + 1 < len(argv) else None
-    return os.path.expanduser(directory) if directory else default_directory()
+    return own_cache(os.path.expanduser(directory)) if directory else default_directory()
 
 
 def _records(directory: str) -> RecordCache:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dpip.base.cache_directory import FILE_NAME, default_directory
+from dpip.base.cache_directory import FILE_NAME, default_directory, own_cache
 from dpip.base.http.errors import HttpFailure
 from dpip.base.system import machines
 from dpip.client.environments.target_environment import (
@@ -51,7 +51,9 @@ def with_default_python(options: ResolveOptions) -> ResolveOptions:
 
 def cache_directory(options: ResolveOptions) -> Path:
     """Return the directory of the resolver's cache."""
-    return Path(options.cache_dir or default_directory()).expanduser()
+    if options.cache_dir:
+        return Path(own_cache(str(Path(options.cache_dir).expanduser())))
+    return Path(default_directory())
 
 
 def _database_in(directory: Path) -> Path | None:

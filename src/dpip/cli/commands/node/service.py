@@ -7,6 +7,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from dpip import settings
+from dpip.base.system import users
 from dpip.client.setup import service
 
 if TYPE_CHECKING:
@@ -24,7 +25,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises NoServiceManager."""
-    home = settings.load().home
+    home = settings.named_home().absolute()
+    if users.other_owner(home) is None:
+        home = settings.load().home
     if args.action == "install":
         sys.stdout.write(f"Installed {service.install(home, os.environ)}\n")
     else:

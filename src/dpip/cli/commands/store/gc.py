@@ -15,7 +15,7 @@ from dpip.cli import team_pins
 from dpip.cli.arguments import add_json, seconds
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
-from dpip.home import Home, check_format
+from dpip.home import Home, check_format, check_owner
 from dpip.ipc.admin import STORE_USE
 from dpip.ipfs import disk
 from dpip.ipfs.disk import GRACE, PIN, collect, compact
@@ -63,6 +63,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Delete, keep the size limits, and compact the store; returns the exit code."""
     config = settings.load()
+    check_owner(config.home, looks_deeper=True)
     check_format(config.home)  # not `prepare`, which may need the space that is released first
     was_full = disk_reserve.release(config.home)
     try:

@@ -1,0 +1,122 @@
+"""Other users of this machine, as root meets them: who owns a path, and acting as that user.
+
+Users are their numeric IDs, because the owner of a folder that is mounted into a container has no
+account there. Windows has no such owners. This module imports very little, because every command
+loads it.
+"""
+
+import os
+import stat
+import sys
+
+from .files import user_id
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+def is_root() -> bool:
+    """Return whether this process runs as root."""
+    return sys.platform != "win32" and user_id() == 0
+
+
+def other_owner(path: "str | os.PathLike[str]") -> int | None:
+    """Return the user who owns a path, if this process is root and that user is not; else None.
+
+    A path that does not exist yet is another user's if it would be created in their folder, and
+    root has come from their session, as with `sudo -E`. Otherwise root has chosen that path for
+    itself, for example in a volume of a container.
+    """
+    if not is_root() or (owner := _owner_unless_root(path)) is None:
+        return None
+    if os.path.lexists(path) or os.environ.get("SUDO_UID") == str(owner):
+        return owner
+    inherited = filter(None, map(os.environ.get, ("HOME", "XDG_DATA_HOME", "XDG_CACHE_HOME")))
+    return owner if owner in map(_owner_unless_root, inherited) else None
+
+
+def _owner_unless_root(path: "str | os.PathLike[str]") -> int | None:
+    """Return the owner of a path, or else of the folder in which it would be created."""
+    wanted = os.path.abspath(path)
+    lineage = [wanted]
+    while (parent := os.path.dirname(lineage[-1])) != lineage[-1]:
+        lineage.append(parent)
+    existing = [each for each in lineage if os.path.lexists(each)]
+    try:
+        for each in reversed(existing):
+            # Whoever owns a link decides where the path leads, even if that is a folder of root.
+            status = os.lstat(each)
+            if stat.S_ISLNK(status.st_mode) and status.st_uid != 0:
+                return status.st_uid
+        status = os.stat(existing[0])
+    except OSError:
+        return None  # whoever uses the path reports that
+    if existing[0] != wanted and status.st_mode & stat.S_ISVTX:
+        return None  # a folder for everybody, such as /tmp
+    return status.st_uid or None
+
+
+def name_of(user: int) -> str:
+    """Return the name of a user for a message: "alice", or "user 1000" if there is no account."""
+    if sys.platform != "win32":
+        import pwd
+
+        try:
+            return pwd.getpwuid(user).pw_name
+        except KeyError:
+            pass
+    return f"user {user}"
+
+
+def become(user: int) -> None:
+    """Give up root's rights for good, and go on as a user, as after `sudo -u`. Raises OSError."""
+    if sys.platform != "win32":
+        import pwd
+
+        try:
+            account = pwd.getpwuid(user)
+        except KeyError:
+            account = None
+        if other_owner(os.path.expanduser("~")) != user:
+            # The user cannot read root's own files. Without an account, there are none to read.
+            os.environ["HOME"] = account.pw_dir if account else "/nonexistent"
+        for name in [name for name in os.environ if name.startswith("XDG_")]:
+            if name.endswith("_HOME") and other_owner(os.environ[name]) != user:
+                del os.environ[name]
+        # As sudo does. The logs of rules and uploads take from it who has made a change.
+        os.environ.setdefault("SUDO_USER", "root")
+        if account:
+            os.initgroups(account.pw_name, account.pw_gid)
+        else:
+            os.setgroups([])
+        os.setgid(account.pw_gid if account else user)
+        os.setuid(user)
+
+
+def call_as(user: int, function: "Callable[[], str]") -> str:
+    """Call a function as a user, in a copy of this process, and return its text. For root only.
+
+    Raises ChildProcessError with the message of any error. This process must have no other threads.
+    """
+    if sys.platform == "win32":
+        raise ChildProcessError("Windows has no root")
+    else:
+        reading, writing = os.pipe()
+        if (child := os.fork()) == 0:
+            code = 1
+            try:
+                try:
+                    become(user)
+                    text, code = function(), 0
+                except Exception as error:  # noqa: BLE001 - the parent raises it
+                    text = str(error)
+                os.write(writing, text.encode(errors="replace"))
+            finally:
+                os._exit(code)
+        os.close(writing)
+        with open(reading, encoding="utf-8", errors="replace") as pipe:
+            text = pipe.read()
+        if os.waitpid(child, 0)[1] != 0:
+            raise ChildProcessError(text or "the process was killed")
+        return text

@@ -1,0 +1,139 @@
+"""What a command of root does if the data directory is another user's, as after `sudo -E`.
+
+Root never opens that directory (decision 73). It would leave files that the owner cannot change,
+and the owner's links and records could lead it to write or kill anything.
+
+    the command is about the data directory       it runs as the owner: `as_owner`
+    it makes an environment or a file for root    it gets a temporary data directory, unless the
+                                                  owner's rules would be lost: `in_own_directories`
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import sys
+from typing import TYPE_CHECKING
+
+from dpip import settings
+from dpip.base.cache_directory import own_cache
+from dpip.base.errors import HomeOfAnotherUser
+from dpip.base.system import users
+from dpip.home import OWN_HOME_HINT, Home
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from dpip.cli.additions import CommandTable
+
+
+@contextlib.contextmanager
+def for_command(name: str, action: str, table: CommandTable) -> Iterator[None]:
+    """Run a block as the right user for one of dpip's own commands. Raises HomeOfAnotherUser."""
+    if name in {"resolve", "pack"}:
+        with in_own_directories(table, starts_node=False):
+            yield
+        return
+    home = settings.named_home().absolute()
+    owner = users.other_owner(home)
+    # Only root can install a unit of systemd, which then runs as the owner.
+    needs_root = name == "node service" and sys.platform == "linux"
+    if owner is not None and not needs_root and name != "completion":
+        if (name, action) == ("node", "stop") and _stop_node_of_root(home):
+            raise SystemExit(0)
+        _continue_as(owner, home)
+    yield
+
+
+def _continue_as(owner: int, home: Path) -> None:
+    name = users.name_of(owner)
+    try:
+        # It is tried in another process first, because there is no way back to root.
+        users.call_as(owner, _read_installation)
+    except ChildProcessError as error:
+        raise HomeOfAnotherUser(
+            f"the data directory {home} belongs to {name}, who cannot run this dpip: {error}",
+            hint=f"install dpip where all users can read it, or {OWN_HOME_HINT}",
+        ) from None
+    sys.stderr.write(f"dpip: running as {name}, who owns the data directory {home}\n")
+    # The default depends on HOME, which may change with the user.
+    os.environ["DPIP_HOME"] = str(home)
+    users.become(owner)
+
+
+def _read_installation() -> str:
+    """Raise OSError unless this user can read Python and dpip, which may be in root's home."""
+    for path in (sys.executable, os.__file__, __file__):
+        os.close(os.open(path, os.O_RDONLY))
+    return ""
+
+
+def _stop_node_of_root(home: Path) -> bool:
+    """Stop a node that an earlier dpip has started as root; return whether root has its record.
+
+    The owner of the data directory cannot do that. Only root can have written such a record, so
+    its process ID is safe to use.
+    """
+    from dpip.client import control  # noqa: PLC0415 - rarely needed
+    from dpip.ipc.process import RunningNode  # noqa: PLC0415 - as above
+
+    if sys.platform == "win32":
+        return False
+    flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+    try:
+        with os.fdopen(os.open(home / Home.node_record, flags), "rb") as file:
+            status = os.fstat(file.fileno())
+            if status.st_uid != 0 or status.st_mode & 0o022:
+                return False
+            fields = json.load(file)
+        node = RunningNode(pid=fields["pid"], started=fields["started"], url=fields["url"])
+    except (OSError, LookupError, TypeError, ValueError):
+        return False
+    control.stop_process(node)
+    sys.stderr.write(f"dpip: root's node on {home} has ended\n")
+    return True
+
+
+@contextlib.contextmanager
+def in_own_directories(table: CommandTable, *, starts_node: bool = True) -> Iterator[None]:
+    """Keep a block of root out of another user's data directory, and out of their cache of uv.
+
+    `starts_node` says that the block is certain to need a node. Raises HomeOfAnotherUser if that
+    directory has rules or an index, which the block would ignore.
+    """
+    if users.is_root():
+        _leave_cache_of_uv()
+    home = settings.named_home().absolute()
+    if (owner := users.other_owner(home)) is None:
+        yield
+        return
+    from dpip.client.run import temporary_home, without_node  # noqa: PLC0415 - rarely needed
+
+    with temporary_home.temporary_home():
+        _leave_node_at(without_node.require_nothing_lost(home, owner, table))
+        name = users.name_of(owner)
+        sys.stderr.write(f"dpip: not cached: root does not use {home}, which belongs to {name}\n")
+        if starts_node:
+            temporary_home.start_node()
+        yield
+
+
+def _leave_node_at(url: str) -> None:
+    """Undo `dpip setup` for this command, because the owner's node may not be running."""
+    from dpip.base.http.pip_config import public_index_url  # noqa: PLC0415 - rarely needed
+    from dpip.client.proxy.environment import without_setup  # noqa: PLC0415 - as above
+
+    # The variables that root has set itself come before pip's files, as always.
+    for name, value in without_setup(url, public_index_url(), os.environ).items():
+        os.environ.setdefault(name, value)
+
+
+def _leave_cache_of_uv() -> None:
+    """Give uv another cache than another user's. pip turns such a cache off by itself."""
+    from dpip.client.command.uv_caches import caches_of_user  # noqa: PLC0415 - only for root
+
+    in_use, *_ = caches_of_user(os.environ)
+    if users.other_owner(in_use) is not None:
+        os.environ["UV_CACHE_DIR"] = own_cache(str(in_use))

@@ -1,0 +1,306 @@
+"""One sudo does not break the user's dpip: root leaves nothing in another user's directories."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+from tests import programs
+from tests.node.nodes import Done
+from tests.simple.fixture_index import wheel
+from tests.simple.public_index import PublicIndex
+
+import dpip
+from dpip.base.system.processes import start_time
+
+NOBODY = 65534
+DPIP = (sys.executable, "-m", "dpip")
+INSTALL = (*DPIP, "install", "--target", "site", "demo")
+
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.skipif(
+        sys.platform != "linux" or os.geteuid() != 0, reason="only root can act as two users"
+    ),
+]
+
+
+@dataclass
+class Laptop:
+    """A machine with the user `nobody`, who has `home`, and with root, who works in `folder`."""
+
+    folder: Path
+    home: Path
+    environ: dict[str, str]
+    mounts: str
+    """Commands after which all users can read this Python, even if it is in root's home."""
+
+    @property
+    def data(self) -> Path:
+        return self.home / ".local/share/dpip"
+
+    def sudo(self, *argv: str, **environ: str) -> Done:
+        """Run a command as root with the user's variables, as `sudo -E` does."""
+        command = ["unshare", "--mount", "sh", "-ec", f'{self.mounts} exec "$@"', "sh", *argv]
+        return subprocess.run(
+            command,
+            capture_output=True,
+            text=True,
+            check=False,
+            cwd=self.folder,
+            env=self.environ | environ,
+        )
+
+    def user(self, *argv: str) -> Done:
+        """Run a command as the user, in their home."""
+        ids = (f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups")
+        return self.sudo("setpriv", *ids, "env", "-C", str(self.home), *argv)
+
+    def files_of_root(self) -> list[Path]:
+        return [path for path in self.home.rglob("*") if path.lstat().st_uid == 0]
+
+    def follow(self, hint: str) -> None:
+        """Run the commands of a hint, all of which begin with sudo."""
+        for command in hint.split("`")[1::2]:
+            succeeds(self.sudo(*shlex.split(command.removeprefix("sudo ")), HOME=str(self.folder)))
+
+
+def succeeds(done: Done) -> Done:
+    assert done.returncode == 0, done.stderr
+    return done
+
+
+def _mounts_that_open(folders: list[Path]) -> str:
+    """Return commands that replace closed parents, such as /root, by open ones with these alone."""
+    opened, covered, restored = [], {}, []
+    for number, folder in enumerate(folders, 3):
+        closed = [each for each in folder.parents if not each.stat().st_mode & 0o001]
+        if closed:
+            quoted = shlex.quote(str(folder))
+            opened.append(f"exec {number}< {quoted};")
+            covered[f"mount -t tmpfs -o mode=755 none {shlex.quote(str(closed[-1]))};"] = True
+            restored.append(f"mkdir -p {quoted}; mount -c --bind /proc/self/fd/{number} {quoted};")
+    return " ".join([*opened, *covered, *restored])
+
+
+@pytest.fixture
+def laptop() -> Iterator[Laptop]:
+    programs.require("setpriv")
+    if subprocess.run(["unshare", "--mount", "true"], check=False).returncode:
+        pytest.skip("root may not mount here")
+    # Other users cannot look into tmp_path.
+    with tempfile.TemporaryDirectory() as name, PublicIndex(folder=Path(name)) as index:
+        folder, home = Path(name), Path(name, "user")
+        folder.chmod(0o755)
+        home.mkdir()
+        os.chown(home, NOBODY, NOBODY)
+        (folder / "tmp").mkdir()
+        (folder / "tmp").chmod(0o1777)
+        index.add("demo", wheel("demo", "1.0"))
+        uv = programs.require("uv").resolve().parent
+        environ = {
+            **index.variables,
+            "HOME": str(home),
+            "TMPDIR": str(folder / "tmp"),
+            "PATH": f"{folder}:{Path(sys.executable).parent}:{uv}:/usr/bin:/bin",
+            "DPIP_TIMEOUTS": os.environ["DPIP_TIMEOUTS"],
+            "PIP_DISABLE_PIP_VERSION_CHECK": "1",
+            "PIP_RETRIES": "0",
+            "NO_PROXY": "127.0.0.1",
+            "no_proxy": "127.0.0.1",
+        }
+        # No service manager: `dpip setup` must not change this machine.
+        shutil.copy("/bin/false", folder / "systemctl")
+        needed = [Path(sys.base_prefix), Path(sys.prefix), Path(dpip.__file__).parents[2], uv]
+        machine = Laptop(folder, home, environ, _mounts_that_open(needed))
+        yield machine
+        for record in folder.rglob("node.json"):
+            machine.sudo(*DPIP, "node", "stop", "--home", str(record.parent))
+
+
+@pytest.mark.full
+def test_an_install_leaves_nothing_in_a_home_that_has_never_used_dpip(laptop: Laptop) -> None:
+    done = succeeds(laptop.sudo(*INSTALL))
+    assert f"root does not use {laptop.data}, which belongs to nobody" in done.stderr
+    assert (laptop.folder / "site/demo").stat().st_uid == 0
+    assert list(laptop.home.iterdir()) == []
+    assert not list(laptop.folder.rglob("node.json"))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    "command",
+    [
+        "resolve demo -o out.txt",
+        "resolve demo --cache-dir ~/.cache/other",
+        "download --use-pip demo",
+        "install --no-cache-dir --target site demo",
+        "run -- uv pip install --target site demo",
+    ],
+)
+def test_root_gets_its_result_after_the_users_setup(laptop: Laptop, command: str) -> None:
+    """As in a container with a mounted home: no node runs, and only root can read dpip."""
+    succeeds(laptop.user(*DPIP, "setup"))
+    succeeds(laptop.user(*DPIP, "block", "six", "--why", "a trial"))
+    succeeds(laptop.user(*DPIP, "block", "--undo", "six"))
+    succeeds(laptop.user(*DPIP, "node", "stop"))
+    laptop.mounts = ""
+    script = f". ~/.config/uv/dpip.sh; {shlex.join(DPIP)} {command}"
+    succeeds(laptop.sudo("sh", "-c", script))
+    assert laptop.files_of_root() == []
+    assert not list(laptop.folder.rglob("node.json"))
+
+
+@pytest.mark.full
+def test_variables_that_sudo_keeps_lead_root_nowhere_into_the_home(laptop: Laptop) -> None:
+    names = ("DPIP_HOME", "DPIP_CACHE_DIR", "UV_CACHE_DIR")
+    kept = {name: str(laptop.home / name) for name in names}
+    kept |= {"HOME": str(laptop.folder), "SUDO_UID": str(NOBODY)}
+    succeeds(laptop.sudo(*DPIP, "resolve", "demo", **kept))
+    succeeds(laptop.sudo(*DPIP, "run", "uv", "pip", "install", "--target", "site", "demo", **kept))
+    assert list(laptop.home.iterdir()) == []
+
+
+@pytest.mark.full
+def test_a_packed_application_keeps_out_of_the_users_cache(laptop: Laptop) -> None:
+    code = "from dpip.installer.places import cache; print(cache())"
+    cache = Path(succeeds(laptop.sudo(sys.executable, "-c", code)).stdout.strip())
+    assert cache.parent == laptop.folder / "tmp"
+
+
+@pytest.mark.full
+def test_root_does_not_drop_the_users_rules(laptop: Laptop) -> None:
+    succeeds(laptop.sudo(*DPIP, "resolve", "demo"))
+    succeeds(laptop.user(*DPIP, "block", "six", "--why", "steals"))
+    for command in ((*DPIP, "resolve", "demo"), INSTALL):
+        done = laptop.sudo(*command)
+        assert done.returncode == 3
+        assert "belongs to nobody, and root would ignore its rules" in done.stderr
+    assert "as nobody, without sudo" in done.stderr
+    succeeds(laptop.user(*INSTALL))
+    assert "`sudo -H`" in done.stderr
+    succeeds(laptop.sudo(*INSTALL, HOME=str(laptop.folder)))
+    assert laptop.files_of_root() == []
+
+
+def test_root_does_not_drop_the_users_index(laptop: Laptop) -> None:
+    succeeds(laptop.user(*DPIP, "config", "set", "index_url", "https://repo.invalid/simple"))
+    assert "root would ignore its setting index_url" in laptop.sudo(*INSTALL).stderr
+    assert not (laptop.folder / "site").exists()
+
+
+@pytest.mark.full
+def test_root_with_a_data_directory_of_its_own_keeps_out_of_the_cache(laptop: Laptop) -> None:
+    succeeds(laptop.user(*DPIP, "block", "demo", "--why", "steals"))
+    succeeds(laptop.sudo(*INSTALL, DPIP_HOME=str(laptop.folder / "own")))
+    assert laptop.files_of_root() == []
+
+
+@pytest.mark.full_except("block")
+@pytest.mark.parametrize(
+    "commands",
+    [
+        ["block demo --why steals"],
+        ["node start --port 0", "node restart", "status", "config set cooldown 1d", "store gc"],
+        ["setup", "doctor", "node backup user/backup.tar", "setup --undo"],
+    ],
+    ids=["block", "node", "setup"],
+)
+def test_commands_about_the_data_directory_run_as_its_owner(
+    laptop: Laptop, commands: list[str]
+) -> None:
+    for command in commands:
+        assert "running as nobody" in succeeds(laptop.sudo(*DPIP, *command.split())).stderr
+    assert laptop.data.stat().st_uid == NOBODY
+    assert laptop.files_of_root() == []
+    succeeds(laptop.user(*DPIP, "node", "stop"))
+
+
+@pytest.mark.full
+def test_a_dpip_that_the_owner_cannot_read_says_so(laptop: Laptop) -> None:
+    private = laptop.folder / "private"
+    private.mkdir(0o700)
+    shutil.copytree(Path(dpip.__file__).parent, private / "dpip")
+    command = (*DPIP, "config", "set", "cooldown", "1d")
+    done = laptop.sudo(*command, PYTHONPATH=str(private))
+    assert "who cannot run this dpip" in done.stderr
+    succeeds(laptop.sudo(*command, PYTHONPATH=str(private), DPIP_HOME=str(private / "data")))
+    private.chmod(0o755)
+    succeeds(laptop.sudo(*command, PYTHONPATH=str(private)))
+
+
+@pytest.mark.full
+def test_root_keeps_a_new_data_directory_that_it_names_in_a_volume(laptop: Laptop) -> None:
+    """As in dpip's image, when a CI job runs it as root."""
+    environ = {"HOME": str(laptop.folder), "DPIP_HOME": str(laptop.home / "node")}
+    succeeds(laptop.sudo(*DPIP, "config", "set", "cooldown", "0", **environ))
+    assert "not cached" not in succeeds(laptop.sudo(*INSTALL, **environ)).stderr
+
+
+@pytest.mark.full
+def test_links_and_records_of_the_user_do_not_mislead_root(laptop: Laptop) -> None:
+    (of_root := laptop.folder / "of-root").mkdir()
+    succeeds(laptop.user("ln", "-s", str(of_root), "link"))
+    laptop.sudo(*DPIP, "config", "set", "cooldown", "1d", "--home", str(laptop.home / "link"))
+    assert list(of_root.iterdir()) == []
+
+    succeeds(laptop.user(*DPIP, "node", "start", "--port", "0"))
+    record = laptop.data / "node.json"
+    true_record = record.read_text()
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as victim:
+        forged = {"pid": victim.pid, "started": start_time(victim.pid)}
+        record.write_text(json.dumps(json.loads(true_record) | forged))
+        laptop.sudo(*DPIP, "node", "stop")
+        record.write_text(true_record)
+        assert victim.poll() is None
+
+
+@pytest.mark.full
+def test_an_administrator_installs_the_service_of_another_account(laptop: Laptop) -> None:
+    shutil.copy("/bin/true", laptop.folder / "systemctl")
+    (units := laptop.folder / "etc/system").mkdir(parents=True)
+    laptop.mounts += f" mount --bind {units.parent} /etc/systemd;"
+    succeeds(laptop.user(*DPIP, "node", "start", "--port", "0"))
+    service = (*DPIP, "node", "service")
+    of_service = ("--home", str(laptop.data))
+    succeeds(laptop.sudo(*service, "install", *of_service, HOME=str(laptop.folder)))
+    (unit,) = units.iterdir()
+    assert f"User={NOBODY}\n" in unit.read_text()
+    assert not (laptop.data / "node.json").exists()
+    succeeds(laptop.sudo(*service, "uninstall", *of_service, HOME=str(laptop.folder)))
+    assert not unit.exists()
+    assert laptop.files_of_root() == []
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("damage", ["new home", "running node", "stored files"])
+def test_a_damaged_data_directory_names_the_owner_and_the_repair(
+    laptop: Laptop, damage: str
+) -> None:
+    if damage == "new home":
+        laptop.data.mkdir(0o700, parents=True)
+    elif damage == "running node":
+        laptop.data.mkdir(0o700, parents=True)
+        succeeds(laptop.sudo(*DPIP, "node", "start", "--port", "0"))
+        for folder in (laptop.data, *laptop.data.parents[:2]):
+            os.chown(folder, NOBODY, NOBODY)
+    else:
+        succeeds(laptop.user("mkdir", "-p", str(laptop.data / "archives/whole")))
+        (laptop.data / "archives/whole/ab").mkdir(0o700)
+
+    for command in (INSTALL, (*DPIP, "store", "gc")):
+        done = laptop.user(*command)
+        assert done.returncode == 3
+        assert "belongs to root" in done.stderr
+    laptop.follow(done.stderr.partition("hint:")[2])
+    assert laptop.files_of_root() == []
+    assert "no node" not in succeeds(laptop.user(*INSTALL)).stderr
