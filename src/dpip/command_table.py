@@ -204,6 +204,16 @@ def rules_in_force(settings: Settings) -> RulesInForce:
     return in_force.rules_in_force(settings)
 
 
+def import_rules() -> None:
+    """Import all that is needed to read a home's rules, before root gives up its rights."""
+    from importlib import import_module
+
+    for name in ("policy.in_force", "policy.policy"):
+        import_module(f"dpip.features.guard.{name}")
+    for name in ("dpip.store.state.shared_state", "encodings.idna", "filelock", "msgspec", "tomli"):
+        import_module(name)
+
+
 def node_checks(settings: Settings) -> list[Callable[[Settings, RunningNode], None]]:
     """Return the checks of a running node before a tool uses it. They warn, or raise DpipError."""
     if not settings.team:

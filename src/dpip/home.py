@@ -367,9 +367,8 @@ def check_owner(home: Path, *, looks_deeper: bool = False) -> None:
         elif not os.access(nearest, os.R_OK | os.X_OK if nearest == home else os.X_OK):
             if owner == 0 and (top := _folder_made_by_root(nearest, home)):
                 raise _left_by_root(nearest, home, repaired=top)
-            raise HomeOfAnotherUser(
-                f"cannot use {home}: {nearest} belongs to {users.name_of(owner)}"
-            )
+            name = users.name_of(owner)
+            raise HomeOfAnotherUser(f"cannot use the data directory: {nearest} belongs to {name}")
 
 
 def _refuse_root(home: Path) -> None:

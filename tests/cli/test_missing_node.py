@@ -73,7 +73,7 @@ def test_a_slow_node_is_announced_and_outlives_the_command_that_gives_up(tmp_pat
     until(lambda: dpip("status").returncode == 0)
 
 
-@pytest.mark.full_except("hung Python")
+@pytest.mark.full
 @pytest.mark.parametrize("obstacle", ["hung Python", "slow node", "held lock"])
 def test_a_new_shell_does_not_wait_for_long(user: Path, tmp_path: Path, obstacle: str) -> None:
     assert dpip("setup", **expiring(new_shell=1)).returncode == 0
@@ -82,7 +82,8 @@ def test_a_new_shell_does_not_wait_for_long(user: Path, tmp_path: Path, obstacle
         gate = tmp_path / "gate"
         stack.callback(try_lock(gate))
         if obstacle == "held lock":
-            stack.callback(try_lock(Home(find_home()).node_users / "users.lock"))
+            (users := Home(find_home()).node_users).mkdir(exist_ok=True)
+            stack.callback(try_lock(users / "users.lock"))
         else:
             word = "--background" if obstacle == "slow node" else "--version"
             wait = f"fcntl.flock(open({str(gate)!r}), fcntl.LOCK_SH)"
@@ -94,7 +95,7 @@ def test_a_new_shell_does_not_wait_for_long(user: Path, tmp_path: Path, obstacle
     assert (shell.returncode, shell.stderr) == (0, note)
     # The start has gone on.
     until(lambda: read_record(find_home()))
-    assert dpip("doctor").returncode == 0
+    assert in_new_shell(*DPIP, "doctor").returncode == 0
 
 
 @pytest.mark.full

@@ -10,7 +10,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
@@ -153,11 +153,19 @@ def test_root_gets_its_result_after_the_users_setup(laptop: Laptop, command: str
     succeeds(laptop.user(*DPIP, "block", "six", "--why", "a trial"))
     succeeds(laptop.user(*DPIP, "block", "--undo", "six"))
     succeeds(laptop.user(*DPIP, "node", "stop"))
-    laptop.mounts = ""
     script = f". ~/.config/uv/dpip.sh; {shlex.join(DPIP)} {command}"
-    succeeds(laptop.sudo("sh", "-c", script))
+    succeeds(replace(laptop, mounts="").sudo("sh", "-c", script))
     assert laptop.files_of_root() == []
     assert not list(laptop.folder.rglob("node.json"))
+
+
+@pytest.mark.full
+def test_a_container_installs_while_the_users_node_runs_on_the_host(laptop: Laptop) -> None:
+    succeeds(laptop.user(*DPIP, "setup"))
+    container = replace(laptop, mounts="")
+    succeeds(container.sudo("unshare", "--pid", "--fork", "--mount-proc", *INSTALL))
+    assert "root does not use" in succeeds(container.sudo(*INSTALL)).stderr
+    assert laptop.files_of_root() == []
 
 
 @pytest.mark.full
@@ -210,8 +218,8 @@ def test_root_with_a_data_directory_of_its_own_keeps_out_of_the_cache(laptop: La
     "commands",
     [
         ["block demo --why steals"],
-        ["node start --port 0", "node restart", "status", "config set cooldown 1d", "store gc"],
-        ["setup", "doctor", "node backup user/backup.tar", "setup --undo"],
+        ["node start --port 0", "node restart", "doctor", "config set cooldown 1d", "store gc"],
+        ["setup", "node backup user/backup.tar", "setup --undo"],
     ],
     ids=["block", "node", "setup"],
 )

@@ -111,6 +111,8 @@ def in_own_directories(table: CommandTable, *, starts_node: bool = True) -> Iter
         return
     from dpip.client.run import temporary_home, without_node  # noqa: PLC0415 - rarely needed
 
+    # The owner reads the rules, but may be unable to read dpip, as in a container.
+    table.import_rules()
     with temporary_home.temporary_home():
         _leave_node_at(without_node.require_nothing_lost(home, owner, table))
         name = users.name_of(owner)

@@ -14,8 +14,8 @@ whether `sudo -E dpip install` may go on.
 from __future__ import annotations
 
 import contextlib
+import json
 import sys
-from importlib import import_module
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, HomeOfAnotherUser, PortTaken, UsageError
@@ -30,7 +30,7 @@ from dpip.client.command.tool_settings import (
 )
 from dpip.client.node_settings import index_url_and_offline
 from dpip.home import OWN_HOME_HINT, Home
-from dpip.settings import find_home, saved
+from dpip.settings import saved
 from dpip.store.state.rules_in_force import RulesInForce, mark_for_shells
 
 if TYPE_CHECKING:
@@ -146,24 +146,25 @@ def require_nothing_lost(home: Path, owner: int, additions: ToolAdditions) -> st
     def examine() -> str:
         # Root's own variables apply to its command in any case, so only saved settings count.
         loaded = saved(home)
-        if lost := _lost_without_node(loaded, additions):
-            raise HomeOfAnotherUser(f"root would ignore {lost}")
-        return loaded.url
+        return json.dumps([*_lost_and_index_url(loaded, additions), loaded.url])
 
-    # dpip may be installed where the owner cannot read, so what `examine` needs is loaded first.
-    _lost_without_node(saved(find_home()), additions)
-    for module in ("dpip.store.state.state", "encodings.idna", "tomllib"):
-        import_module(module)
     try:
         # As the owner, because even reading a database creates files beside it.
-        return users.call_as(owner, examine)
+        lost, index_url, node_url = json.loads(users.call_as(owner, examine))
     except ChildProcessError as error:
-        name = users.name_of(owner)
-        raise HomeOfAnotherUser(
-            f"the data directory {home} belongs to {name}, and {error}",
-            hint=f"run the command as {name}, without sudo. To do without the rules and the index"
-            f" of {name}, {OWN_HOME_HINT}",
-        ) from None
+        problem = f"root cannot tell whether it has rules: {error}"
+    else:
+        # This may start Python, which the owner may not be allowed to.
+        lost = lost or _lost_index(index_url)
+        if not lost:
+            return str(node_url)
+        problem = f"root would ignore {lost}"
+    name = users.name_of(owner)
+    raise HomeOfAnotherUser(
+        f"the data directory {home} belongs to {name}, and {problem}",
+        hint=f"run the command as {name}, without sudo. To do without the rules and the index of"
+        f" {name}, {OWN_HOME_HINT}",
+    )
 
 
 def _needs_node(loaded: Settings, additions: ToolAdditions) -> bool:
@@ -172,14 +173,24 @@ def _needs_node(loaded: Settings, additions: ToolAdditions) -> bool:
 
 def _lost_without_node(loaded: Settings, additions: ToolAdditions) -> str:
     """Return what a tool would not obey without the node, such as "its rules"; "" if nothing."""
+    lost, index_url = _lost_and_index_url(loaded, additions)
+    return lost or _lost_index(index_url)
+
+
+def _lost_and_index_url(loaded: Settings, additions: ToolAdditions) -> tuple[str, str]:
+    """Read the home: return what would be lost besides its index, or else "" and that index."""
     if additions.rules_in_force(loaded).forbids_bypass:
-        return "its rules"
+        return "its rules", ""
     try:
         index_url, is_offline = index_url_and_offline(loaded)
     except DpipError:
-        return "the settings that it was started with"
+        return "the settings that it was started with", ""
     if is_offline:
-        return "its setting offline"
+        return "its setting offline", ""
+    return "", index_url
+
+
+def _lost_index(index_url: str) -> str:
     # `dpip setup` always sets it. If it names PyPI, the node replaces nothing.
     if index_url and not is_public_index(index_url):
         return "its setting index_url"
