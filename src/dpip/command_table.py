@@ -210,7 +210,7 @@ def import_rules() -> None:
 
     for name in ("policy.in_force", "policy.policy"):
         import_module(f"dpip.features.guard.{name}")
-    for name in ("dpip.store.state.shared_state", "encodings.idna", "filelock", "msgspec", "tomli"):
+    for name in ("dpip.store.state.shared_state", "encodings.idna", "filelock", "msgspec"):
         import_module(name)
 
 
