@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.cli.test_setup import DPIP, in_new_shell, index, pip, run, user
-from tests.node.nodes import dpip, node
+from tests.node.nodes import dpip, dpip_without_root, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import wheel
 from tests.timeouts import expiring
@@ -96,6 +96,16 @@ def test_a_new_shell_does_not_wait_for_long(user: Path, tmp_path: Path, obstacle
     # The start has gone on.
     until(lambda: read_record(find_home()))
     assert in_new_shell(*DPIP, "doctor").returncode == 0
+
+
+@pytest.mark.full
+def test_a_new_shell_names_a_data_directory_that_cannot_be_read() -> None:
+    assert dpip("setup").returncode == 0
+    kill_node()
+    find_home().chmod(0)
+    hint = dpip_without_root("node", "start", "--for-shell").stderr.split("`")[1]
+    assert run("sh", "-c", hint).returncode == 0
+    assert dpip_without_root("node", "start", "--for-shell").returncode == 0
 
 
 @pytest.mark.full

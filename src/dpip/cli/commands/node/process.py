@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import argparse
 import os
+import shlex
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base.errors import AlreadyRunning, DpipError, NotRunning
+from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning
 from dpip.base.http.urls import without_credentials
 from dpip.cache.upstream_index import is_of_one_command, is_upstream
 from dpip.cli.arguments import add_json
@@ -141,6 +142,11 @@ def _start(config: settings.Settings, flags: dict[str, object]) -> RunningNode:
 
 def _start_for_shell(home: Path) -> None:
     """Bring back the node of `dpip setup`, for `client/setup/shell_check.py`. Raises DpipError."""
+    if home.is_dir() and not os.access(home, os.R_OK | os.X_OK):
+        raise HomeNotWritable(
+            f"pip and uv need dpip's node, but its data directory {home} cannot be read",
+            hint=f"run `chmod u+rwx {shlex.quote(str(home))}`",
+        )
     if not control.needs_port(home):
         # A new home would have another port, and none of the rules.
         raise NotRunning(
