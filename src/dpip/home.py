@@ -351,7 +351,7 @@ def check_owner(home: Path, *, looks_deeper: bool = False) -> None:
     A home that is merely read-only passes. Each command calls this, so it looks only at the top of
     the home, unless `looks_deeper` allows it some milliseconds.
     """
-    if sys.platform == "win32":
+    if os.name == "nt":
         return
     if users.is_root():
         if os.path.lexists(home):
