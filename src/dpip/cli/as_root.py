@@ -79,9 +79,10 @@ def _stop_node_of_root(home: Path) -> bool:
     from dpip.client import control  # noqa: PLC0415 - rarely needed
     from dpip.ipc.process import RunningNode  # noqa: PLC0415 - as above
 
-    if sys.platform == "win32":
-        return False
-    flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+    flags = os.O_RDONLY
+    if sys.platform != "win32":
+        # The owner may have put a link or a pipe there.
+        flags |= os.O_NOFOLLOW | os.O_NONBLOCK
     try:
         with os.fdopen(os.open(home / Home.node_record, flags), "rb") as file:
             status = os.fstat(file.fileno())
