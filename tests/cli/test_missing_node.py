@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import shutil
@@ -12,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.cli.test_setup import DPIP, in_new_shell, index, pip, run, user
-from tests.node.nodes import dpip, node
+from tests.node.nodes import dpip, dpip_without_root, node
 from tests.node.uploading import token, upload
 from tests.ports import free_port
 from tests.simple.fixture_index import wheel
@@ -20,6 +21,8 @@ from tests.timeouts import expiring
 from tests.waiting import until
 
 from dpip.base.system import services
+from dpip.base.system.locks import try_lock
+from dpip.base.system.processes import is_suspended
 from dpip.home import Home
 from dpip.ipc.process import is_locked, read_record
 from dpip.settings import find_home
@@ -69,6 +72,52 @@ def test_a_slow_node_is_announced_and_outlives_the_command_that_gives_up(tmp_pat
     assert "is still starting" in done.stderr
     gate.write_text("")
     until(lambda: dpip("status").returncode == 0)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("obstacle", ["hung Python", "slow node", "held lock"])
+def test_a_new_shell_does_not_wait_for_long(user: Path, tmp_path: Path, obstacle: str) -> None:
+    assert dpip("setup", **expiring(new_shell=1)).returncode == 0
+    kill_node()
+    with contextlib.ExitStack() as stack:
+        gate = tmp_path / "gate"
+        stack.callback(try_lock(gate))
+        if obstacle == "held lock":
+            (users := Home(find_home()).node_users).mkdir(exist_ok=True)
+            stack.callback(try_lock(users / "users.lock"))
+        else:
+            word = "--background" if obstacle == "slow node" else "--version"
+            wait = f"fcntl.flock(open({str(gate)!r}), fcntl.LOCK_SH)"
+            code = f"import fcntl, sys\nif {word!r} in sys.orig_argv: {wait}"
+            (tmp_path / "sitecustomize.py").write_text(code)
+        # Like a login bash, this reads the startup file twice. `run` also waits for its pipes.
+        shell = run("env", f"PYTHONPATH={tmp_path}", "sh", "-euc", ". ~/.profile; . ~/.profile")
+    note = "dpip: The node is not ready yet. If pip or uv fail, run `dpip doctor`.\n"
+    assert (shell.returncode, shell.stderr) == (0, note)
+    # The start has gone on.
+    until(lambda: read_record(find_home()))
+    assert in_new_shell(*DPIP, "doctor").returncode == 0
+
+
+@pytest.mark.full
+def test_a_new_shell_names_a_data_directory_that_cannot_be_read() -> None:
+    assert dpip("setup").returncode == 0
+    kill_node()
+    find_home().chmod(0)
+    hint = dpip_without_root("node", "start", "--for-shell").stderr.split("`")[1]
+    assert run("sh", "-c", hint).returncode == 0
+    assert dpip_without_root("node", "start", "--for-shell").returncode == 0
+
+
+@pytest.mark.full
+def test_a_new_shell_resumes_a_suspended_node() -> None:
+    assert dpip("setup").returncode == 0
+    record = read_record(find_home())
+    assert record is not None
+    os.kill(record.pid, signal.SIGSTOP)
+    until(lambda: is_suspended(record.pid))
+    assert "was suspended; it now goes on" in in_new_shell("true").stderr
+    assert not is_suspended(record.pid)
 
 
 @pytest.mark.full_except("variables")

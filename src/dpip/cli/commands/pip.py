@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.system.children import run
+from dpip.cli.as_root import in_own_directories
 from dpip.cli.verbosity import start_debug_log, verbosity_in
 from dpip.client.command.pip_commands import INSTALLS, LOCAL, command_name
 from dpip.client.environments.target_environment import pip_command, pip_process
@@ -84,5 +85,6 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
         return command_table.run_install(args, session, use_pip=USE_PIP in argv)
 
     wants_no_cache = name == "install" and is_cache_off(argv)
-    with without_new_home() if wants_no_cache else nullcontext():
+    home_for_no_cache = without_new_home() if wants_no_cache else nullcontext()
+    with in_own_directories(command_table), home_for_no_cache:
         return run_through_node(command, "pip runs with your own settings", command_table, launch)

@@ -6,17 +6,22 @@ private packages, routes or other rules, or the setting `index_url` or `offline`
 is only a cache, and a tool that misses it is merely slower, so dpip warns. If it has, the tool
 might install what the rules forbid, or a stranger's package from PyPI in place of the company's, so
 dpip refuses. The option `--no-node` runs a command without the node in any case.
+
+Root never uses the node of another user's home (`cli/as_root.py`), so the same question decides
+whether `sudo -E dpip install` may go on.
 """
 
 from __future__ import annotations
 
 import contextlib
+import json
 import sys
 from typing import TYPE_CHECKING
 
 from dpip.base import debug_log
-from dpip.base.errors import DpipError, PortTaken, UsageError
+from dpip.base.errors import DpipError, HomeOfAnotherUser, PortTaken, UsageError
 from dpip.base.http.pip_config import is_public_index
+from dpip.base.system import users
 from dpip.client import control
 from dpip.client.command.pip_bypasses import BYPASSES, first_unknown, unsafe_options
 from dpip.client.command.tool_settings import (
@@ -25,7 +30,7 @@ from dpip.client.command.tool_settings import (
     unknown_settings,
 )
 from dpip.client.node_settings import index_url_and_offline
-from dpip.home import Home
+from dpip.home import OWN_HOME_HINT, Home
 from dpip.settings import saved
 from dpip.store.state.rules_in_force import RulesInForce, mark_for_shells
 
@@ -125,10 +130,43 @@ def may_go_without_node(loaded: Settings, additions: ToolAdditions, error: DpipE
     # tool alone would ignore.
     if isinstance(error, PortTaken | control.SettingsDiffer):
         return False
+    # It would stay so for every command, and a warning does not show the repair.
+    if isinstance(error, HomeOfAnotherUser):
+        return False
     # After `dpip setup`, the user's own settings lead to the very node that has not started.
     if isinstance(error, control.StartFailed) and control.needs_port(loaded.home):
         return False
     return not _needs_node(loaded, additions)
+
+
+def require_nothing_lost(home: Path, owner: int, additions: ToolAdditions) -> str:
+    """Raise HomeOfAnotherUser unless root gets the same packages without another user's home.
+
+    Returns the URL of that home's node, which `dpip setup` may have put into pip's settings.
+    """
+
+    def examine() -> str:
+        # Root's own variables apply to its command in any case, so only saved settings count.
+        loaded = saved(home)
+        return json.dumps([*_lost_and_index_url(loaded, additions), loaded.url])
+
+    try:
+        # As the owner, because even reading a database creates files beside it.
+        lost, index_url, node_url = json.loads(users.call_as(owner, examine))
+    except ChildProcessError as error:
+        problem = f"root cannot tell whether it has rules: {error}"
+    else:
+        # This may start Python, which the owner may not be allowed to.
+        lost = lost or _lost_index(index_url)
+        if not lost:
+            return str(node_url)
+        problem = f"root would ignore {lost}"
+    name = users.name_of(owner)
+    raise HomeOfAnotherUser(
+        f"the data directory {home} belongs to {name}, and {problem}",
+        hint=f"run the command as {name}, without sudo. To do without the rules and the index of"
+        f" {name}, {OWN_HOME_HINT}",
+    )
 
 
 def _needs_node(loaded: Settings, additions: ToolAdditions) -> bool:
@@ -137,14 +175,24 @@ def _needs_node(loaded: Settings, additions: ToolAdditions) -> bool:
 
 def _lost_without_node(loaded: Settings, additions: ToolAdditions) -> str:
     """Return what a tool would not obey without the node, such as "its rules"; "" if nothing."""
+    lost, index_url = _lost_and_index_url(loaded, additions)
+    return lost or _lost_index(index_url)
+
+
+def _lost_and_index_url(loaded: Settings, additions: ToolAdditions) -> tuple[str, str]:
+    """Read the home: return what would be lost besides its index, or else "" and that index."""
     if additions.rules_in_force(loaded).forbids_bypass:
-        return "its rules"
+        return "its rules", ""
     try:
         index_url, is_offline = index_url_and_offline(loaded)
     except DpipError:
-        return "the settings that it was started with"
+        return "the settings that it was started with", ""
     if is_offline:
-        return "its setting offline"
+        return "its setting offline", ""
+    return "", index_url
+
+
+def _lost_index(index_url: str) -> str:
     # `dpip setup` always sets it. If it names PyPI, the node replaces nothing.
     if index_url and not is_public_index(index_url):
         return "its setting index_url"
