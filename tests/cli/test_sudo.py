@@ -11,12 +11,15 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 import pytest
 from tests import programs
-from tests.node.nodes import Done
-from tests.simple.fixture_index import wheel
+from tests.node.nodes import Done, node
+from tests.node.nodes import dpip as in_process
+from tests.node.uploading import token, upload
+from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
 import dpip
@@ -201,9 +204,31 @@ def test_root_does_not_drop_the_users_rules(laptop: Laptop) -> None:
 
 
 def test_root_does_not_drop_the_users_index(laptop: Laptop) -> None:
-    succeeds(laptop.user(*DPIP, "config", "set", "index_url", "https://repo.invalid/simple"))
-    assert "root would ignore its setting index_url" in laptop.sudo(*INSTALL).stderr
-    assert not (laptop.folder / "site").exists()
+    with FixtureIndex() as company:
+        company.add("demo", wheel("demo", "0.5"))
+        succeeds(laptop.user(*DPIP, "config", "set", "index_url", company.url))
+        assert "demo-0.5" in succeeds(laptop.sudo(*INSTALL)).stdout
+    assert laptop.files_of_root() == []
+
+
+@pytest.mark.full
+def test_root_joins_a_team_and_installs_in_a_container_with_a_mounted_home(laptop: Laptop) -> None:
+    with (
+        FixtureIndex() as company,
+        node(laptop.folder / "server", "--index-url", company.url) as server,
+    ):
+        company.add("demo", wheel("demo", "1.0"))
+        assert upload(server, token(server), wheel("acme", "1.0"))[0] == 200
+        on_server = partial(in_process, DPIP_HOME=str(server.home))
+        succeeds(on_server("block", "demo", "--why", "steals"))
+        succeeds(laptop.sudo(*DPIP, "join", on_server("invite").stdout.strip()))
+        assert "acme-1.0" in succeeds(laptop.sudo(*INSTALL[:-1], "acme")).stdout
+        assert "acme==1.0" in succeeds(laptop.sudo(*DPIP, "resolve", "acme")).stdout
+        assert "steals" in laptop.sudo(*INSTALL).stderr
+        succeeds(laptop.user(*DPIP, "block", "six", "--why", "mine"))
+        assert "root would ignore its rules" in laptop.sudo(*INSTALL).stderr
+    assert not (laptop.folder / "site/demo").exists()
+    assert laptop.files_of_root() == []
 
 
 @pytest.mark.full

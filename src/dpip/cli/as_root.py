@@ -3,9 +3,10 @@
 Root never opens that directory (decision 73). It would leave files that the owner cannot change,
 and the owner's links and records could lead it to write or kill anything.
 
-    the command is about the data directory       it runs as the owner: `as_owner`
-    it makes an environment or a file for root    it gets a temporary data directory, unless the
-                                                  owner's rules would be lost: `in_own_directories`
+    the command is about the data directory       it runs as the owner: `for_command`
+    it makes an environment or a file for root    it gets a temporary data directory with the
+                                                  owner's index and team, unless other rules of the
+                                                  owner would be lost: `in_own_directories`
 """
 
 from __future__ import annotations
@@ -102,7 +103,7 @@ def in_own_directories(table: CommandTable, *, starts_node: bool = True) -> Iter
     """Keep a block of root out of another user's data directory, and out of their cache of uv.
 
     `starts_node` says that the block is certain to need a node. Raises HomeOfAnotherUser if that
-    directory has rules or an index, which the block would ignore.
+    directory has rules of its own, which the block would ignore.
     """
     if users.is_root():
         _leave_cache_of_uv()
@@ -115,7 +116,13 @@ def in_own_directories(table: CommandTable, *, starts_node: bool = True) -> Iter
     # The owner reads the rules, but may be unable to read dpip, as in a container.
     table.import_rules()
     with temporary_home.temporary_home():
-        _leave_node_at(without_node.require_nothing_lost(home, owner, table))
+        inherited = without_node.inherited_settings(home, owner, table)
+        _leave_node_at(inherited.node_url)
+        # In a file, and not in variables, which builds would see: an invitation is a secret.
+        values = {"index_url": inherited.index_url, "team": inherited.team}
+        lines = [f"{name} = {json.dumps(value)}\n" for name, value in values.items() if value]
+        if lines:
+            Home(settings.named_home()).config.write_text("".join(lines), "utf-8")
         name = users.name_of(owner)
         sys.stderr.write(f"dpip: not cached: root does not use {home}, which belongs to {name}\n")
         if starts_node:

@@ -7,7 +7,7 @@ is only a cache, and a tool that misses it is merely slower, so dpip warns. If i
 might install what the rules forbid, or a stranger's package from PyPI in place of the company's, so
 dpip refuses. The option `--no-node` runs a command without the node in any case.
 
-Root never uses the node of another user's home (`cli/as_root.py`), so the same question decides
+Root never uses the node of another user's home (`cli/as_root.py`), so much the same question decides
 whether `sudo -E dpip install` may go on.
 """
 
@@ -16,7 +16,7 @@ from __future__ import annotations
 import contextlib
 import json
 import sys
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base import debug_log
 from dpip.base.errors import DpipError, HomeOfAnotherUser, PortTaken, UsageError
@@ -139,33 +139,45 @@ def may_go_without_node(loaded: Settings, additions: ToolAdditions, error: DpipE
     return not _needs_node(loaded, additions)
 
 
-def require_nothing_lost(home: Path, owner: int, additions: ToolAdditions) -> str:
-    """Raise HomeOfAnotherUser unless root gets the same packages without another user's home.
+class InheritedSettings(NamedTuple):
+    """The settings of another user's home that a command of root obeys. Each may be empty."""
 
-    Returns the URL of that home's node, which `dpip setup` may have put into pip's settings.
+    index_url: str
+    team: str
+    node_url: str
+    """The URL of that home's node, which `dpip setup` may have put into pip's settings."""
+
+
+def inherited_settings(home: Path, owner: int, additions: ToolAdditions) -> InheritedSettings:
+    """Return the settings with which root gets the same packages without another user's home.
+
+    Raises HomeOfAnotherUser if there are none, because that home has rules or files of its own.
     """
 
     def examine() -> str:
         # Root's own variables apply to its command in any case, so only saved settings count.
         loaded = saved(home)
-        return json.dumps([*_lost_and_index_url(loaded, additions), loaded.url])
+        if loaded.team:
+            has_rules = additions.has_rules_besides_team(loaded)
+        else:
+            has_rules = additions.rules_in_force(loaded).forbids_bypass
+        lost, index_url = _lost_and_index_url(loaded, has_rules=has_rules)
+        return json.dumps([lost, index_url, loaded.team, loaded.url])
 
     try:
         # As the owner, because even reading a database creates files beside it.
-        lost, index_url, node_url = json.loads(users.call_as(owner, examine))
+        lost, *values = json.loads(users.call_as(owner, examine))
     except ChildProcessError as error:
         problem = f"root cannot tell whether it has rules: {error}"
     else:
-        # This may start Python, which the owner may not be allowed to.
-        lost = lost or _lost_index(index_url)
         if not lost:
-            return str(node_url)
+            return InheritedSettings(*values)
         problem = f"root would ignore {lost}"
     name = users.name_of(owner)
     raise HomeOfAnotherUser(
         f"the data directory {home} belongs to {name}, and {problem}",
-        hint=f"run the command as {name}, without sudo. To do without the rules and the index of"
-        f" {name}, {OWN_HOME_HINT}",
+        hint=f"run the command as {name}, without sudo. To do without the rules of {name},"
+        f" {OWN_HOME_HINT}",
     )
 
 
@@ -175,13 +187,17 @@ def _needs_node(loaded: Settings, additions: ToolAdditions) -> bool:
 
 def _lost_without_node(loaded: Settings, additions: ToolAdditions) -> str:
     """Return what a tool would not obey without the node, such as "its rules"; "" if nothing."""
-    lost, index_url = _lost_and_index_url(loaded, additions)
-    return lost or _lost_index(index_url)
+    has_rules = additions.rules_in_force(loaded).forbids_bypass
+    lost, index_url = _lost_and_index_url(loaded, has_rules=has_rules)
+    # `dpip setup` always sets it. If it names PyPI, the node replaces nothing.
+    if index_url and not is_public_index(index_url):
+        return "its setting index_url"
+    return lost
 
 
-def _lost_and_index_url(loaded: Settings, additions: ToolAdditions) -> tuple[str, str]:
+def _lost_and_index_url(loaded: Settings, *, has_rules: bool) -> tuple[str, str]:
     """Read the home: return what would be lost besides its index, or else "" and that index."""
-    if additions.rules_in_force(loaded).forbids_bypass:
+    if has_rules:
         return "its rules", ""
     try:
         index_url, is_offline = index_url_and_offline(loaded)
@@ -190,13 +206,6 @@ def _lost_and_index_url(loaded: Settings, additions: ToolAdditions) -> tuple[str
     if is_offline:
         return "its setting offline", ""
     return "", index_url
-
-
-def _lost_index(index_url: str) -> str:
-    # `dpip setup` always sets it. If it names PyPI, the node replaces nothing.
-    if index_url and not is_public_index(index_url):
-        return "its setting index_url"
-    return ""
 
 
 def update_no_rules_mark(home: Path, additions: ToolAdditions) -> None:
