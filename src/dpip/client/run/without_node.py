@@ -7,7 +7,7 @@ is only a cache, and a tool that misses it is merely slower, so dpip warns. If i
 might install what the rules forbid, or a stranger's package from PyPI in place of the company's, so
 dpip refuses. The option `--no-node` runs a command without the node in any case.
 
-Root never uses the node of another user's home (`cli/as_root.py`), so much the same question decides
+Root never uses the node of another user's home (`cli/as_root.py`), so a similar question decides
 whether `sudo -E dpip install` may go on.
 """
 
