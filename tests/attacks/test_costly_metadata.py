@@ -16,7 +16,7 @@ from tests.simple.test_upload import WHEEL, encode, parse
 
 from dpip.base.handlers import fair_shares
 from dpip.base.handlers.fair_shares import LARGE_RESPONSE, NodeBusy, ResponseBudget
-from dpip.base.handlers.requests import open_resources, resources
+from dpip.base.handlers.requests import CLIENT_LABEL, open_resources, resources
 from dpip.simple.archive_metadata import (
     MAX_FIELD_LINES,
     MAX_REQUIRES_PYTHON,
@@ -27,6 +27,7 @@ from dpip.simple.archive_metadata import (
     read_distribution,
 )
 from dpip.simple.model import File, Project
+from dpip.simple.server import LargeMetadata, large_metadata
 from dpip.simple.server.legacy_json import ANSWERS_PER_CLIENT, JsonResponses
 from dpip.simple.upload import (
     TokenPermissions,
@@ -131,15 +132,18 @@ def test_a_client_of_the_json_api_delays_only_itself_and_leaves_no_work_behind()
 
 
 def test_unread_large_responses_share_a_budget(monkeypatch: pytest.MonkeyPatch) -> None:
-    size = 2 * LARGE_RESPONSE
+    size = 4 * LARGE_RESPONSE
     monkeypatch.setattr(fair_shares, "RESPONSE_BUDGET", 2 * size)
+    monkeypatch.setattr(fair_shares, "RESERVE", size)
+    monkeypatch.setattr(fair_shares, "ALWAYS_ALLOWED", size // 2)
     budget, cached_page = ResponseBudget(), bytes(size)
 
-    async def send(client: str, body: bytes) -> Request:
+    async def send(client: str, body: bytes, label: str = "") -> Request:
         async def handler(_request: Request) -> Response:
             return Response(body)
 
         request = request_for(client=client)
+        request.scope[CLIENT_LABEL] = label
         open_resources(request)
         await budget.answer(handler, request)
         return request
@@ -151,9 +155,38 @@ def test_unread_large_responses_share_a_budget(monkeypatch: pytest.MonkeyPatch) 
         with pytest.raises(NodeBusy):
             await send("10.0.0.1", bytes(size))
         await send("10.0.0.1", b"a small page")
-        other = await send("10.0.0.2", bytes(size))
-        for request in (unread, other):
+        await send("10.0.0.1", bytes(size), label="alice at 10.0.0.1")
+        from_reserve = await send("10.0.0.2", bytes(size))
+        with pytest.raises(NodeBusy):
+            await send("10.0.0.3", bytes(size))
+        always_allowed = await send("10.0.0.3", bytes(size // 2))
+        for request in (unread, from_reserve, always_allowed):
             await resources(request).aclose()
         await send("10.0.0.1", bytes(size))
+
+    asyncio.run(main())
+
+
+def test_large_metadata_is_not_read_for_clients_that_have_gone(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(large_metadata, "SECONDS_PER_BYTE", 1.0)
+
+    async def main() -> None:
+        gone, large, reads = asyncio.Event(), LargeMetadata(), list[int]()
+
+        async def request(key: str, size: int) -> bytes:
+            async def read() -> bytes:
+                reads.append(size)
+                return bytes(size)
+
+            return await large.read(connected_until(gone, "10.0.0.1"), key, read)
+
+        flood = [asyncio.create_task(request("large", 2**24)) for _ in range(20)]
+        assert await asyncio.create_task(request("small", 3)) == bytes(3)
+        gone.set()
+        await asyncio.gather(*flood, return_exceptions=True)
+        # The first request has shown the size, and the second has got the only turn.
+        assert reads == [2**24, 2**24, 3]
 
     asyncio.run(main())

@@ -103,8 +103,17 @@ def test_a_hostile_wheel_ends_the_command_even_beside_one_for_pip(
     assert sides.files() == before
 
 
+def test_an_entry_point_that_would_take_long_to_check_is_refused(tmp_path: Path) -> None:
+    path = tmp_path / "lamp-1.0-py3-none-any.whl"
+    path.write_bytes(wheel("lamp", "1.0").content)
+    with zipfile.ZipFile(path, "a") as archive:
+        archive.writestr("lamp-1.0.dist-info/entry_points.txt", "[gui_scripts]\n" + "a=" * 100)
+    with pytest.raises(UnsafeWheel, match="too long to be checked"):
+        read_wheel(path, to_install=True)
+
+
 def test_padding_does_not_hide_a_script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dpip.installer.hostile_wheels.MAX_TEXT", 1000)
+    monkeypatch.setattr("dpip.installer.hostile_wheels.MAX_ENTRY_POINTS", 1000)
     path = tmp_path / "lamp-1.0-py3-none-any.whl"
     path.write_bytes(wheel("lamp", "1.0").content)
     with zipfile.ZipFile(path, "a") as archive:

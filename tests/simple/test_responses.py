@@ -19,6 +19,7 @@ from tests.simple.fakes import FakeFiles
 from dpip.base.handlers.responses import checked_throughout
 from dpip.features.guard.rules import PackageBlocked
 from dpip.simple.repository import ArrivingFile, FileNotFound, WholeFile
+from dpip.simple.server import LargeMetadata
 from dpip.simple.server.file_responses import READ_SIZE, RequestedFile, file_response
 
 KEY, SIZE = "1" * 64, 3 * READ_SIZE
@@ -47,7 +48,9 @@ class OneFile(FakeFiles):
                 yield chunk
 
     async def answer(self, request: Request) -> Response:
-        return await file_response(self, request, RequestedFile.of(request, KEY, "a.whl"))
+        return await file_response(
+            self, request, RequestedFile.of(request, KEY, "a.whl"), LargeMetadata()
+        )
 
 
 @pytest.fixture(params=[True, False], ids=["stored", "passed on"])

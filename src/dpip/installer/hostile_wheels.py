@@ -10,7 +10,7 @@ import re
 import struct
 from typing import TYPE_CHECKING
 
-from dpip.installer.wheel_install import MAX_TEXT, HostileWheel, not_the_interpreter
+from dpip.installer.wheel_install import HostileWheel, not_the_interpreter
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -18,7 +18,9 @@ if TYPE_CHECKING:
 
     from dpip.installer.wheel_install import ZippedWheel
 
-_LONGEST_ENTRY_POINT = 4096
+MAX_ENTRY_POINTS = 2**20
+"""Bytes of all entry_points.txt in a wheel together. Real ones are far smaller."""
+_LONGEST_ENTRY_POINT, _MOST_EQUALS_SIGNS = 4096, 8
 _UNICODE_PATH = 0x7075
 """The extra field of a zip member that gives it a second name."""
 
@@ -29,6 +31,7 @@ def refuse_hostile(files: ZippedWheel, *, windows: bool) -> None:
     Names and entry points are read as leniently as pip reads them. So no other defect of a wheel
     can hide such a name. `windows`: whether backslashes and drives count.
     """
+    bytes_left = MAX_ENTRY_POINTS
     for member in files.members():
         for name in _names_of(member):
             top, _, rest = _staying_inside("", name, windows=windows).partition("/")
@@ -37,6 +40,9 @@ def refuse_hostile(files: ZippedWheel, *, windows: bool) -> None:
                 if kind in {"scripts", "data"}:
                     not_the_interpreter(f"bin/{rest}" if kind == "scripts" else rest)
             elif top.endswith(".dist-info") and rest == "entry_points.txt":
+                bytes_left -= member.file_size
+                if bytes_left < 0:
+                    raise HostileWheel("its entry_points.txt is too large to be checked")
                 for script in _script_names(_read_entry_points(files, member)):
                     not_the_interpreter(_staying_inside("bin", script, windows=windows))
 
@@ -55,10 +61,8 @@ def _names_of(member: ZipInfo) -> Iterator[str]:
 
 def _read_entry_points(files: ZippedWheel, member: ZipInfo) -> str:
     """Return the text of an entry_points.txt. Raises HostileWheel if it cannot be checked."""
-    if member.file_size > MAX_TEXT:
-        raise HostileWheel("its entry_points.txt is too large to be checked")
     try:
-        return files.read_member(member, MAX_TEXT).decode("utf-8", "replace")
+        return files.read_member(member, MAX_ENTRY_POINTS).decode("utf-8", "replace")
     except Exception as error:  # noqa: BLE001 - each compression has errors of its own
         # This file may be a decoy that pip never reads, put in front of a hostile one.
         raise HostileWheel(f"its entry_points.txt cannot be checked: {error}") from None
@@ -84,7 +88,8 @@ def _script_names(text: str) -> Iterator[str]:
         if line.startswith("[") and line.endswith("]"):
             section = line.strip("[]").strip()
         elif section in {"console_scripts", "gui_scripts"} and not line.startswith("#"):
-            if len(line) > _LONGEST_ENTRY_POINT:
+            # Each equals sign makes the text before it be searched again. Real lines have one.
+            if len(line) > _LONGEST_ENTRY_POINT or line.count("=") > _MOST_EQUALS_SIGNS:
                 raise HostileWheel("a line of its entry_points.txt is too long to be checked")
             for equals in re.finditer("=", line):
                 yield from _names_before_equals(line[: equals.start()].strip())

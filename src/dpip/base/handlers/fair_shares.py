@@ -10,17 +10,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
 from starlette.requests import ClientDisconnect
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import client_address, resources
+from dpip.base.handlers.requests import CLIENT_LABEL, client_address, resources
 from dpip.base.system.sockets import client_network
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import Collection, Coroutine
 
     from starlette.requests import Request
     from starlette.responses import Response
@@ -31,8 +31,10 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 LARGE_RESPONSE = 2**18
 """Bytes above which a body counts against the budget. A download of a file holds as many."""
-RESPONSE_BUDGET = 128 * 2**20
-"""Bytes of large bodies that may wait in memory for their clients."""
+RESPONSE_BUDGET, RESERVE = 64 * 2**20, 32 * 2**20
+"""Bytes of large bodies that may wait in memory. The reserve is for a client's first one."""
+ALWAYS_ALLOWED = 4 * 2**20
+"""Bytes that each client may have waiting. Sixteen downloads of files would hold as many."""
 
 
 class NodeBusy(DpipError):
@@ -105,34 +107,57 @@ async def while_connected(receive: Receive, work: Coroutine[Any, Any, T]) -> T:
         await asyncio.gather(working, watching, return_exceptions=True)
 
 
+class _Sending(NamedTuple):
+    """A large body that its client has not read yet."""
+
+    client: str | bytes
+    body: bytes
+
+
 class ResponseBudget:
     """Limits the memory of large bodies that wait for their clients to read them.
 
-    Pages and metadata are sent from memory. Once `RESPONSE_BUDGET` is used up, only clients that
-    are not reading a large body yet get one.
+    Pages and metadata are sent from memory. Clients with a token have a budget of their own, so
+    strangers cannot use it up.
     """
 
     def __init__(self) -> None:
-        self._sending: dict[object, tuple[bytes, bytes]] = {}
-        """The client's network and the body of each large response that is being sent."""
+        self._of_members: dict[object, _Sending] = {}
+        self._of_strangers: dict[object, _Sending] = {}
 
     async def answer(self, handler: Handler, request: Request) -> Response:
         """Return the response of a handler, or raise NodeBusy if there is no room for it."""
         response = await handler(request)
+        if self._admits(request, response):
+            return response
+        # The error's traceback would keep the body alive until the next garbage collection.
+        del response
+        raise NodeBusy("too many large responses are waiting to be read")
+
+    def _admits(self, request: Request, response: Response) -> bool:
+        """Count a response until its request ends, and return True; or return False."""
         # A streamed response has no body. It holds one piece at a time.
         body = getattr(response, "body", b"")
         if len(body) <= LARGE_RESPONSE:
-            return response
-        network = client_network(client_address(request))
-        is_reading = any(other == network for other, _ in self._sending.values())
-        if is_reading and not self._has_room_for(body):
-            raise NodeBusy("too many large responses are waiting to be read")
+            return True
+        if label := request.get(CLIENT_LABEL):
+            sending, new = self._of_members, _Sending(label, body)
+        else:
+            network = client_network(client_address(request))
+            sending, new = self._of_strangers, _Sending(network, body)
+        if not _has_room(sending.values(), new):
+            return False
         key = object()
-        self._sending[key] = network, body
-        resources(request).callback(self._sending.pop, key)
-        return response
+        sending[key] = new
+        resources(request).callback(sending.pop, key)
+        return True
 
-    def _has_room_for(self, body: bytes) -> bool:
-        # Many clients may be sent the same object, such as a cached page. It counts once.
-        sizes = {id(other): len(other) for _, other in self._sending.values()}
-        return id(body) in sizes or sum(sizes.values()) + len(body) <= RESPONSE_BUDGET
+
+def _has_room(sending: Collection[_Sending], new: _Sending) -> bool:
+    # Many clients may be sent the same object, such as a cached page. It counts once.
+    sizes = {id(other.body): len(other.body) for other in sending}
+    of_client = sum(len(other.body) for other in sending if other.client == new.client)
+    if id(new.body) in sizes or of_client + len(new.body) <= ALWAYS_ALLOWED:
+        return True
+    limit = RESPONSE_BUDGET if of_client else RESPONSE_BUDGET + RESERVE
+    return sum(sizes.values()) + len(new.body) <= limit

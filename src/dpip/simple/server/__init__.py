@@ -17,6 +17,7 @@ from dpip.simple.server.file_responses import (
 )
 from dpip.simple.server.file_server import FileServer
 from dpip.simple.server.integrity import provenance_of_download, provenance_of_upload
+from dpip.simple.server.large_metadata import LargeMetadata
 from dpip.simple.server.legacy_json import JsonResponses, NoVulnerabilityData
 from dpip.simple.server.negotiation import PageFormat
 from dpip.simple.server.page_responses import (
@@ -44,6 +45,7 @@ __all__ = [
     "FileHandler",
     "FileServer",
     "JsonResponses",
+    "LargeMetadata",
     "NoVulnerabilityData",
     "PageFormat",
     "RenderedPages",

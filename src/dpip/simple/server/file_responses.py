@@ -22,6 +22,7 @@ import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, BinaryIO
 
 from starlette.requests import Request
@@ -55,6 +56,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator
 
     from dpip.simple.repository import ArrivingFile, FileSource, UnstoredFile
+    from dpip.simple.server.large_metadata import LargeMetadata
 
 ServeFile = Callable[[Request, str, str], Awaitable[Response]]
 """Answers a request with the file that has a key and a name, if the caller may have it."""
@@ -128,7 +130,9 @@ class RequestedFile:
         return self.filename.removesuffix(METADATA_SUFFIX)
 
 
-async def file_response(files: FileSource, request: Request, wanted: RequestedFile) -> Response:
+async def file_response(
+    files: FileSource, request: Request, wanted: RequestedFile, large: LargeMetadata
+) -> Response:
     """Return an archive or its metadata. Raises FileNotFound, BadRequest and as `files` does."""
     key, filename = wanted.key, wanted.filename
     if not is_valid_filename(filename):
@@ -136,7 +140,8 @@ async def file_response(files: FileSource, request: Request, wanted: RequestedFi
     if not is_file_key(key):
         raise FileNotFound(f"invalid file key {key[:80]!r}")
     if wanted.is_metadata:
-        return await _metadata(files, request, key, wanted.archive_name)
+        body = await large.read(request, key, partial(files.metadata, key, wanted.archive_name))
+        return _metadata_response(files, request, key, body)
     whole = files.whole(key, filename)
     is_in_object_store = whole is not None and whole.archive.path is None
     if is_in_object_store and not wanted.only_stored:
@@ -173,8 +178,7 @@ async def _without_download(
         return None
 
 
-async def _metadata(files: FileSource, request: Request, key: str, filename: str) -> Response:
-    body = await files.metadata(key, filename)
+def _metadata_response(files: FileSource, request: Request, key: str, body: bytes) -> Response:
     etag, caching = f'"{key}.metadata"', _cache_control(key)
     if not files.is_metadata_verified(key):
         # The wheel itself may have other metadata, which is not known yet. The ETag is that of

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import contextlib
 import enum
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
@@ -37,6 +37,7 @@ from dpip.simple.repository import (
     UpstreamUnavailable,
 )
 from dpip.simple.server.file_responses import METADATA_SUFFIX, file_response
+from dpip.simple.server.large_metadata import LargeMetadata
 from dpip.simple.server.page_responses import naming_outage
 from dpip.simple.server.user_agents import agent_of
 
@@ -74,6 +75,8 @@ class FileServer:
     """Whether the node runs without asking its indexes."""
     has_metadata: Callable[[str, str], bool] = lambda _key, _filename: False
     """Returns whether the metadata of the file with a key and a name needs no download."""
+    large_metadata: LargeMetadata = field(default_factory=LargeMetadata)
+    """A caller that makes a server for each request passes the same one to all."""
     renews_links: bool = True
     """Whether a download that is refused is tried again with the link on a new page.
 
@@ -91,7 +94,7 @@ class FileServer:
         if not filename:
             raise FileNotFound("unknown path, use /files/<key>/<filename>")
         try:
-            return await file_response(self.files, request, file)
+            return await file_response(self.files, request, file, self.large_metadata)
         except FileNotListed:
             listing = await self._refresh_page(key, filename)
             if listing is _Listing.NOT_LISTED:
@@ -112,7 +115,7 @@ class FileServer:
             if await self._refresh_page(key, filename) is _Listing.NOT_LISTED:
                 raise
             try:
-                return await file_response(self.files, request, file)
+                return await file_response(self.files, request, file, self.large_metadata)
             except FileNotListed:
                 # The refusal is what went wrong; a 404 would hide it.
                 raise refusal from None
@@ -125,7 +128,9 @@ class FileServer:
             if (wheel := await self._other_wheel(file.archive_name)) is None:
                 raise
             other = replace(file, key=file_key(wheel), filename=wheel.filename + METADATA_SUFFIX)
-            return naming_outage(await file_response(self.files, request, other))
+            return naming_outage(
+                await file_response(self.files, request, other, self.large_metadata)
+            )
 
     async def _other_wheel(self, wheel: str) -> File | None:
         """Return a wheel whose stored metadata can replace the missing one of another."""

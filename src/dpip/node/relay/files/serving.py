@@ -29,7 +29,7 @@ from dpip.simple.repository import (
     UpstreamInvalid,
     UpstreamUnavailable,
 )
-from dpip.simple.server import FileServer, RequestedFile, naming_outage
+from dpip.simple.server import FileServer, LargeMetadata, RequestedFile, naming_outage
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
@@ -77,6 +77,7 @@ class RelayedFiles:
     files: Files
     traffic: Traffic
     connections: ToolConnections
+    _large_metadata: LargeMetadata = field(default_factory=LargeMetadata)
     _of_indexes: dict[str, Files] = field(default_factory=dict)
 
     async def answer(self, request: ToolRequest, way: WayIn, own: HostPaths) -> Response:
@@ -203,6 +204,7 @@ class RelayedFiles:
             files=files,
             offline=job.query.is_offline,
             has_metadata=files.has_metadata,
+            large_metadata=self._large_metadata,
             # The client has the link and the credentials itself, so neither is renewed for it.
             renews_links=False,
         )
