@@ -1,9 +1,12 @@
-"""Builds are pip's: it makes the projects in folders, at URLs and in source archives.
+"""Has pip build wheels for the fast path (`fast_path.py`), where dpip installs without pip.
 
-pip is told to install each of them without its dependencies, but hands over the wheel and the text
-of `direct_url.json` instead (`pip_hooks.py`). dpip then installs that wheel like any other.
+dpip builds nothing itself. For local projects, URLs and source archives, it runs
+`pip install --no-deps` with the hooks of `pip_hooks.py`. These make pip copy each wheel and the
+text of its `direct_url.json` to an output folder instead of installing it. dpip then installs that
+wheel like any other.
 
-If a build fails, pip gets the whole job, and reports the failure in its own words.
+If a build fails, FallbackToPip is raised: pip then runs the user's whole command, and reports the
+failure itself.
 """
 
 from __future__ import annotations
@@ -36,13 +39,16 @@ if TYPE_CHECKING:
 
 
 def archive_requirement(name: str, file: CandidateFile) -> GivenOption:
-    """Return the requirement for exactly one file of an index, which pip checks by its hash.
+    """Return the requirement `NAME @ URL#sha256=…`, which makes pip build exactly this file.
 
-    Raises UnsafeLine if its URL or its hash would be more than that in a requirements file.
+    Raises UnsafeLine if the URL or the hash would add options or lines to a requirements file.
     """
-    algorithm, digest = (
-        ("sha256", file.sha256) if file.sha256 else [*file.other_hashes, ("", "")][0]
-    )
+    if file.sha256:
+        algorithm, digest = "sha256", file.sha256
+    elif file.other_hashes:
+        algorithm, digest = file.other_hashes[0]
+    else:
+        algorithm, digest = "", ""
     fragment = f"#{algorithm}={digest}" if digest else ""
     line = format_line(f"{name} @ {file.url.partition('#')[0]}{fragment}")
     return GivenOption("", line, "file")
@@ -55,70 +61,89 @@ class BuiltWheel(NamedTuple):
     direct_url: str
     """The text of direct_url.json."""
     spelling: str
-    """What pip calls it, which may come from the requirement, the file name or the metadata."""
+    """The project's name as pip spells it, from the requirement, the file name or the metadata."""
 
 
 class PipBuilds:
-    """Runs pip in temporary folders. Raises FallbackToPip, UnsafeLine, Stopped and OSError."""
+    """Runs pip's builds for one command, in temporary folders.
+
+    A requirement is passed as a `GivenOption`, which also tells whether it was an argument or a
+    line of a file. The methods raise FallbackToPip, UnsafeLine, Stopped and OSError.
+    """
 
     def __init__(self, examined: ExaminedCommand, kept: KeptBuilds) -> None:
-        self._command, self._options, _, _ = examined
+        self._command = examined.command
+        self._options = examined.options
         self._kept = kept
         self.warnings = ""
-        """What pip has printed, such as that something is deprecated."""
+        """What pip has written to stderr, such as deprecation warnings."""
 
-    def build(self, wanted: Sequence[GivenOption]) -> dict[str, BuiltWheel]:
-        """Return the wheels for some requirements, by the names of their projects."""
+    def build(self, requirements: Sequence[GivenOption]) -> dict[str, BuiltWheel]:
+        """Build a wheel for each requirement, and return the wheels by project name."""
         output = self._kept.new_folder()
-        self._run(wanted, output=output)
+        self._run_pip(requirements, output=output)
         built = {}
         for path in output.glob("*.whl"):
             package = read_wheel(path, to_install=True)
-            # As for the wheels of an index: this refuses what programs would read differently.
+            # This raises for an ambiguous zip archive, which installers would read differently.
             wheel_metadata(path, path.name)
             direct_url = path.with_suffix(".json").read_text("utf-8")
             spelling = path.with_suffix(".name").read_text("utf-8")
             built[package.record.name] = BuiltWheel(package, direct_url, spelling)
-        if len(built) != len(wanted):
+        if len(built) != len(requirements):
             raise FallbackToPip("a build has not given one ordinary package")
         return built
 
-    def describe(self, wanted: Sequence[GivenOption]) -> dict[str, PackageMetadata]:
-        """Return the metadata by name, building no more than `pip download` would."""
-        report, described = self._kept.new_folder() / "report.json", {}
-        self._run(wanted, "--dry-run", "--report", str(report))
-        for fields in (each["metadata"] for each in json.loads(report.read_bytes())["install"]):
+    def describe(self, requirements: Sequence[GivenOption]) -> dict[str, PackageMetadata]:
+        """Return the metadata of each requirement by project name, from pip's `--report`.
+
+        This is for `dpip download`, which like `pip download` needs no wheels.
+        """
+        report = self._kept.new_folder() / "report.json"
+        self._run_pip(requirements, "--dry-run", "--report", str(report))
+        described = {}
+        for item in json.loads(report.read_bytes())["install"]:
+            fields = item["metadata"]
             written = CoreMetadata(
-                fields["metadata_version"], fields["name"], fields["version"],
-                tuple(fields.get("requires_dist", ())), fields.get("requires_python"),
-                tuple(fields.get("provides_extra", ())),
-            )  # fmt: skip
+                metadata_version=fields["metadata_version"],
+                name=fields["name"],
+                version=fields["version"],
+                requires_dist=tuple(fields.get("requires_dist", ())),
+                requires_python=fields.get("requires_python"),
+                provides_extra=tuple(fields.get("provides_extra", ())),
+            )
             record = dependencies_in(written, written.name)
             described[record.name] = PackageMetadata(written=written, record=record, path=report)
         return described
 
-    def _run(self, wanted: Sequence[GivenOption], *more: str, output: Path | None = None) -> None:
-        given = [*(each for each in self._options.given if each.name in FOR_BUILDS), *wanted]
-        # What was in a file stays in one: it may have a password, and all users can see arguments.
-        lines = [_line(each) for each in given if each.source == "file"]
-        arguments = [arg for each in given if each.source == "argument" for arg in each.argv()]
+    def _run_pip(
+        self, requirements: Sequence[GivenOption], *extra_arguments: str, output: Path | None = None
+    ) -> None:
+        """Run `pip install` for the requirements, with the user's options that affect builds."""
+        build_options = [option for option in self._options.given if option.name in FOR_BUILDS]
+        # What came from a requirements file is passed in a file again: it may have a password, and
+        # all users of the machine can see arguments. pip reads its settings by itself.
+        lines: list[str] = []
+        arguments: list[str] = []
+        for given in (*build_options, *requirements):
+            if given.source == "file":
+                lines.append(_requirements_line(given))
+            elif given.source == "argument":
+                arguments += given.argv()
         # With -v, pip shows what a build prints: that is how people watch a compiler.
         is_verbose = self._options.verbosity > 0
         arguments.append("--verbose" if is_verbose else "--quiet")
-        with tempfile.TemporaryDirectory(prefix="dpip-") as private:
-            requirements = Path(private, "requirements.txt")
-            requirements.write_text("\n".join(lines), "utf-8-sig")
+        with tempfile.TemporaryDirectory(prefix="dpip-") as temporary:
+            requirements_file = Path(temporary, "requirements.txt")
+            requirements_file.write_text("\n".join(lines), "utf-8-sig")
             arguments += ["--no-deps", "--ignore-installed", "--no-input"]
-            arguments += ["--disable-pip-version-check", "-r", str(requirements), *more]
-            # Whatever its settings are, and even if a hook has no effect, pip changes nothing.
-            arguments += [
-                "--no-user",
-                "--target=",
-                "--prefix",
-                private,
-                "--root-user-action=ignore",
-            ]
-            # The install is under way, with its lock and its workers.
+            arguments += ["--disable-pip-version-check", "-r", str(requirements_file)]
+            arguments += extra_arguments
+            # If a hook has no effect and pip does install, it installs into the temporary folder,
+            # whatever its settings are.
+            arguments += ["--no-user", "--target=", "--prefix", temporary]
+            arguments.append("--root-user-action=ignore")
+            # A forked proxy would keep the install's lock and the pipes of its workers open.
             environ = self._command.session.environ_for_tools(may_fork=False)
             argv = self._kept.pip_argv(self._command, ["install", *arguments], output)
             with (
@@ -133,12 +158,13 @@ class PipBuilds:
             ):
                 children.add(pip)
                 assert pip.stderr is not None
-                errors = (x.decode(sys.getfilesystemencoding(), "replace") for x in pip.stderr)
+                encoding = sys.getfilesystemencoding()
+                errors = (raw_line.decode(encoding, "replace") for raw_line in pip.stderr)
                 if is_verbose:
                     for text in errors:
                         sys.stderr.write(text)
                 else:
-                    line.show(0, 0, ", ".join(map(_shown, wanted)))
+                    line.show(0, 0, ", ".join(map(_display_name, requirements)))
                     self.warnings += "".join(errors)
         if children.signals:
             raise Stopped(children.signals[0])
@@ -146,10 +172,11 @@ class PipBuilds:
             raise FallbackToPip("a build has failed")
 
 
-def _line(given: GivenOption) -> str:
-    """Return a line of a requirements file. Raises UnsafeLine, also for any variable.
+def _requirements_line(given: GivenOption) -> str:
+    """Return an option or a requirement as a line of a requirements file.
 
-    Those in the user's files have been expanded, and pip would not expand others.
+    Raises UnsafeLine, also if it contains `${VARIABLE}`. The variables in the user's files have
+    been expanded already, and pip must not get to expand a second time.
     """
     if given.name:
         option, *value = given.argv()
@@ -158,8 +185,8 @@ def _line(given: GivenOption) -> str:
     return format_line(requirement, marker=marker)
 
 
-def _shown(requirement: GivenOption) -> str:
+def _display_name(requirement: GivenOption) -> str:
     """Return the name of a requirement, else its path or its URL without a password."""
-    if named := re.match(r"([\w.-]+)(\[.*?\])?\s*@", requirement.value):
-        return named[1]
+    if match := re.match(r"([\w.-]+)(\[.*?\])?\s*@", requirement.value):
+        return match[1]
     return without_credentials(requirement.value)

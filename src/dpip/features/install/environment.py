@@ -1,4 +1,13 @@
-"""What the user's Python and its pip are like: their paths, tags and settings."""
+"""Finds out about the Python that a command installs for, and about the pip that it would run.
+
+To install what pip would install, dpip needs that Python's paths and that pip's wheel tags, marker
+values and configuration files. dpip itself may run in another Python, so it cannot look these up in
+its own process. Instead it runs a script, the *probe* (`probe.py`), in the user's Python.
+
+`commands.py` uses this module in three steps: `PipCommand` splits the command line, `PythonProbe`
+returns `PythonFacts`, and `read_settings` reads pip's configuration. The results are passed on
+together as an `ExaminedCommand`.
+"""
 
 from __future__ import annotations
 
@@ -26,10 +35,14 @@ if TYPE_CHECKING:
 
 
 class Scheme(msgspec.Struct, frozen=True):
-    """The folders of an installation. They are relative to `root`, which gets the data files."""
+    """An installation scheme, as in `sysconfig`: the folder for each type of file in a wheel.
+
+    The folders are relative to `root`, as in "lib/python3.12/site-packages". Data files go to
+    `root` itself.
+    """
 
     root: str
-    """For `--prefix` and `--target`, it is relative to the folder that the option names."""
+    """Absolute, except for `--prefix` and `--target`: then it is relative to the option's value."""
     purelib: str
     platlib: str
     scripts: str
@@ -38,24 +51,29 @@ class Scheme(msgspec.Struct, frozen=True):
 
 
 def release_of_pip(version: str) -> tuple[int, ...]:
-    """Return the first two numbers of a version."""
+    """Return the first two numbers of a version of pip, such as (25, 1) for "25.1.1"."""
     return tuple(map(int, re.findall(r"\d+", version)[:2]))
 
 
 class PipFacts(msgspec.Struct, frozen=True):
-    """The pip that would run."""
+    """What the probe reports about the pip that the command would run."""
 
     version: str
     folder: str
+    """The folder of the `pip` package, such as ".../site-packages/pip"."""
     default_index: str
     tags: list[str]
     """The compatible wheel tags, the best first."""
     markers: dict[str, str]
+    """The values of the environment markers (PEP 508), such as `{"os_name": "posix"}`."""
     global_files: list[str]
+    """The paths at which pip looks for system-wide configuration files."""
     user_files: list[str]
+    """The paths at which pip looks for the user's configuration files."""
     site_file: str
+    """The path of the environment's own configuration file."""
     schemes: dict[str, Scheme | None]
-    """For "environment", "user", "prefix" and "target"."""
+    """The schemes for "environment", "user", "prefix" and "target"; None if one is not usable."""
 
     @property
     def release(self) -> tuple[int, ...]:
@@ -64,59 +82,81 @@ class PipFacts(msgspec.Struct, frozen=True):
 
 
 class CompilerFacts(msgspec.Struct, frozen=True):
-    """How a Python compiles."""
+    """What the probe reports about the bytecode that a Python writes."""
 
     suffix: str
-    """Of its files, such as ".cpython-312.pyc"."""
+    """The suffix of bytecode files, such as ".cpython-312.pyc"."""
     identity: str
-    """Equal for Pythons that make the same bytecode."""
+    """A cache key, which is equal for Pythons that produce the same bytecode."""
 
 
 class PythonFacts(msgspec.Struct, frozen=True):
-    """The Python that pip would work on. The functions of `probe.py` say when a field is None."""
+    """What the probe reports about the Python that pip would install for."""
 
     executable: str
     version: tuple[int, int, int]
     prefix: str
     path: list[str]
-    """Where it imports from."""
+    """Its `sys.path`."""
     sites: dict[str, str]
-    """The folders into which pip may install, each with the one that all such files are below."""
+    """Maps each site-packages folder to its installation root: `sys.prefix` or the user base."""
     is_virtual: bool
+    """Whether it is a virtual environment."""
     is_managed: bool
     """Whether it, or the Python that it was made from, is marked as EXTERNALLY-MANAGED."""
     compiler: CompilerFacts | None
+    """None unless it is CPython 3.8 or later and keeps bytecode in `__pycache__` folders."""
     pip: PipFacts | None
+    """None if pip is missing, or if the probe could not use pip's internal modules."""
     pip_version: str
-    """Known even if `pip` is None. Empty without a pip."""
+    """Set even if pip's internal modules could not be used. Empty if pip is missing."""
     platform: str = ""
     """Such as "win-amd64". It chooses the launcher of a script on Windows."""
 
 
 class PipCommand:
-    """`PYTHON -m pip [--python TARGET] ARGUMENTS`, taken apart, and its variables."""
+    """The command line `PYTHON -m pip [--python TARGET] ARGUMENTS`, split into its parts.
+
+    `session` is the command's connection to the node (dpip's caching server), and has the
+    environment variables.
+    """
 
     def __init__(self, argv: Sequence[str], session: NodeSession) -> None:
         self.session = session
         self.environ = session.environ
-        self.start, self.arguments = list(argv[:3]), list(argv[3:])
+        self.start = list(argv[:3])
+        """The part of the command line before ARGUMENTS."""
+        self.arguments = list(argv[3:])
         self.python = argv[0]
+        """The Python to install for: TARGET if it is given, else PYTHON."""
         self.pip_folder = ""
-        """The folder that has pip, if `python` is not the one that pip belongs to."""
-        if target := named_python(self.arguments):
-            own = find_spec("pip") if argv[0] == sys.executable else None
-            pip = (
-                Path(own.origin).parent
-                if own and own.origin
-                else pip_config.pip_of(Path(self.python))
-            )
-            if pip is not None:
-                self.start, self.arguments = list(argv[:5]), list(argv[5:])
-                self.python, self.pip_folder = target, str(pip.parent)
+        """With TARGET, the folder from which to import PYTHON's pip. Otherwise empty."""
+        target_python = named_python(self.arguments)
+        if not target_python:
+            return
+        pip_package = _find_pip_package(argv[0])
+        # If pip is not found, `--python` stays among the arguments, and pip gets the command.
+        if pip_package is not None:
+            self.start, self.arguments = list(argv[:5]), list(argv[5:])
+            self.python = target_python
+            self.pip_folder = str(pip_package.parent)
+
+
+def _find_pip_package(python: str) -> Path | None:
+    """Return the folder of the `pip` package of a Python, without starting that Python."""
+    if python == sys.executable:
+        spec = find_spec("pip")
+        if spec and spec.origin:
+            return Path(spec.origin).parent
+    return pip_config.pip_of(Path(python))
 
 
 class ExaminedCommand(NamedTuple):
-    """A command with all that decides its result. The `options` include pip's settings."""
+    """A pip command, together with the facts about its Python and its pip.
+
+    `options` has the options from the command line, from pip's configuration files and from `PIP_*`
+    variables.
+    """
 
     command: PipCommand
     options: PipOptions
@@ -125,35 +165,40 @@ class ExaminedCommand(NamedTuple):
 
 
 class PythonProbe:
-    """Runs `probe.py`. The command can go on importing its modules meanwhile."""
+    """Starts `probe.py` in the user's Python, in the background. `answer` waits for the result."""
 
     def __init__(self, command: PipCommand, options: PipOptions) -> None:
-        tags = {
+        # These are the arguments of pip's `get_supported`, which returns the compatible tags.
+        tag_arguments = {
             "version": "".join(map(str, python_version(options)[:2])) or None,
             "platforms": options.values(Option.PLATFORM) or None,
             "impl": options.get(Option.IMPLEMENTATION) or None,
             "abis": options.values(Option.ABI) or None,
         }
-        question = json.dumps({"pip": command.pip_folder, "tags": json.dumps(tags)})
+        question = json.dumps({"pip": command.pip_folder, "tags": json.dumps(tag_arguments)})
         code = Path(__file__).with_name("probe.py").read_text("utf-8") + "\nmain()"
         self._process = subprocess.Popen(
             with_safe_path(command.python, "-c", code, question),
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
             env=command.environ,
-        )  # fmt: skip
+        )
 
     def answer(self) -> PythonFacts:
-        """Wait for the answer. Raises FallbackToPip."""
+        """Wait for the probe and return its report. Raises FallbackToPip if it has failed."""
         output, _ = self._process.communicate()
+        # A .pth file may have printed something before the report.
+        last_line = output.rpartition(b"\n")[2]
         try:
             # Unlike msgspec, `json` reads paths that are not valid Unicode.
-            return msgspec.convert(json.loads(output.rpartition(b"\n")[2]), PythonFacts)
+            return msgspec.convert(json.loads(last_line), PythonFacts)
         except ValueError:
             raise FallbackToPip("dpip cannot examine this Python") from None
 
 
 def python_version(options: PipOptions) -> tuple[int, ...]:
-    """Return the three numbers of `--python-version`, which may be 312 or 3.12; else none."""
+    """Return `--python-version` as (3, 12, 0) for "312" or "3.12"; () if it is not given."""
     match = re.fullmatch(r"(3)\.?(\d\d?)(?:\.(\d\d?))?", options.get(Option.PYTHON_VERSION))
     return tuple(map(int, match.groups("0"))) if match else ()
 
@@ -161,13 +206,15 @@ def python_version(options: PipOptions) -> tuple[int, ...]:
 def read_settings(
     command: str, pip: PipFacts, environ: Mapping[str, str]
 ) -> list[Mapping[str, str]]:
-    """Return what pip has in `[global]`, in the command's section, and in variables.
+    """Return pip's settings from `[global]`, from the command's section, and from variables.
 
-    The order of the files is that of pip's manual. Raises FallbackToPip.
+    Later entries override earlier ones. The files are read in the order that pip's manual gives.
+    Raises FallbackToPip if a file is invalid.
     """
-    named = environ.get("PIP_CONFIG_FILE", "")
-    user_files = [] if named and Path(named).exists() else pip.user_files
-    paths = map(Path, [*pip.global_files, *user_files, pip.site_file, named])
+    config_file = environ.get("PIP_CONFIG_FILE", "")
+    # pip skips the user's files if PIP_CONFIG_FILE names a file that exists.
+    user_files = [] if config_file and Path(config_file).exists() else pip.user_files
+    paths = map(Path, [*pip.global_files, *user_files, pip.site_file, config_file])
     settings = pip_config.read_settings(paths, environ)
     if settings.invalid_files:
         raise FallbackToPip(f"dpip cannot read {settings.invalid_files[0]}")

@@ -1,18 +1,20 @@
-"""The fast path: dpip chooses, downloads and installs what pip would have, without pip.
+"""The fast path: dpip chooses, downloads and installs what pip would have, without running pip.
 
-1. Read what is wanted (`requirements.py`) and what is installed (`distributions.py`).
-2. Have pip build what is given as a path or a URL (`builds.py`).
+`commands.py` calls `run` for `dpip install` and `dpip download`. An install has these steps:
+
+1. Read the requirements (`requirements.py`) and the installed packages (`distributions.py`).
+2. Have pip build the *direct* requirements, which are given as a path or a URL (`builds.py`).
 3. Find the files that pip would choose, download them and check their hashes (`fetching.py`).
-4. Check that the wheels are ordinary ones (`wheels.py`).
-5. Unpack and compile each in a folder of its own (`preparing.py`, `trees.py`). A wheel takes
-   steps 4 and 5 as soon as it has arrived, or is found prepared in the cache (`reuse.py`).
-6. Remove old versions and move the new ones into place (`placing.py`), all or nothing
-   (`staging.py`), and say what pip would say (`messages.py`).
+4. Check that the wheels have nothing unusual, on which versions of pip differ (`wheels.py`).
+5. Unpack and compile each wheel into a staged folder, its *tree* (`preparing.py`, `trees.py`). A
+   wheel takes steps 4 and 5 as soon as it has arrived, or is found in the cache (`reuse.py`).
+6. Remove old versions and move the trees into the environment (`placing.py`), all or nothing
+   (`staging.py`), and print what pip would print (`messages.py`).
 
-No result is printed before the end, and the last step can be undone. So any step may find that pip
-has to do the job, and every error means just that. There are three exceptions: a full disk, where
-pip would stop half-way; a hostile wheel, which older pips would install; and an invalid hash in the
-user's own files.
+No result is printed before the end, and the last step can be undone. So any step may give up by
+raising FallbackToPip, and pip then runs the command from the start. `run` turns other errors into
+FallbackToPip too, with three exceptions: a full disk, where pip would stop half-way; a hostile
+wheel, which older pips would install; and an invalid hash in the user's own files.
 """
 
 from __future__ import annotations
@@ -73,7 +75,13 @@ if TYPE_CHECKING:
     from dpip.resolver.installing import PipChoice
     from dpip.resolver.search.facts import CandidateFile, Dependencies
 
-_DOUBTS = (PipMayDiffer, wheel_install.BadWheel, ValueError, csv.Error, *wheel_install.ZIP_ERRORS)
+_ERRORS_LEFT_TO_PIP = (
+    PipMayDiffer,
+    wheel_install.BadWheel,
+    ValueError,
+    csv.Error,
+    *wheel_install.ZIP_ERRORS,
+)
 VERBOSE, INFO, WARNING, ERROR = 1, 0, -1, -2
 """The lowest verbosity at which pip prints a message. Each `-q` is one less."""
 
@@ -83,7 +91,9 @@ def run(examined: ExaminedCommand, kept: KeptBuilds) -> None:
 
     Raises FallbackToPip, CannotWrite, RepairFailed, UnsafeWheel, InvalidHash and UnsafePath.
     """
-    began, options = time.monotonic(), examined.options
+    start_time = time.monotonic()
+    options = examined.options
+    # A download has no destination, only a folder to save files in.
     destination = destination_of(examined) if options.command == "install" else None
     target = destination.root if destination else Path(options.get(Option.DEST, ".")).expanduser()
     no_space = CannotWrite(
@@ -99,6 +109,8 @@ def run(examined: ExaminedCommand, kept: KeptBuilds) -> None:
         built = _build_direct(examined, wanted, builds) if destination and wanted.direct else {}
 
         def attempt(*, may_keep: bool) -> tuple[_Job, int]:
+            """Do the job in one transaction; return it and the number of packages."""
+            # This line is shown for as long as `staging` waits for the destination's lock.
             waiting = progress(options, "waiting")
             waiting.show(0, 0, f"another install into {target}")
             with closing(waiting), staging(target) as transaction:
@@ -111,6 +123,7 @@ def run(examined: ExaminedCommand, kept: KeptBuilds) -> None:
         try:
             job, count = attempt(may_keep=True)
         except CacheTookSpace:
+            # The disk ran full. Try once more, without adding unpacked wheels to the cache.
             job, count = attempt(may_keep=False)
         if destination is None or destination.kind == "target":
             target.mkdir(parents=True, exist_ok=True)  # pip does so even if it stays empty
@@ -125,61 +138,75 @@ def run(examined: ExaminedCommand, kept: KeptBuilds) -> None:
         raise CannotWrite(error.message, hint=no_space.hint) from None
     except DpipError as error:
         if isinstance(error, UnsafePath) and "origin" in error.context:
-            raise  # It is in a file of the user's, from which pip would take it unchecked.
+            # The path comes from one of the user's files, and pip would use it unchecked.
+            raise
         raise FallbackToPip(error.message) from None
-    except _DOUBTS as error:
+    except _ERRORS_LEFT_TO_PIP as error:
         raise FallbackToPip(str(error)) from None
     for text, level in job.messages:
         if options.verbosity >= level:
             (sys.stdout if level == INFO else sys.stderr).write(f"{text}\n")
     if count and options.verbosity >= INFO:
-        done = f"{options.command.title()}ed {counted(count, 'package')}"
-        print_summary(f"{done} in {format_duration(time.monotonic() - began)}")
+        summary = f"{options.command.title()}ed {counted(count, 'package')}"
+        print_summary(f"{summary} in {format_duration(time.monotonic() - start_time)}")
 
 
 def _build_direct(
     examined: ExaminedCommand, packages: WantedPackages, builds: PipBuilds
 ) -> dict[str, BuiltWheel]:
-    """Have the paths and URLs built. That takes long, so what can be checked is checked first."""
+    """Have pip build the direct requirements; return the wheels by project name.
+
+    Builds take long, so the reasons to fall back to pip are checked first.
+    """
     _, options, python, pip = examined
     if options.get(Option.REQUIRE_HASHES) or any(map(options.get, FOR_TAGS)):
         raise FallbackToPip("a path or a URL is wanted with hashes, or for another platform")
     always_builds = any(
         map(options.get, (Option.TARGET, Option.IGNORE_INSTALLED, Option.FORCE_REINSTALL))
     )
-    remote = [wanted for wanted, _ in packages.direct if _is_remote_source(wanted)]
-    if remote and not always_builds:
+    remote_sources = [direct for direct, _ in packages.direct if _is_remote_source(direct)]
+    if remote_sources and not always_builds:
         installed = installed_in(python.path)
-        if any(_is_among(wanted, installed) for wanted in remote):
+        if any(_is_installed(direct, installed) for direct in remote_sources):
             raise FallbackToPip("a project from a URL is installed, so pip may need no build")
-    for wanted, _ in packages.direct:
-        if wanted.editable and not _makes_editable_wheel(wanted.requirement.url, pip):
+    for direct, _ in packages.direct:
+        if direct.editable and not _makes_editable_wheel(direct.requirement.url, pip):
             raise FallbackToPip("an editable project is a repository, or has no pyproject.toml")
     return builds.build([given for _, given in packages.direct])
 
 
-def _is_remote_source(wanted: UserRequirement) -> bool:
-    place = _place(wanted)
-    return not place.startswith("file:") and not place.endswith(".whl")
+def _is_remote_source(direct: UserRequirement) -> bool:
+    """Return whether a direct requirement is a repository or a source archive on a server."""
+    url = _url_of(direct)
+    return not url.startswith("file:") and not url.endswith(".whl")
 
 
-def _is_among(wanted: UserRequirement, installed: Mapping[str, PackageMetadata]) -> bool:
-    """Return whether a package with the name or the origin of a URL is installed."""
-    origins = tuple(url for each in installed.values() if (url := each.direct_url()[0]))
-    has_origin = _place(wanted).removeprefix("git+").startswith(origins)
-    return has_origin or wanted.requirement.name in installed
+def _is_installed(direct: UserRequirement, installed: Mapping[str, PackageMetadata]) -> bool:
+    """Return whether an installed package has the name or the URL of a direct requirement."""
+    installed_urls = [package.direct_url()[0] for package in installed.values()]
+    url = _url_of(direct).removeprefix("git+")
+    # Only the beginning is compared, because `url` may end with a revision such as "@main".
+    has_same_url = any(url.startswith(prefix) for prefix in installed_urls if prefix)
+    return has_same_url or direct.requirement.name in installed
 
 
 def _makes_editable_wheel(url: str, pip: PipFacts) -> bool:
-    """Otherwise pip clones into the environment, or runs `setup.py develop`."""
+    """Return whether pip installs an editable requirement by building a wheel (PEP 660).
+
+    If not, pip clones a repository into the environment, or runs `setup.py develop`.
+    """
     if not url.startswith("file:"):
         return False
-    is_new = pip.release >= pip_versions.FIRST_WITHOUT_SETUP_PY_DEVELOP
-    return is_new or (local_path(url.partition("#")[0]) / "pyproject.toml").is_file()
+    if pip.release >= pip_versions.FIRST_WITHOUT_SETUP_PY_DEVELOP:
+        return True
+    return (local_path(url.partition("#")[0]) / "pyproject.toml").is_file()
 
 
 class _Job:
-    """The steps of one command, which work in the folder of a transaction."""
+    """One attempt at an install or a download, in the staging folder of a transaction.
+
+    All dictionaries are keyed by normalized project name.
+    """
 
     def __init__(
         self,
@@ -195,37 +222,44 @@ class _Job:
         self._folder = transaction.folder
         self._builds = builds
         self._installed: dict[str, PackageMetadata] = {}
-        """Empty if pip is told to ignore what is installed."""
+        """The installed packages; empty with `--target` or `--ignore-installed`."""
         self._built: dict[str, PackageMetadata] = {}
+        """The packages from pip's builds: direct requirements and source archives."""
         self._direct_urls: dict[str, str] = {}
-        """The text of direct_url.json for each path or URL that is to be installed."""
+        """The text of direct_url.json for each direct requirement that is to be installed."""
         self._direct_names: list[str] = []
-        """What pip calls the paths and URLs, however other requirements spell them."""
+        """The project names of the direct requirements, as pip spells them."""
         self._packages: dict[str, PackageMetadata] = {}
-        """The installed and built packages, and the downloaded wheels. The last of these count."""
+        """All metadata. A downloaded or built package replaces the installed one of its name."""
         self._spellings: dict[str, list[str]] = {}
+        """How requirements spell each name, such as "Foo_Bar". pip's messages use the first."""
         self.messages: list[tuple[str, int]] = []
         """What to print after success, each with its level."""
 
     def download(self, target: Path) -> int:
-        """Save the files in a folder; return their number."""
+        """Save the chosen files in the folder `target`, as `pip download`; return their number."""
         if self._wanted.direct:
             raise FallbackToPip("a path or a URL is to be downloaded")
         with closing(PipFetcher(self._examined, self._folder)) as fetcher:
-            request = self._request(self._wanted.named, fetcher.sources)
+            request = self._pip_request(self._wanted.named, fetcher.sources)
             fetcher.download_locked(request)
-            choices = fetcher.choose(request, self._build)
-            paths = fetcher.fetch_each(choices, partial(fetcher.download, have=target))
-        # pip has described the source archives.
-        wheels = {name: path for name, path in paths.items() if name not in self._built}
-        self._describe(choices, {x: read_wheel(wheels[x], to_install=False) for x in wheels})
+            choices = fetcher.choose(request, self._build_sdists)
+            paths = fetcher.fetch_each(choices, partial(fetcher.download, dest=target))
+        # The metadata of source archives has come from pip, and is in `self._built`.
+        wheels = {
+            name: read_wheel(path, to_install=False)
+            for name, path in paths.items()
+            if name not in self._built
+        }
+        self._record_metadata(choices, wheels)
         fetcher.chosen_folder.mkdir(exist_ok=True)
         self._transaction.add(fetcher.chosen_folder)
         for path in paths.values():
-            words = "File was already downloaded" if path.parent == target else "Saved"
-            self._say(f"{words} {_from_here(target / path.name)}")
+            outcome = "File was already downloaded" if path.parent == target else "Saved"
+            self._add_message(f"{outcome} {_display_path(target / path.name)}")
         if choices:
-            self._say(f"Successfully downloaded {' '.join(self._name(each) for each in choices)}")
+            names = " ".join(self._display_name(choice) for choice in choices)
+            self._add_message(f"Successfully downloaded {names}")
         return len(choices)
 
     def install(
@@ -238,7 +272,7 @@ class _Job:
         if destination.kind != "target" and not options.get(Option.IGNORE_INSTALLED):
             self._installed = environment
         if destination.kind == "user" and not options.get(Option.USER):
-            self._say(messages.DEFAULTING_TO_USER)
+            self._add_message(messages.DEFAULTING_TO_USER)
         with (
             closing(PipFetcher(self._examined, self._folder)) as fetcher,
             Preparation(
@@ -246,36 +280,38 @@ class _Job:
             ) as preparation,
         ):
             requirements = [*self._wanted.named, *self._add_direct(built)]
-            request = self._request(requirements, fetcher.sources)
+            request = self._pip_request(requirements, fetcher.sources)
             preparation.start_early({each.requirement.name for each in requirements})
             fetcher.download_locked(request, preparation.is_prepared)
-            choices = fetcher.choose(request, self._build)
+            choices = fetcher.choose(request, self._build_sdists)
             new = self._fetch_new(choices, fetcher, preparation)
             trees = preparation.finish(new, self._spellings)
         for choice in choices:
-            if (name := choice.record.name) not in new:
-                self._say(
+            name = choice.record.name
+            if name not in new:
+                location = _display_path(self._installed[name].path.parent)
+                self._add_message(
                     f"Requirement already satisfied: {self._as_required(choice)}"
-                    f" in {_from_here(self._installed[name].path.parent)} ({choice.record.version})"
+                    f" in {location} ({choice.record.version})"
                 )
         if new:
-            self._say(f"dpip: link mode: {preparation.describe_link_mode()}", VERBOSE)
+            self._add_message(f"dpip: link mode: {preparation.describe_link_mode()}", VERBOSE)
             if not options.get(Option.NO_DEPS) and options.get(Option.WARN_CONFLICTS, "1"):
                 afterwards = environment | {name: self._packages[name] for name in new}
                 for line in messages.conflicts(afterwards, new, self._pip.markers):
-                    self._say(line, ERROR)
+                    self._add_message(line, ERROR)
             self._place_trees(trees, choices, destination)
         is_root = os.name == "posix" and user_id() == 0
-        if (
-            is_root
-            and not self._python.is_virtual
-            and options.get(Option.ROOT_USER_ACTION) != "ignore"
-        ):
-            self._say(messages.AS_ROOT, WARNING)
+        warns_about_root = options.get(Option.ROOT_USER_ACTION) != "ignore"
+        if is_root and warns_about_root and not self._python.is_virtual:
+            self._add_message(messages.AS_ROOT, WARNING)
         return len(new)
 
     def _check_destination(self, destination: Destination) -> None:
-        """Raise FallbackToPip if the probe's answer is outdated."""
+        """Raise FallbackToPip if the user's site has appeared since `sys.path` was read.
+
+        dpip would not see the packages that are installed there.
+        """
         if destination.kind == "user":
             # Python has the user's site on its path only if that folder existed at its start.
             imported = {Path(folder).resolve() for folder in self._python.path}
@@ -295,43 +331,47 @@ class _Job:
                 raise FallbackToPip(f"{name} is installed twice, or in an old way")
             if choice.file or name in self._direct_urls:
                 new[name] = choice
-        # pip has downloaded the source archives itself.
+        # The wheels that pip has built need no download.
         for name in new.keys() & self._built.keys():
             url = self._direct_urls.get(name, "")
             preparation.add(NewWheel(self._built[name], bool(new[name].by_user), direct_url=url))
         wheels = [choice for name, choice in new.items() if name not in self._built]
-        self._describe(choices, fetcher.fetch_each(wheels, preparation.fetch))
+        self._record_metadata(choices, fetcher.fetch_each(wheels, preparation.fetch))
         return new
 
-    def _describe(
+    def _record_metadata(
         self, choices: Sequence[PipChoice], wheels: Mapping[str, PackageMetadata]
     ) -> None:
-        """Take the metadata of the fetched wheels, check it, and note pip's warnings."""
+        """Store the metadata of the fetched wheels, check the extras, and add pip's warnings."""
         options = self._options
         self._packages = self._installed | self._built | dict(wheels)
         self._check_extras(choices)
         lines = [*self._direct_names, *self._wanted.lines]
         self._spellings = spelling.spellings(lines, choices, self._packages)
 
-        for each in self._wanted.ignored:
-            shown = each.name or without_credentials(each.url)
-            self._say(f"Ignoring {shown}: markers '{each.marker}' don't match your environment")
+        for ignored in self._wanted.ignored:
+            label = ignored.name or without_credentials(ignored.url)
+            self._add_message(
+                f"Ignoring {label}: markers '{ignored.marker}' don't match your environment"
+            )
         warnings = messages.warnings(choices, with_extras=not options.get(Option.NO_DEPS))
         for line in (*self._builds.warnings.splitlines(), *warnings):
-            self._say(line, WARNING)
+            self._add_message(line, WARNING)
 
     def _check_extras(self, choices: Sequence[PipChoice]) -> None:
         """Raise FallbackToPip if an older pip would stumble over the extras in a result."""
         if self._pip.release < pip_versions.FIRST_TO_NORMALIZE_EXTRAS:
             direct = [given.value for _, given in self._wanted.direct]
             spelling.check_extras([*self._wanted.lines, *direct], choices, self._packages)
-        has_both = self._options.get(Option.REQUIRE_HASHES) and any(each.extras for each in choices)
-        if has_both and self._pip.release < pip_versions.FIRST_TO_SPLIT_EXTRAS:
+        has_extras = any(choice.extras for choice in choices)
+        has_hashes_and_extras = self._options.get(Option.REQUIRE_HASHES) and has_extras
+        if has_hashes_and_extras and self._pip.release < pip_versions.FIRST_TO_SPLIT_EXTRAS:
             raise FallbackToPip("this pip may miss the hashes of a project that has extras")
 
-    def _request(
+    def _pip_request(
         self, requirements: Sequence[UserRequirement], sources: tuple[str, ...]
     ) -> PipRequest:
+        """Translate the command's options and the installed packages into the resolver's input."""
         options = self._options
         only_binary: list[str] = []
         no_binary: list[str] = []
@@ -343,7 +383,8 @@ class _Job:
         installed = {} if options.get(Option.FORCE_REINSTALL) else self._installed
         to_upgrade = set(installed) if options.get(Option.UPGRADE) else set()
         if options.get(Option.UPGRADE_STRATEGY) != "eager":
-            to_upgrade &= {each.requirement.name for each in requirements}
+            # By default, pip upgrades only the projects that the user has named.
+            to_upgrade &= {required.requirement.name for required in requirements}
         return PipRequest(
             requirements=tuple(requirements),
             constraints=tuple(self._wanted.constraints),
@@ -352,13 +393,13 @@ class _Job:
             markers=self._pip.markers,
             python=".".join(map(str, python_version(options) or self._python.version)),
             tags={tag: rank for rank, tag in enumerate(self._pip.tags)},
-            present={name: each.record for name, each in self._built.items()},
-            installed={name: each.record for name, each in installed.items()},
+            present={name: package.record for name, package in self._built.items()},
+            installed={name: package.record for name, package in installed.items()},
             to_upgrade=frozenset(to_upgrade),
             locked=self._wanted.locked,
             only_binary=frozenset(only_binary),
             no_binary=frozenset(no_binary),
-            uploaded_before=_moment(options.get(Option.UPLOADED_PRIOR_TO)),
+            uploaded_before=_parse_upload_cutoff(options.get(Option.UPLOADED_PRIOR_TO)),
             pre=bool(options.get(Option.PRE)),
             prefer_binary=bool(options.get(Option.PREFER_BINARY)),
             no_dependencies=bool(options.get(Option.NO_DEPS)),
@@ -369,47 +410,58 @@ class _Job:
     # What pip builds
 
     def _add_direct(self, built: Mapping[str, BuiltWheel]) -> list[UserRequirement]:
-        """Take the wheels of the paths and URLs; return those as requirements with names."""
-        by_place = {json.loads(x.direct_url)["url"].rstrip("/"): name for name, x in built.items()}
-        only = next(iter(built)) if len(built) == 1 else ""
+        """Register the wheels of the direct requirements; return a requirement by name for each.
+
+        A requirement such as `./project` has no name. It is matched with its wheel by the URL that
+        pip has written into `direct_url.json`.
+        """
+        name_by_url = {
+            json.loads(wheel.direct_url)["url"].rstrip("/"): name for name, wheel in built.items()
+        }
         requirements = []
-        for wanted, _ in self._wanted.direct:
-            name = only or wanted.requirement.name or by_place.get(_place(wanted), "")
+        for direct, _ in self._wanted.direct:
+            if len(built) == 1:
+                (name,) = built
+            else:
+                name = direct.requirement.name or name_by_url.get(_url_of(direct), "")
             if name not in built:
                 raise FallbackToPip("dpip cannot tell which package was built from which path")
-            if any(each.requirement.name == name for each in self._wanted.named):
+            if any(named.requirement.name == name for named in self._wanted.named):
                 # If pip meets the name first, it fails unless an index has a matching version.
                 raise FallbackToPip(f"{name} is required both by name and by a path or a URL")
             self._built[name] = built[name].package
             self._direct_names.append(built[name].spelling)
-            if not self._keeps_installed(wanted, built[name].package.record):
+            if not self._keeps_installed(direct, built[name].package.record):
                 self._direct_urls[name] = built[name].direct_url
-            named = Requirement(name, extras=wanted.requirement.extras)
-            requirements.append(replace(wanted, requirement=named))
+            by_name = Requirement(name, extras=direct.requirement.extras)
+            requirements.append(replace(direct, requirement=by_name))
         return requirements
 
-    def _keeps_installed(self, wanted: UserRequirement, record: Dependencies) -> bool:
-        """Return whether pip skips a path or a URL, because that version is installed."""
+    def _keeps_installed(self, direct: UserRequirement, record: Dependencies) -> bool:
+        """Return whether pip skips a direct requirement, because that version is installed."""
         installed = self._installed.get(record.name)
         if installed is None or self._options.get(Option.FORCE_REINSTALL):
             return False
         _, is_editable = installed.direct_url()
-        is_local_source = _place(wanted).startswith("file:") and not _place(wanted).endswith(".whl")
-        is_same = Version(installed.record.version) == Version(record.version)
-        return is_same and not is_editable and not is_local_source
+        url = _url_of(direct)
+        is_local_source = url.startswith("file:") and not url.endswith(".whl")
+        is_same_version = Version(installed.record.version) == Version(record.version)
+        # pip always reinstalls a local project or source archive, and replaces an editable install.
+        return is_same_version and not is_editable and not is_local_source
 
-    def _build(self, files: Sequence[CandidateFile]) -> dict[CandidateFile, Dependencies]:
+    def _build_sdists(self, files: Sequence[CandidateFile]) -> dict[CandidateFile, Dependencies]:
         """Have source archives from an index built; return their dependencies."""
         options = self._options
         releases = {file: release for file in files if (release := release_of(file.filename))}
         lacks_hash = options.get(Option.REQUIRE_HASHES) and not all(file.sha256 for file in files)
         if len(releases) != len(files) or lacks_hash or any(map(options.get, FOR_TAGS)):
             raise FallbackToPip(f"dpip cannot have {files[0].filename} built")
-        wanted = [archive_requirement(name, file) for file, (name, _) in releases.items()]
+        requirements = [archive_requirement(name, file) for file, (name, _) in releases.items()]
         if options.command == "install":
-            self._built |= {name: each.package for name, each in self._builds.build(wanted).items()}
+            wheels = self._builds.build(requirements)
+            self._built |= {name: wheel.package for name, wheel in wheels.items()}
         else:
-            self._built |= self._builds.describe(wanted)
+            self._built |= self._builds.describe(requirements)
         for file, (name, version) in releases.items():
             built = self._built.get(name)
             if not built or not admits(Requirement(name, f"=={version}"), built.record.version):
@@ -421,7 +473,8 @@ class _Job:
     def _place_trees(
         self, trees: Mapping[str, Path], choices: Sequence[PipChoice], destination: Destination
     ) -> None:
-        old = {
+        """Uninstall the old versions, and move the trees into the destination."""
+        replaced = {
             name: package
             for name, package in self._installed.items()
             if name in trees and destination.uninstalls(package, self._python)
@@ -437,45 +490,53 @@ class _Job:
             assert self._python.compiler is not None, "`decision.py` has checked it"
             suffix = self._python.compiler.suffix
             removals = {
-                name: files_of(each.path, destination, suffix) for name, each in old.items()
+                name: files_of(package.path, destination, suffix)
+                for name, package in replaced.items()
             }
             warnings = place_in_environment(self._transaction, destination, order, trees, removals)
         for warning in warnings:
-            self._say(f"WARNING: {warning}", WARNING)
-        for package in old.values():
-            self._say(f"Successfully uninstalled {package.written.name}-{package.record.version}")
-        listed = sorted((self._spellings[x][0], self._packages[x].record.version) for x in trees)
-        self._say(f"Successfully installed {' '.join(map('-'.join, listed))}")
+            self._add_message(f"WARNING: {warning}", WARNING)
+        for package in replaced.values():
+            self._add_message(
+                f"Successfully uninstalled {package.written.name}-{package.record.version}"
+            )
+        releases = sorted(
+            (self._spellings[name][0], self._packages[name].record.version) for name in trees
+        )
+        listing = " ".join(f"{name}-{version}" for name, version in releases)
+        self._add_message(f"Successfully installed {listing}")
 
     # Messages
 
     def _warn_about_scripts(self, trees: Iterable[Path], destination: Destination) -> None:
-        if destination.kind in {"target", "prefix"} or self._options.get(
-            Option.NO_WARN_SCRIPT_LOCATION
-        ):
+        """Add pip's warning if scripts are installed into a folder that is not on PATH."""
+        if destination.kind in {"target", "prefix"}:
+            return
+        if self._options.get(Option.NO_WARN_SCRIPT_LOCATION):
             return
         folder = destination.scheme.scripts
+        # The pattern leaves out `__pycache__`.
         scripts = sorted({path.name for tree in trees for path in (tree / folder).glob("[!_]*")})
-        usual = [
-            str(Path(self._python.executable).parent),
-            *os.get_exec_path(self._command.environ),
-        ]
-        place = os.path.realpath(destination.root / folder)
-        if scripts and place not in map(os.path.realpath, usual):
-            self._say(messages.not_on_path(scripts, place), WARNING)
+        # pip does not warn about the folder of Python itself, as in a venv that is not activated.
+        python_folder = str(Path(self._python.executable).parent)
+        search_path = [python_folder, *os.get_exec_path(self._command.environ)]
+        scripts_path = os.path.realpath(destination.root / folder)
+        if scripts and scripts_path not in map(os.path.realpath, search_path):
+            self._add_message(messages.not_on_path(scripts, scripts_path), WARNING)
 
-    def _name(self, choice: PipChoice) -> str:
+    def _display_name(self, choice: PipChoice) -> str:
         return self._spellings[choice.record.name][0]
 
     def _as_required(self, choice: PipChoice) -> str:
+        """Return a project's name with the user's version specifier, if any, as in "flask>=3"."""
         specifier = choice.by_user[0].requirement.specifier if choice.by_user else ""
-        return self._name(choice) + specifier
+        return self._display_name(choice) + specifier
 
-    def _say(self, text: str, level: int = INFO) -> None:
+    def _add_message(self, text: str, level: int = INFO) -> None:
         self.messages.append((text, level))
 
 
-def _moment(value: str) -> float | None:
+def _parse_upload_cutoff(value: str) -> float | None:
     """Return the time that `--uploaded-prior-to` names, as in 2026-01-31 or P7D for a week ago."""
     if days := re.fullmatch(r"P([0-9]{1,4})D", value):
         return time.time() - int(days[1]) * 86400
@@ -483,13 +544,13 @@ def _moment(value: str) -> float | None:
     return datetime.fromisoformat(value).timestamp() if value else None
 
 
-def _place(wanted: UserRequirement) -> str:
-    """Return the URL of a direct reference, as pip writes it into `direct_url.json`."""
-    return wanted.requirement.url.partition("#")[0].rstrip("/")
+def _url_of(direct: UserRequirement) -> str:
+    """Return the URL of a direct requirement, as pip writes it into `direct_url.json`."""
+    return direct.requirement.url.partition("#")[0].rstrip("/")
 
 
-def _from_here(path: Path) -> str:
-    """Return a path as pip shows it."""
+def _display_path(path: Path) -> str:
+    """Return a path as pip shows it: relative if it is below the working directory."""
     absolute = path.absolute()
     if absolute.is_relative_to(Path.cwd()):
         return f".{os.sep}{absolute.relative_to(Path.cwd())}"

@@ -1,8 +1,16 @@
-"""Finds and downloads the files that pip would choose, in parallel, from the node.
+"""Resolves an install as pip would, and downloads the chosen files in parallel.
 
-To the node, this client is pip: it has pip's indexes, credentials and User-Agent. So
-it gets the pages that pip would get, under the same rules. It makes no second attempt and asks no
-keyring. Whatever fails is left to pip, which has its own ways to go on, and its own words.
+`fast_path.py` makes one `PipFetcher` for a command, and calls it in this order:
+
+1. `download_locked` downloads the wheels that a lock file names.
+2. `choose` runs the resolver, and fetches the index pages and metadata that it asks for.
+3. `fetch_each` gets the chosen files, with `download`, or with `confirm` if they are cached.
+
+Requests go through the node, dpip's caching server. They have pip's indexes, credentials and
+User-Agent, so the node applies the same rules and returns the same pages as it would for pip.
+
+The fetcher never retries and asks no keyring. After any failure pip runs the command instead, with
+its own retries, prompts and error messages.
 """
 
 from __future__ import annotations
@@ -61,8 +69,9 @@ Result = TypeVar("Result")
 PIP_TIMEOUT = "15"
 """pip's default, in seconds."""
 WHOLE_UP_TO = 16 * 2**20
-"""Bytes. Nearly each wheel whose metadata is read gets installed, so ranges would only add
-requests. Those known to be larger are read by ranges, because a version may be dropped."""
+"""If an index has no metadata file for a wheel, a wheel of up to this many bytes is downloaded
+whole: it will probably be installed anyway. The metadata of a larger wheel is read with range
+requests, because the resolver may still reject that version."""
 
 
 def progress(options: PipOptions, label: str, *, is_bytes: bool = False) -> Progress:
@@ -72,43 +81,48 @@ def progress(options: PipOptions, label: str, *, is_bytes: bool = False) -> Prog
 
 
 class AwaitedPackages:
-    """Keeps the first unfinished one of some packages on a progress line. Thread-safe.
+    """Shows the total progress of several packages, and the first unfinished one. Thread-safe.
 
-    `sizes` has the work for each, in the unit of the line; 0 if it is not known yet.
+    `sizes` has the amount of work for each package, in the unit of the progress line, such as
+    bytes. It is 0 if it is not known yet.
     """
 
     def __init__(self, line: Progress, sizes: Mapping[str, int]) -> None:
         self._line = line
         self._sizes = dict(sizes)
         self._done = dict.fromkeys(sizes, 0)
-        self._names = list(sizes)
+        self._unfinished = list(sizes)
         self._lock = threading.Lock()
         self._show()
 
     def advance(self, name: str, size: int, done: int, _awaited: str) -> None:
         """Note how far the work on a package has come."""
         with self._lock:
-            if name in self._names:
+            if name in self._unfinished:
                 self._sizes[name], self._done[name] = size, done
                 self._show()
 
     def finish(self, name: str) -> None:
         """Note that the work on a package is done."""
         with self._lock:
-            self._names.remove(name)
+            self._unfinished.remove(name)
             self._done[name] = self._sizes[name]
             self._show()
 
     def _show(self) -> None:
         total, done = sum(self._sizes.values()), sum(self._done.values())
-        self._line.show(total, done, next(iter(self._names), ""))
+        self._line.show(total, done, next(iter(self._unfinished), ""))
 
 
 class _PipTransport(Transport):
-    """Refuses the pages that pip passes over for their type, and the resolver would read."""
+    """An HTTP client that refuses index pages with a Content-Type that pip does not accept.
+
+    dpip's resolver would read such a page, and could then choose a file that pip never sees.
+    """
 
     needs_upload_times = False
-    """pip reads them only from JSON, and fails without them."""
+    """True with `--uploaded-prior-to`. pip reads upload times only from JSON pages, and fails
+    without them."""
 
     def send(self, request: Request) -> Response:
         response = super().send(request)
@@ -122,26 +136,33 @@ class _PipTransport(Transport):
 
 
 class PipFetcher:
-    """The requests of one command. Close it after use. Raises FallbackToPip and DpipError.
+    """Makes all HTTP requests of one command. Close it after use.
 
-    Files go to `folder`, and parsed pages and metadata stay in the home.
+    Downloads go to `folder`. Parsed pages and metadata are cached in dpip's home folder, for later
+    commands. The methods raise FallbackToPip and DpipError.
     """
 
     def __init__(self, examined: ExaminedCommand, folder: Path) -> None:
         options, pip, environ = examined.options, examined.pip, examined.command.environ
         self._options = options
         self.chosen_folder = folder / "files-chosen"
+        """The folder into which `download` puts files."""
         self.on_early_wheel: Callable[[CandidateFile, Path], object] = lambda _file, _path: None
         """Called, in any thread, with each verified wheel that arrives before `choose` returns."""
-        self._advance: Callable[[str, int, int, str], None] = lambda *_: None
-        indexes, links = options.indexes(pip.default_index), options.values(Option.FIND_LINKS)
-        for place in links:
-            if "://" not in place.removeprefix("file://") and any(local_path(place).glob("*.htm*")):
+        self._on_download_progress: Callable[[str, int, int, str], None] = lambda *_: None
+        indexes = options.indexes(pip.default_index)
+        find_links = options.values(Option.FIND_LINKS)
+        for location in find_links:
+            is_local = "://" not in location.removeprefix("file://")
+            # pip would also follow the links in the HTML files of such a folder.
+            if is_local and any(local_path(location).glob("*.htm*")):
                 raise FallbackToPip("a folder of --find-links has pages")
-        self.sources = ("",) * bool(links) + tuple(indexes)
-        routing, agent = examined.command.session.routing, f"pip/{pip.version} dpip/{__version__}"
+        self.sources = ("", *indexes) if find_links else tuple(indexes)
+        """The URLs of the indexes in pip's order. An empty string stands for all `--find-links`."""
+        agent = f"pip/{pip.version} dpip/{__version__}"
+        routing = examined.command.session.routing
         assert routing is not None, "without a node, pip does the job"
-        # These are for the hosts that the node does not answer for.
+        # pip's TLS options apply to the hosts that are contacted directly, not through the node.
         connection = routing.settings.of(agent)._replace(
             client_certificate=options.get(Option.CLIENT_CERT),
             trusted_hosts=tuple(options.values(Option.TRUSTED_HOST)),
@@ -157,10 +178,10 @@ class PipFetcher:
         )
         transport.needs_upload_times = bool(options.get(Option.UPLOADED_PRIOR_TO))
         refresh = confirms_pages(options, pip, has_rules=routing.has_rules)
-        # Each index is asked by name, see `page_key`.
+        # No default indexes are needed: the search names the index in each request for a page.
         config = IndexConfig(
             indexes=(),
-            find_links=tuple(links),
+            find_links=tuple(find_links),
             refresh=refresh,
             relay_kind=RelayKind.FILTER,
             sources_digest=routing.node.sources_digest,
@@ -168,57 +189,73 @@ class PipFetcher:
             whole_up_to=WHOLE_UP_TO,
         )
         home = Home(find_home(environ=environ))
-        # A page that is only confirmed shows no type, so those that must be JSON are kept apart.
+        # The answer "304 Not Modified" has no Content-Type for `_PipTransport` to check. So
+        # commands that accept only JSON pages have a cache file of their own.
         filename = f"json-{FILE_NAME}" if transport.needs_upload_times else FILE_NAME
         cache = ResolveCache(home.resolver_cache / filename, warn=lambda _line: None)
-        self._resolving = progress(options, "resolving")
-        self._counts = (0, 0)
-        self._received = Counter[str]()
+        self._resolve_progress = progress(options, "resolving")
+        self._request_counts = (0, 0)
+        self._received_bytes = Counter[str]()
         self._resolver = Resolver(
-            config, cache, folder, time.time(), self._count, transport=transport,
-            on_wheel=lambda file, path: self.on_early_wheel(file, path),  # noqa: PLW0108 - set later
-        )  # fmt: skip
+            config,
+            cache,
+            folder,
+            time.time(),
+            self._note_request_counts,
+            transport=transport,
+            on_wheel=self._report_early_wheel,
+        )
 
-    def _count(self, requested: int, received: int) -> None:
-        self._counts = (requested, received)
+    def _report_early_wheel(self, file: CandidateFile, path: Path) -> object:
+        """Call the current `on_early_wheel`, which is set only after the resolver is created."""
+        return self.on_early_wheel(file, path)
+
+    def _note_request_counts(self, requested: int, received: int) -> None:
+        self._request_counts = (requested, received)
 
     def _show_large_download(self, filename: str, size: int) -> None:
-        """Keep the line moving while a wheel of unknown size turns out to be large."""
-        self._received[filename] += size
-        if self._received[filename] > WHOLE_UP_TO:
-            received = format_size(self._received[filename])
-            self._resolving.show(*self._counts, f"{received} of {filename}")
+        """Count a chunk of `size` bytes, and show it if a download for metadata gets large."""
+        self._received_bytes[filename] += size
+        if self._received_bytes[filename] > WHOLE_UP_TO:
+            received = format_size(self._received_bytes[filename])
+            self._resolve_progress.show(*self._request_counts, f"{received} of {filename}")
 
     def close(self) -> None:
         """Stop all requests."""
         self._resolver.close()
 
     def choose(self, request: PipRequest, build: Build) -> list[PipChoice]:
-        """Return pip's choices. `build` gives the dependencies of source archives."""
+        """Return the release and file that pip would choose for each project.
+
+        `build` is called with source archives, and returns their dependencies.
+        """
         search = PipSearch(request, self._resolver.facts)
         self._resolver.downloads.on_chunk = self._show_large_download
-        with self._resolving:
+        with self._resolve_progress:
+            # The search does no I/O. It returns a FactRequest whenever it lacks pages or metadata,
+            # and is run again when they are there.
             while isinstance(result := search.run(), FactRequest):
                 if result.metadata and result.metadata[0].kind == "sdist":
                     search.built.update(build(result.metadata))
                 else:
                     awaited = [split_page_key(key)[0] for key in result.projects]
                     awaited += [file.filename for file in result.metadata]
-                    self._resolving.show(*self._counts, awaited[0])
+                    self._resolve_progress.show(*self._request_counts, awaited[0])
                     self._resolver.facts.fetch(result)
         for file in (choice.file for choice in result if choice.file):
             debug_log.debug("chose %s from %s", file.filename, file.url)
             if unquote(urlsplit(file.url).path).rpartition("/")[2] != file.filename:
-                # pip goes by the URL.
+                # pip takes the name, version and tags from the URL, not from the page's file name.
                 raise FallbackToPip(f"the URL of {file.filename} has another name")
         return result
 
     def download_locked(
         self, request: PipRequest, is_prepared: Callable[[CandidateFile], bool] = lambda _: False
     ) -> None:
-        """Get the wheels of a lock file, except those that are installed or at hand prepared.
+        """Download the wheels of a lock file, unless they are installed or unpacked in the cache.
 
-        This goes before `choose`: a lock has no metadata, and its wheels are needed whole anyway.
+        Call this before `choose`: a lock file has no metadata, so the resolver reads it from the
+        wheels, which are needed whole anyway. `is_prepared` tells whether the cache has a wheel.
         """
         wheels = {}
         for name, file in request.locked.items():
@@ -228,20 +265,22 @@ class PipFetcher:
             if file.kind == "wheel" and not is_installed and not is_prepared(file):
                 wheels[name] = file
 
-        def get(name: str) -> None:
+        def download_wheel(name: str) -> None:
             file = wheels[name]
             path, _ = self._resolver.downloads.get(file.url, file.filename, file.sha256)
-            wheel_metadata(path, file.filename)  # It refuses what programs would read differently.
+            # This raises for an ambiguous zip archive, which installers would read differently.
+            wheel_metadata(path, file.filename)
             self.on_early_wheel(file, path)
 
-        self._in_parallel(wheels, get)
+        self._in_parallel(wheels, download_wheel)
 
     def fetch_each(
         self, choices: Sequence[PipChoice], fetch: Callable[[PipChoice, CandidateFile], Result]
     ) -> dict[str, Result]:
         """Call `fetch` in parallel for the files of choices; return its results by project.
 
-        It gets each file with a SHA-256 that the user allows, and calls `download` or `confirm`.
+        Each file is passed with its SHA-256, which has been checked against the user's `--hash`
+        options. `fetch` is expected to call `download` or `confirm`.
         """
         by_name = {choice.record.name: choice for choice in choices}
         files = {name: choice.file for name, choice in by_name.items() if choice.file}
@@ -252,39 +291,58 @@ class PipFetcher:
     def _in_parallel(
         self, files: Mapping[str, CandidateFile], fetch: Callable[[str], Result]
     ) -> dict[str, Result]:
-        # The largest first, so that it does not come last and alone.
+        """Call `fetch` with each project name in `files`, and show the progress of downloads."""
+        # The largest file starts first, so that the install does not end up waiting for it alone.
         names = sorted(files, key=lambda name: files[name].size or 0, reverse=True)
         with progress(self._options, "downloading", is_bytes=True) as line:
             awaited = AwaitedPackages(line, {name: files[name].size or 0 for name in names})
-            self._advance = awaited.advance
+            self._on_download_progress = awaited.advance
 
             def fetch_one(name: str) -> tuple[str, Result]:
                 result = fetch(name)
                 awaited.finish(name)
                 return name, result
 
-            results = dict(in_parallel([partial(fetch_one, x) for x in names], MAX_TRANSFERS))
+            tasks = [partial(fetch_one, name) for name in names]
+            results = dict(in_parallel(tasks, MAX_TRANSFERS))
         return {name: results[name] for name in files}
 
-    def download(self, choice: PipChoice, file: CandidateFile, have: Path | None = None) -> Path:
-        """Download and verify a file into `chosen_folder`, unless the folder `have` has it."""
-        if have is not None and (present := inside(have, file.filename)).exists():
-            if hash_of(present) != file.sha256:
-                raise FallbackToPip(f"the folder has another {file.filename}")
-            return present
+    def download(self, choice: PipChoice, file: CandidateFile, dest: Path | None = None) -> Path:
+        """Download a file into `chosen_folder`, verify its hash, and return its path.
+
+        `dest` is the folder of `pip download --dest`. If the file is there already, that path is
+        returned instead.
+        """
+        if dest is not None:
+            existing = inside(dest, file.filename)
+            if existing.exists():
+                if hash_of(existing) != file.sha256:
+                    raise FallbackToPip(f"the folder has another {file.filename}")
+                return existing
         name = choice.record.name
-        pin = Pin(name, choice.record.version, file, (file,), choice.record, file)
-        (path,) = self._resolver.download([pin], self.chosen_folder, partial(self._advance, name))
+        pin = Pin(
+            name=name,
+            version=choice.record.version,
+            file=file,
+            files=(file,),
+            record=choice.record,
+            read_from=file,
+        )
+        on_progress = partial(self._on_download_progress, name)
+        (path,) = self._resolver.download([pin], self.chosen_folder, on_progress)
         return path
 
     def confirm(self, file: CandidateFile) -> bool:
-        """Return whether a download would now bring a file with this SHA-256.
+        """Return whether the node would serve a file now, with the expected SHA-256.
 
-        This asks for the first byte. The node treats that like the whole download: it applies its
-        rules, notes who has got the file, and fetches and verifies the file if it lacks it. Its
-        ETag is the hash. Any other answer, such as that of a host without a node, proves nothing.
+        An install asks this before it uses a cached wheel in place of a download, so that a file
+        that has been blocked since is not installed.
+
+        Only the first byte is requested. The node treats that like a whole download: it applies its
+        rules, records the download, and fetches and verifies the file if it lacks it. Its ETag is
+        the hash. Any other answer, such as one that does not come from a node, proves nothing.
         """
-        # For these, `download` asks nobody.
+        # For a local or already downloaded file, `download` makes no request, so it costs less.
         is_fetched = self._resolver.downloads.cached(file.sha256, file.filename)
         if file.url.startswith("file:") or is_fetched:
             return False
@@ -298,12 +356,15 @@ class PipFetcher:
         return False
 
     def _with_hash(self, choice: PipChoice) -> CandidateFile:
-        """Return a file with its SHA-256, which takes a download if its page has none."""
+        """Return the chosen file with its SHA-256, and check that against `--hash` options.
+
+        If the index gives no SHA-256, the file is downloaded to compute it.
+        """
         assert choice.file is not None
         file = replace(choice.file, url=choice.file.url.partition("#")[0])
         if file.sha256 is None:
             file = self._resolver.downloads.hashed(file, keep=True)
-        allowed = [each for given in choice.by_user for each in given.hashes]
+        allowed = [digest for requirement in choice.by_user for digest in requirement.hashes]
         if allowed and f"sha256:{file.sha256}" not in allowed:
             raise FallbackToPip(f"{file.filename} has none of the required hashes")
         return file

@@ -1,11 +1,21 @@
-"""Prepares the files of each new package in the staging folder, exactly as they are going to be.
+"""Unpacks and compiles the wheels of an install in parallel, before the environment is touched.
 
-Each wheel gets a tree of its own (`trees.py`). This work starts for each wheel as soon as its hash
-is verified, while the others are still being downloaded, or even chosen. The environment is not
-touched before all trees are complete.
+Each wheel becomes a *tree* (`trees.py`): a folder inside the staging folder that has the wheel's
+files, scripts and bytecode exactly as they will be installed. When all trees are complete,
+`placing.py` moves them into the environment.
 
-A wheel that the cache has prepared is not downloaded again (`reuse.py`). Its files are checked
-while they are used. If one was edited or has gone, the tree is dropped and made from the archive.
+`fast_path.py` drives a `Preparation` in three steps:
+
+1. `start_early`, before versions are chosen. Some wheels are downloaded during the resolution, for
+   their metadata or from a lock file. Their *early trees* are begun at once, on the guess that
+   these wheels will be chosen.
+2. `fetch` for each chosen wheel of an index, and `add` for each wheel that pip has built. An early
+   tree is used if the guess was right. Otherwise a new tree is begun.
+3. `finish` waits for the trees.
+
+A *prepared wheel* is a wheel that an earlier install has left unpacked in the cache (`reuse.py`).
+It is not downloaded again. Its files are checked while they are used. If one was edited or is
+missing, the tree is dropped and made from the archive.
 """
 
 from __future__ import annotations
@@ -44,11 +54,11 @@ NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 
 
 class CacheTookSpace(Exception):
-    """The disk was full, but had new entries of the cache, which are deleted now."""
+    """The disk ran full, and this install's new cache entries were deleted, so a retry may fit."""
 
 
 class _EarlyTree(NamedTuple):
-    """The tree of a wheel that was begun before it was chosen."""
+    """A tree that was begun before its wheel was chosen, and the guesses that it rests on."""
 
     sha256: str | None
     is_requested: bool
@@ -58,9 +68,9 @@ class _EarlyTree(NamedTuple):
 class Preparation:
     """Fetches, unpacks and compiles the wheels of one install, in `folder` and on all cores.
 
-    When its `with` block ends, nothing is written any more. The methods raise FallbackToPip,
-    OSError, and the errors of the fetcher and of `read_wheel`. Without `may_keep`, nothing is added
-    to the prepared wheels, and the block cannot raise CacheTookSpace.
+    Use it in a `with` block; afterwards, no thread writes any more. The methods raise
+    FallbackToPip, OSError, and the errors of the fetcher and of `read_wheel`. If `may_keep` is
+    false, no prepared wheels are added to the cache, and the block cannot raise CacheTookSpace.
     """
 
     def __init__(
@@ -80,28 +90,30 @@ class Preparation:
         self._workers = Workers(examined.python.executable, examined.command.environ)
         self._writer = TreeWriter(examined, destination.root, self._reuse, self._workers)
         self._packages: dict[tuple[str | None, str], PackageMetadata] = {}
-        """By the SHA-256 and the name of their archive."""
-        self._unsafe: list[UnsafeWheel] = []
+        """The metadata of the archives that have been checked, by SHA-256 and file name."""
+        self._unsafe_errors: list[UnsafeWheel] = []
         self._lock = threading.Lock()
-        self._early: dict[str, _EarlyTree] = {}
-        self._wheels: dict[str, NewWheel] = {}
-        """Those that were chosen. These three are by project."""
+        # The keys of these three dictionaries are normalized project names.
+        self._early_trees: dict[str, _EarlyTree] = {}
+        self._chosen_wheels: dict[str, NewWheel] = {}
         self._trees: dict[str, Future[Path]] = {}
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
         self._workers.close()
-        if isinstance(error, CannotWrite) or getattr(error, "errno", None) in NO_SPACE:
-            # The install may fit without them. If not, the user is told that nothing has changed.
+        is_disk_full = isinstance(error, CannotWrite) or getattr(error, "errno", None) in NO_SPACE
+        if is_disk_full:
+            # The install may fit without the cache entries that it has added. Deleting them also
+            # keeps the error message true, which says that nothing was changed.
             if self._reuse.give_back_space():
                 raise CacheTookSpace from None
-        elif self._unsafe and isinstance(error, Exception):
-            # Another error would hand the job to pip, which might then choose that wheel.
-            raise self._unsafe[0] from None
+        elif self._unsafe_errors and isinstance(error, Exception):
+            # Any other error would hand the job to pip, which might choose the unsafe wheel.
+            raise self._unsafe_errors[0] from None
         elif not self._reuse.has_disk_space():
-            # Later wheels have used up what was free when the first ones were kept.
+            # There was room when the first wheels were cached, but later ones have used it up.
             self._reuse.give_back_space()
 
     def describe_link_mode(self) -> str:
@@ -109,108 +121,120 @@ class Preparation:
         return self._reuse.describe_link_mode()
 
     def is_prepared(self, file: CandidateFile) -> bool:
-        """Return whether the cache has the files of a wheel."""
+        """Return whether the cache has a prepared wheel for a file."""
         return self._reuse.find(file) is not None
 
     def start_early(self, requested: Container[str]) -> None:
-        """From now on, start on the wheels that arrive while versions are still being chosen.
+        """From now on, begin a tree for each wheel that arrives while versions are being chosen.
 
-        That is most of them, with a lock file or on an index without metadata files. `requested`
-        are the projects that the user has named. An error counts only if its wheel is chosen.
+        With a lock file, or an index without metadata files (PEP 658), most wheels arrive then.
+        `requested` has the projects that the user has named, which get a REQUESTED file. An error
+        in an early tree is raised only if its wheel is chosen.
         """
 
-        def prepare(name: str, file: CandidateFile, path: Path) -> Path:
-            wheel = NewWheel(
-                self._read(file, path), name in requested, file, self._reuse.find(file)
-            )
-            if wheel.package.has_headers:
-                raise FallbackToPip(f"{name} has headers")  # `add` does not take this tree.
-            return self._prepare(wheel, _layout(wheel.package, [name], self._destination.scheme))
+        def write_early_tree(name: str, file: CandidateFile, path: Path) -> Path:
+            package = self._read_metadata(file, path)
+            wheel = NewWheel(package, name in requested, file, self._reuse.find(file))
+            if package.has_headers:
+                # This only ends the task: `add` never uses the early tree of such a wheel.
+                raise FallbackToPip(f"{name} has headers")
+            return self._write_tree(wheel, _layout(package, [name], self._destination.scheme))
 
-        def start(file: CandidateFile, path: Path) -> None:
+        def on_early_wheel(file: CandidateFile, path: Path) -> None:
             name = project_from_filename(file.filename) or ""
-            # The search reads the best version first, and nearly always keeps it. It may also have
-            # read ahead, and get here when the workers are closed, which raises RuntimeError.
+            # The resolver downloads ahead, so a wheel may arrive after the workers were closed.
+            # Starting a task then raises RuntimeError.
             with self._lock, suppress(RuntimeError):
-                if name not in self._early and name not in self._wheels:
-                    tree = self._workers.start(prepare, name, file, path)
-                    self._early[name] = _EarlyTree(file.sha256, name in requested, tree)
+                # Only a project's first wheel gets an early tree. The resolver reads the best
+                # version first, and nearly always keeps it.
+                if name not in self._early_trees and name not in self._chosen_wheels:
+                    tree = self._workers.start(write_early_tree, name, file, path)
+                    self._early_trees[name] = _EarlyTree(file.sha256, name in requested, tree)
 
-        self._fetcher.on_early_wheel = start
+        self._fetcher.on_early_wheel = on_early_wheel
 
     def fetch(self, choice: PipChoice, file: CandidateFile) -> PackageMetadata:
-        """Get a chosen wheel and start on it; return its metadata. Any thread may call this."""
+        """Get a chosen wheel, begin its tree, and return its metadata. Any thread may call this."""
         prepared = self._reuse.find(file)
         package = read_prepared(prepared) if prepared else None
-        # Whatever is in doubt shows in the download, as it would without the cache.
+        # A prepared wheel replaces the download only if it has the metadata that was resolved, and
+        # if the node would still serve the file. Otherwise the download reports any problem, just
+        # as it would without the cache.
         if package is None or package.record != choice.record or not self._fetcher.confirm(file):
-            package = self._read(file, self._fetcher.download(choice, file))
+            package = self._read_metadata(file, self._fetcher.download(choice, file))
         self.add(NewWheel(package, bool(choice.by_user), file, prepared))
         return package
 
     def add(self, wheel: NewWheel) -> None:
-        """Start on a chosen wheel, if that can be done before all others are known."""
+        """Register a chosen wheel, and begin its tree unless it has a matching early tree."""
         name = wheel.package.record.name
         with self._lock:
-            self._wheels[name] = wheel
-            early = self._early.get(name)
+            self._chosen_wheels[name] = wheel
+            early = self._early_trees.get(name)
         if wheel.package.has_headers:
-            return  # Their folder is named as other wheels spell their requirement.
+            # pip names the folder for C headers as the requirement spells the project. That may be
+            # a requirement of another wheel, so this tree has to wait for `finish`.
+            return
         if early and (early.sha256, early.is_requested) == (wheel.sha256, wheel.is_requested):
             self._trees[name] = early.tree
         else:
-            self._start(wheel, [name])
+            self._start_tree(wheel, [name])
 
-    def _read(self, file: CandidateFile, path: Path) -> PackageMetadata:
-        """Return the metadata of a verified archive, which is checked only once."""
-        if (key := (file.sha256, file.filename)) not in self._packages:
+    def _read_metadata(self, file: CandidateFile, path: Path) -> PackageMetadata:
+        """Check a downloaded wheel, once for each file, and return its metadata."""
+        key = (file.sha256, file.filename)
+        if key not in self._packages:
             try:
                 self._packages[key] = read_wheel(path, to_install=True)
             except UnsafeWheel as error:
-                self._unsafe.append(error)
+                self._unsafe_errors.append(error)
                 raise
         return self._packages[key]
 
     def finish(
         self, choices: Mapping[str, PipChoice], spellings: Mapping[str, Sequence[str]]
     ) -> dict[str, Path]:
-        """Wait for the trees of some wheels that were added, and return them. All is by project.
+        """Wait for the trees of `choices`, whose wheels have been added, and return their paths.
 
-        `spellings` are the names that pip may call each project by (`spelling.py`).
+        The arguments and the result are keyed by project name. `spellings` has the ways in which
+        requirements spell each name, such as "Foo_Bar" (`spelling.py`).
         """
         with self._lock:
-            for name, early in self._early.items():
+            for name, early in self._early_trees.items():
                 if self._trees.get(name) is not early.tree:
-                    early.tree.cancel()
+                    early.tree.cancel()  # Its wheel was not chosen, or the tree does not match.
         for name in choices:
-            if self._wheels[name].package.has_headers:
-                self._start(self._wheels[name], spellings[name])
+            if self._chosen_wheels[name].package.has_headers:
+                self._start_tree(self._chosen_wheels[name], spellings[name])
         with progress(self._options, "installing") as line:
             awaited = AwaitedPackages(line, dict.fromkeys(choices, 1))
             for name, choice in choices.items():
                 if isinstance(self._trees[name].exception(), FilesChanged):
-                    self._wheels[name] = self._from_archive(choice)
-                    self._start(self._wheels[name], spellings[name])
+                    # The prepared wheel in the cache is damaged, so begin again from the archive.
+                    self._chosen_wheels[name] = self._replace_damaged_wheel(choice)
+                    self._start_tree(self._chosen_wheels[name], spellings[name])
                 else:
-                    self._trees[name].result()
+                    self._trees[name].result()  # This raises the task's error, if any.
                     awaited.finish(name)
             return {name: self._trees[name].result() for name in choices}
 
-    def _from_archive(self, choice: PipChoice) -> NewWheel:
-        """Discard a prepared wheel, and return the wheel with its archive."""
-        wheel = self._wheels[choice.record.name]
+    def _replace_damaged_wheel(self, choice: PipChoice) -> NewWheel:
+        """Delete a damaged prepared wheel from the cache, and download its archive instead."""
+        wheel = self._chosen_wheels[choice.record.name]
         assert wheel.file is not None, "only a wheel with a hash is in the cache"
         self._reuse.discard(wheel.file)
-        package = self._read(wheel.file, self._fetcher.download(choice, wheel.file))
+        package = self._read_metadata(wheel.file, self._fetcher.download(choice, wheel.file))
         return wheel._replace(package=package, prepared=None)
 
-    def _start(self, wheel: NewWheel, spellings: Sequence[str]) -> None:
+    def _start_tree(self, wheel: NewWheel, spellings: Sequence[str]) -> None:
         layout = _layout(wheel.package, spellings, self._destination.scheme)
-        self._trees[wheel.package.record.name] = self._workers.start(self._prepare, wheel, layout)
+        self._trees[wheel.package.record.name] = self._workers.start(
+            self._write_tree, wheel, layout
+        )
 
-    def _prepare(self, wheel: NewWheel, layout: Layout) -> Path:
-        """Return the complete tree of a wheel. Raises FilesChanged only if it came prepared."""
-        # A wheel may get several trees, as when it was begun before it was chosen.
+    def _write_tree(self, wheel: NewWheel, layout: Layout) -> Path:
+        """Write a tree and return its path. Raises FilesChanged if a prepared wheel is damaged."""
+        # The name is random because a project may get several trees, such as an unused early one.
         tree = self._folder / os.urandom(4).hex()
         tree.mkdir()
         try:
@@ -222,6 +246,7 @@ class Preparation:
 
 
 def _layout(package: PackageMetadata, spellings: Sequence[str], scheme: Scheme) -> Layout:
+    """Return the folders for a wheel's files. Raises FallbackToPip if dpip cannot place headers."""
     name = spellings[0]
     if package.has_headers and not scheme.include:
         raise FallbackToPip(f"the headers of {name} go outside {scheme.root}")

@@ -1,4 +1,14 @@
-"""Which prepared wheels an install takes from the cache, and which it keeps there (decision 66)."""
+"""Lets an install reuse the wheels that earlier installs have unpacked (decision 66).
+
+A *prepared wheel* is an entry of dpip's cache with the files of a wheel, their paths in an
+environment, and its parsed metadata. Installing from it saves downloading and unzipping the wheel.
+The *link mode* says how its files get into the environment: as a "copy", as a copy-on-write
+"clone", or as a "hardlink".
+
+`store/archives/` stores the entries. This module decides which link mode works for a destination,
+which entry fits an install (`find`, called by `preparing.py`), and whether there is room for a new
+entry (`keeping`, called by `trees.py`).
+"""
 
 from __future__ import annotations
 
@@ -32,13 +42,14 @@ if TYPE_CHECKING:
     from dpip.store.archives.prepared_wheel import PreparedWheel
 
 LEFT_FREE = 2**28
-"""Bytes of the disk that a copy in the cache must not take: the install still has to finish."""
+"""The bytes that must stay free on the disk after adding an entry, so the install can finish."""
 
 
 class WheelReuse:
-    """The prepared wheels, for one install into the staging folder `folder`. Thread-safe.
+    """Finds and adds prepared wheels for one install, whose staging folder is `folder`.
 
-    Nothing here fails: a cache that cannot be used is like an empty one that stays empty.
+    Thread-safe. Problems with the cache raise no errors: an unusable cache acts like an empty one.
+    If `may_keep` is false, entries are found but none are added.
     """
 
     def __init__(
@@ -46,129 +57,155 @@ class WheelReuse:
     ) -> None:
         self._settings = settings.load(environ=examined.command.environ)
         self.cache = InstallCache(self._settings.home)
-        self._is_on = not examined.options.has_no_cache and self.cache.open_prepared()
-        wanted = self._settings.link_mode
-        self.link_mode = wanted if self._is_on and self._works(wanted, folder) else "copy"
-        """How files really get from the cache into this destination."""
-        self._may_keep = may_keep and self._is_on
+        self._is_enabled = not examined.options.has_no_cache and self.cache.open_prepared()
+        configured_mode = self._settings.link_mode
+        self.link_mode = "copy"
+        """The link mode in use: the configured one if it works for this destination."""
+        if self._is_enabled and self._supports_link_mode(configured_mode, folder):
+            self.link_mode = configured_mode
+        self._may_keep = may_keep and self._is_enabled
         self._key = _key(examined, scheme, folder, self.link_mode)
         # People reinstall to repair an environment, whose damage may have come from the cache.
         self._checks_hashes = bool(examined.options.get(Option.FORCE_REINSTALL))
-        self._found: dict[str, PreparedWheel | None] = {}
-        """These three are by the name of the entry."""
-        self._kept: set[str] = set()
-        self._used: dict[str, int] = {}
-        """The bytes of the entries that this install has found or added."""
+        self._lookups: dict[str, PreparedWheel | None] = {}
+        """The results of `find`, by entry name. None stands for a cache miss."""
+        self._added_entries: set[str] = set()
+        self._entry_sizes: dict[str, int] = {}
+        """The size in bytes of each entry that this install has found or added, by entry name."""
         self._lock = threading.Lock()
 
-    def _works(self, link_mode: str, folder: Path) -> bool:
-        """Try a mode. It depends on the file system, and on both folders being in one mount."""
+    def _supports_link_mode(self, link_mode: str, folder: Path) -> bool:
+        """Return whether a test file can be linked or cloned from the cache into `folder`.
+
+        That depends on the file system, and on both folders being in one mount.
+        """
         if link_mode == "copy":
             return True
         with suppress(OSError), self.cache.temporary_folder() as temporary:
             (temporary / "probe").write_bytes(b"probe")
-            share = os.link if link_mode == "hardlink" else clone
-            share(str(temporary / "probe"), str(folder / "probe"))
+            link_or_clone = os.link if link_mode == "hardlink" else clone
+            link_or_clone(str(temporary / "probe"), str(folder / "probe"))
             if link_mode == "clone":
                 return True
             # A link does not get the group or access control list that a folder gives to new files.
-            acls = {inherited_ownership(each)[1] for each in (temporary, folder)}
-            return len(acls) == 1 and is_like_new((folder / "probe").stat(), folder.stat())
+            # So hard links are used only if they look like the files that pip would create there.
+            _, cache_acl = inherited_ownership(temporary)
+            _, folder_acl = inherited_ownership(folder)
+            return cache_acl == folder_acl and is_like_new((folder / "probe").stat(), folder.stat())
         return False
 
     def describe_link_mode(self) -> str:
         """Return the mode in use, with the reason if the settings ask for another one."""
-        wanted = self._settings.link_mode
-        if self.link_mode == wanted:
-            return wanted
-        if not self._is_on:
+        configured_mode = self._settings.link_mode
+        if self.link_mode == configured_mode:
+            return configured_mode
+        if not self._is_enabled:
             return "copy, because the cache is turned off or cannot be used"
-        verb = "cloned" if wanted == "clone" else "linked"
+        verb = "cloned" if configured_mode == "clone" else "linked"
         return f"copy, because files cannot be {verb} from {self._settings.home} to the destination"
 
     def find(self, file: CandidateFile) -> PreparedWheel | None:
-        """Return a wheel if it is kept for installs like this one."""
-        if not (self._is_on and file.sha256):
+        """Return the prepared wheel for a file, if the cache has one that fits this install."""
+        if not (self._is_enabled and file.sha256):
             return None
-        if (name := self._name(file)) not in self._found:
+        name = self._entry_name(file)
+        if name not in self._lookups:
             prepared = self.cache.prepared(name, with_hashes=self._checks_hashes)
             debug_log.cache_lookup("prepared wheel", file.filename, is_hit=prepared is not None)
             with self._lock:
-                self._found[name] = prepared
+                self._lookups[name] = prepared
                 if prepared:
-                    self._used[name] = prepared.summary.size
-        return self._found[name]
+                    self._entry_sizes[name] = prepared.summary.size
+        return self._lookups[name]
 
     def discard(self, file: CandidateFile) -> None:
-        """Delete a wheel that was found, and has turned out to be damaged."""
-        self.cache.discard(self._name(file))
+        """Delete the prepared wheel for a file, because it has turned out to be damaged."""
+        self.cache.discard(self._entry_name(file))
 
     @contextmanager
     def keeping(
         self, file: CandidateFile | None, package: PackageMetadata, plan: InstallPlan
     ) -> Iterator[EntryWriter | None]:
-        """Yield a writer, whose entry is kept unless the block raises; None if there is no room."""
+        """Yield a writer for a new entry, which is added to the cache unless the block raises.
+
+        Yields None if the wheel is not to be cached, or if there is no room for it.
+        """
         # A wheel that pip has built has no hash by which it could be found.
-        name = self._name(file) if file and file.sha256 and self._may_keep else ""
-        if not (file and name and self._reserve(name, package.unpacked_size)):
+        if not (file and file.sha256 and self._may_keep):
+            yield None
+            return
+        name = self._entry_name(file)
+        if not self._reserve(name, package.unpacked_size):
             yield None
             return
         with self.cache.temporary_folder() as folder:
             manifest = EntryManifest(name, self.link_mode, encode_metadata(package), plan)
-            yield (writer := EntryWriter(str(folder), manifest))
+            writer = EntryWriter(str(folder), manifest)
+            yield writer
             with suppress(OSError):
                 size = writer.finish(file.filename)
                 self.cache.add(name, folder)
                 with self._lock:
-                    self._used[name] = size
+                    self._entry_sizes[name] = size
 
     def give_back_space(self) -> bool:
-        """Delete what this install has kept; return whether that took space of its own."""
-        for name in self._kept:
+        """Delete the entries that this install has added; return whether that frees disk space.
+
+        Only copies do. Clones and hard links share their space with the installed files.
+        """
+        for name in self._added_entries:
             self.cache.discard(name)
-        return bool(self._kept) and self.link_mode == "copy"
+        return bool(self._added_entries) and self.link_mode == "copy"
 
     def has_disk_space(self, size: int = 0) -> bool:
         """Return whether the disk can spare an entry of `size` bytes."""
         if self.link_mode != "copy":
-            return True  # It shares its space with the environment.
+            return True  # Clones and hard links share their space with the installed files.
         try:
             return size + LEFT_FREE <= shutil.disk_usage(self.cache.prepared_folder).free
         except OSError:
             return False
 
-    def _name(self, file: CandidateFile) -> str:
+    def _entry_name(self, file: CandidateFile) -> str:
         assert file.sha256
-        # The wheel has been checked against its name, so under another one it is checked again.
+        # The file name is part of the key because the wheel's metadata was checked against it.
+        # The same bytes under another file name have to be checked again.
         return entry_name(file.sha256, ascii((file.filename, self._key)))
 
     def _reserve(self, name: str, size: int) -> bool:
         """Return whether there is room for an entry of up to `size` bytes, and count it if so."""
         with self._lock:
-            self._used.pop(name, None)  # It was found, and had changed.
-            if fits := self.has_disk_space(size) and sum(self._used.values()) + size <= self._room:
-                self._used[name] = size
-                self._kept.add(name)
+            self._entry_sizes.pop(name, None)  # A damaged entry may be getting replaced.
+            total_size = sum(self._entry_sizes.values()) + size
+            fits = self.has_disk_space(size) and total_size <= self._size_budget
+            if fits:
+                self._entry_sizes[name] = size
+                self._added_entries.add(name)
         return fits
 
     @cached_property
-    def _room(self) -> float:
-        """The bytes that the size limit leaves for prepared wheels. The node would remove more."""
-        own = self.cache.size()
+    def _size_budget(self) -> float:
+        """The bytes that the store's size limit leaves for prepared wheels.
+
+        The node (dpip's caching server) enforces that limit, and would remove entries beyond it.
+        """
+        cache_size = self.cache.size()
         try:
             # Only the node knows the default limit, and the size of its archives.
-            use = control.admin(self._settings.home).get(STORE_USE)
-            limit, others = use["limit"], use["size"] - own.prepared
+            usage = control.admin(self._settings.home).get(STORE_USE)
+            limit = usage["limit"]
+            other_bytes = usage["size"] - cache_size.prepared
         except DpipError:
-            limit, others = self._settings.store_size or 0, own.bytecode
-        return limit - others if limit else math.inf
+            limit = self._settings.store_size or 0
+            other_bytes = cache_size.bytecode
+        return limit - other_bytes if limit else math.inf
 
 
 def _key(examined: ExaminedCommand, scheme: Scheme, folder: Path, link_mode: str) -> list[object]:
-    """Return all that a prepared wheel depends on, besides the wheel.
+    """Return the part of the cache key that describes the install, as opposed to the wheel.
 
-    Scripts, the files that say who has installed it, and the permissions of copies and clones are
-    made anew in each install. Their bytecode is stored apart, for each compiler.
+    The key can omit what each install writes anew: scripts, files such as INSTALLER, and the
+    permissions of copies and clones. The bytecode of copies and clones has a cache of its own.
     """
     # A prepared wheel is not checked again, and a newer dpip may refuse what an older one has kept.
     key: list[object] = [__version__, link_mode]
@@ -177,6 +214,6 @@ def _key(examined: ExaminedCommand, scheme: Scheme, folder: Path, link_mode: str
         # All links to a file have the same permissions, and bytecode is linked too.
         key.append(folder.stat().st_mode & 0o666)
         if examined.options.get(Option.COMPILE, "1"):
-            has_times = not examined.command.environ.get("SOURCE_DATE_EPOCH")
-            key += [examined.python.compiler, has_times]
+            uses_timestamps = not examined.command.environ.get("SOURCE_DATE_EPOCH")
+            key += [examined.python.compiler, uses_timestamps]
     return key
