@@ -1,25 +1,26 @@
 """`dpip install` and `dpip download`: either dpip does the whole job, or pip does.
 
-As long as pip runs at all, a cache gains little: pip asks for one thing after the other, and
-compiles on one core. So where dpip is certain of pip's result, it makes that result itself. Where
-it is not, it raises `FallbackToPip`, which it can do until the last step (decision 42).
+As long as pip runs at all, a cache gains little: pip makes one request after the other, and
+compiles on one core. So where dpip is certain of pip's result, it produces that result itself. This
+is the *fast path*. Where it is not certain, it raises `FallbackToPip`, and pip runs the command.
+That is possible until the last step (decision 42).
 
-    commands.py      the choice between the two ways
-    decision.py      what dpip handles of the options (`option_names.py`, `options.py`)
+    commands.py      the choice between the fast path and pip
+    decision.py      which options the fast path handles (`option_names.py`, `options.py`)
     environment.py   what the user's Python and its pip are like, as `probe.py` reports it
     known_pips.py    which versions of pip dpip stands in for
     destination.py   where pip would install
     fast_path.py     the fast path, step by step
-    with_pip.py      pip's way, with bytecode from all cores
+    with_pip.py      runs pip, and then compiles the bytecode on all cores
     workers.py       the processes that compile for both; they run `worker.py`
 
 The search for pip's choice of files is in the resolver (`resolver/search/like_pip.py`). The
 code that installs a single wheel is a package of its own (`installer/wheel_install.py`).
 
 On the fast path, pip builds paths, URLs and source archives, and hands the wheels over
-(`builds.py`). `fetching.py` fetches and verifies the others, and `preparing.py` has `trees.py`
-unpack and compile each in a staging folder as soon as it is there. `reuse.py` keeps the result as a
-prepared wheel for later installs (decision 66). `placing.py` then removes old versions and moves
-the new ones into place, in pip's order. The journal of `staging.py` undoes that after an error or a
-kill (decision 61).
+(`builds.py`). `fetching.py` fetches and verifies the other wheels. `preparing.py` has `trees.py`
+unpack and compile each wheel in a staging folder as soon as it has arrived. `reuse.py` caches the
+result, a *prepared wheel*, for later installs (decision 66). `placing.py` then removes old versions
+and moves the new ones into the environment, in pip's order. The journal of `staging.py` undoes
+these moves after an error or a kill (decision 61).
 """

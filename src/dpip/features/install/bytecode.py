@@ -1,11 +1,14 @@
-"""The bytecode of installed packages: compiled on all cores, and only once for each wheel.
+"""Compiles the bytecode of installed packages on all cores, and caches it for later installs.
 
-Compiling is most of the time of `pip install`. What comes out depends on the source and the Python
-alone, but for two things, which are filled in for each environment:
+`trees.py` uses it when dpip installs a wheel itself, and `with_pip.py` after pip has installed with
+`--no-compile`. The compiling is done by *workers*, processes of the user's Python (`workers.py`).
+
+Compiling is most of the time of `pip install`. A .pyc file depends only on its source and on the
+Python, except for two parts, which are filled in for each environment:
 
 - The header has the time and size of the source. If SOURCE_DATE_EPOCH is set, it has the hash of
-  the source instead (PEP 552). The workers write that form.
-- The code names the path of its source. The workers compile with a placeholder.
+  the source instead (PEP 552). The workers always write the hash, and the time replaces it later.
+- The code has the path of its source. The workers compile with a placeholder instead of the path.
 
 So the files are those that pip writes, with one exception: pip 26.3 cannot load codecs while it
 installs, and skips sources in rare encodings such as Big5.
@@ -35,12 +38,13 @@ if TYPE_CHECKING:
 
 RECORD, LEGACY_RECORD = "*.dist-info/RECORD", "*.egg-info/installed-files.txt"
 BYTES_PER_TASK = 2**17
-"""Source code that takes longer to compile than a worker to start."""
+"""The bytes of source in one batch for a worker: compiling them takes longer than starting it."""
 
 
 class InstalledFiles:
-    """The list of the files of a distribution that pip has installed below the folder `root`.
+    """The RECORD, or legacy `installed-files.txt`, of a distribution that pip has installed.
 
+    `root` is the installation root, such as `sys.prefix`. Files outside it are not compiled.
     Raises OSError, ValueError and csv.Error.
     """
 
@@ -51,31 +55,34 @@ class InstalledFiles:
         self.base = str(record.parent if self._is_legacy else record.parent.parent)
         """The folder that the names in the list are relative to."""
         self._folders: dict[str, str] = {}
-        """The paths of the folders for bytecode that exist, by their names in the list."""
+        """The `__pycache__` folders that have been created: their paths by their relative names."""
         with record.open(encoding="utf-8", newline="") as file:
-            lines = [[line] for line in file.read().splitlines()] if self._is_legacy else None
-            self._rows = lines or [row for row in csv.reader(file) if row]
+            if self._is_legacy:
+                self._rows = [[line] for line in file.read().splitlines()]
+            else:
+                self._rows = [row for row in csv.reader(file) if row]
 
     def path(self, name: str) -> str:
-        """Return where the file with a name in the list is."""
+        """Return the full path for a relative name in the list."""
         return os.path.normpath(f"{self.base}/{name}")
 
     def sources(self) -> dict[str, os.stat_result]:
-        """Return the Python files by their names, but not the scripts that were generated."""
+        """Return the `stat` of each Python file by name, except scripts made from entry points."""
         entry_points = self._record.with_name("entry_points.txt")
         text = entry_points.read_text("utf-8", "replace") if entry_points.is_file() else ""
         scripts = set(re.findall(r"(?m)^(\S+\.py) *=", text))
         sources = {}
         for name in (row[0] for row in self._rows if row[0].endswith(".py")):
             is_generated = name.startswith("../../") and name.rpartition("/")[2] in scripts
+            path = self.path(name)
             # pip keeps any row of a wheel's RECORD, also one that leads out of the environment.
-            if not is_generated and (path := self.path(name)).startswith(self._root):
+            if not is_generated and path.startswith(self._root):
                 with contextlib.suppress(FileNotFoundError, NotADirectoryError):
                     sources[name] = os.stat(path)
         return sources
 
     def add_bytecode(self, source: str, suffix: str) -> str:
-        """List the bytecode of a source, and create its folder. Returns where to write it."""
+        """Add a source's .pyc file to the list, create its folder, and return its path."""
         name = bytecode_path(source, suffix)
         folder, _, filename = name.rpartition("/")
         if folder not in self._folders:
@@ -85,24 +92,25 @@ class InstalledFiles:
         return f"{self._folders[folder]}/{filename}"
 
     def save(self) -> None:
-        """Write the list."""
-        partial = self._record.with_name(f"{self._record.name}.tmp")
+        """Write the list back to its file, atomically."""
+        temporary = self._record.with_name(f"{self._record.name}.tmp")
         try:
-            # A wheel may have a file of this name, which would be a hard link.
-            partial.unlink(missing_ok=True)
-            with partial.open("w", encoding="utf-8", newline="") as file:
+            # A wheel may have a file of this name. If it is a hard link, writing to it would also
+            # change the file's other links.
+            temporary.unlink(missing_ok=True)
+            with temporary.open("w", encoding="utf-8", newline="") as file:
                 if self._is_legacy:
                     file.writelines(f"{row[0]}\n" for row in sorted(self._rows))
                 else:
                     csv.writer(file).writerows(sorted(self._rows))
-            shutil.copymode(self._record, partial)
-            partial.replace(self._record)
+            shutil.copymode(self._record, temporary)
+            temporary.replace(self._record)
         finally:
-            partial.unlink(missing_ok=True)
+            temporary.unlink(missing_ok=True)
 
 
 class Compiler:
-    """Compiles for one Python, whose processes the `workers` are. Any thread may use it."""
+    """Gets bytecode for one Python from the cache, or else from the `workers`. Thread-safe."""
 
     def __init__(self, workers: Workers, python: PythonFacts, environ: Mapping[str, str]) -> None:
         from dpip.store.archives.install_cache import InstallCache  # noqa: PLC0415 - pip need not wait for it
@@ -110,7 +118,7 @@ class Compiler:
         assert python.compiler is not None
         self._workers = workers
         self._facts = python.compiler
-        self.has_times = not environ.get("SOURCE_DATE_EPOCH")
+        self.uses_timestamps = not environ.get("SOURCE_DATE_EPOCH")
         """Whether headers have the time of the source, and not its hash."""
         self._cache = InstallCache(find_home(environ=environ))
 
@@ -120,14 +128,14 @@ class Compiler:
         if not sources:
             return
         paths = {name: files.path(name) for name in sources}
-        # A script names its environment.
+        # A script's first line has the path of its environment, so its bytecode is not cached.
         scripts = {name for name in sources if name.startswith("../")}
         key = digest_of(paths, scripts)
         try:
             for name, code in self.bytecode(key, paths, scripts).items():
-                # As in pip's bytecode, a `..` in the name stays.
-                finished = self.finished(code, key, os.path.join(files.base, name), sources[name])
-                _write_whole(files.add_bytecode(name, self._facts.suffix), finished)
+                # The path is not normalized, because pip's bytecode keeps a `..` in it too.
+                content = self.for_source(code, key, os.path.join(files.base, name), sources[name])
+                _write_or_remove(files.add_bytecode(name, self._facts.suffix), content)
         finally:
             files.save()
 
@@ -138,46 +146,55 @@ class Compiler:
         not_stored: Collection[str],
         before_storing: Callable[[], object] = lambda: None,
     ) -> dict[str, bytes]:
-        """Return the bytecode of the sources that have no error, by name. Raises OSError.
+        """Return the bytecode of each source by name, from the cache or newly compiled.
 
-        `paths` has the sources by name. `key` is a SHA-256 that covers all but those `not_stored`.
-        No module can contain such a hash, so it is also the placeholder for their paths.
+        Sources with a syntax error are left out. Pass each result to `for_source` before writing
+        it. Raises OSError.
+
+        Args:
+            key: The cache key, a SHA-256 that covers all sources except `not_stored`. No module can
+                contain a hash of itself, so the key is also the placeholder for the source's path.
+            paths: The path of each source, by name.
+            not_stored: The names of the sources that are always compiled, and never cached.
+            before_storing: Called before new bytecode is cached. It can raise to prevent that.
         """
         stored = self._cache.bytecode(key, self._facts.identity)
         if paths:
             debug_log.cache_lookup("bytecode", f"{min(paths)} and its package", is_hit=bool(stored))
         missing = [name for name in paths if name in not_stored or name not in stored]
-        portions = list(_in_portions({name: os.stat(paths[name]).st_size for name in missing}))
-        tasks = [self._workers.compile([paths[x] for x in names], key) for names in portions]
+        batches = list(_in_batches({name: os.stat(paths[name]).st_size for name in missing}))
+        tasks = [self._workers.compile([paths[name] for name in names], key) for names in batches]
         compiled: dict[str, bytes] = {}
-        for names, task in zip(portions, tasks, strict=True):
+        for names, task in zip(batches, tasks, strict=True):
             compiled.update(zip(names, task.result(), strict=True))
-        if new := {name: compiled[name] for name in missing if name not in not_stored}:
+        new = {name: compiled[name] for name in missing if name not in not_stored}
+        if new:
             before_storing()
             self._cache.put_bytecode(key, self._facts.identity, stored | new)
         stored |= compiled
         return {name: stored[name] for name in paths if stored[name]}
 
-    def finished(self, code: bytes, placeholder: str, path: str, source: os.stat_result) -> bytes:
-        """Return bytecode for a source with a path and a status."""
+    def for_source(self, code: bytes, placeholder: str, path: str, source: os.stat_result) -> bytes:
+        """Return a complete .pyc file: fill in the path of its source, and its time and size."""
         code = _with_path(code, placeholder, path)
-        if not self.has_times:
+        if not self.uses_timestamps:
             return code
-        stamp = int(source.st_mtime) & 0xFFFFFFFF, source.st_size & 0xFFFFFFFF
-        return code[:4] + struct.pack("<III", 0, *stamp) + code[16:]
+        # The header is the magic number, then flags (0: checked by time), the time and the size.
+        mtime, size = int(source.st_mtime) & 0xFFFFFFFF, source.st_size & 0xFFFFFFFF
+        return code[:4] + struct.pack("<III", 0, mtime, size) + code[16:]
 
 
 def bytecode_path(source: str, suffix: str) -> str:
-    """Return the path of the bytecode for that of a source. Both have slashes."""
+    """Return a path like "a/__pycache__/b.cpython-312.pyc" for "a/b.py"."""
     parent, slash, filename = source.rpartition("/")
     return f"{parent}{slash}__pycache__/{filename.removesuffix('.py')}{suffix}"
 
 
 def digest_of(paths: Mapping[str, str], left_out: Collection[str]) -> str:
-    """Return a SHA-256 of some sources and their names, which stands in for that of their wheel.
+    """Return a SHA-256 of sources and their names: the cache key if the wheel's hash is unknown.
 
-    The hashes in RECORD would not do: pip copies them unchecked, so a wheel could claim those of
-    another, and have its own code stored in that one's place.
+    The hashes in RECORD would not do. pip copies them unchecked, so a hostile wheel could list the
+    hashes of another wheel, and have its own bytecode cached for that wheel.
     """
     digest = hashlib.sha256()
     for name in sorted(paths.keys() - left_out):
@@ -186,7 +203,7 @@ def digest_of(paths: Mapping[str, str], left_out: Collection[str]) -> str:
     return digest.hexdigest()
 
 
-def _in_portions(sizes: Mapping[str, int]) -> Iterator[list[str]]:
+def _in_batches(sizes: Mapping[str, int]) -> Iterator[list[str]]:
     names, total = [], 0
     for name, size in sizes.items():
         names.append(name)
@@ -201,22 +218,26 @@ def _in_portions(sizes: Mapping[str, int]) -> Iterator[list[str]]:
 def _with_path(code: bytes, placeholder: str, path: str) -> bytes:
     """Return bytecode that names `path` as its source.
 
-    `marshal` writes the name once: a type, a length, and the text. All else refers to it by number,
-    so its length may change. The high bit of the type says that it has a number.
+    `marshal` writes the path once, as a type byte, a length and the text. Later uses refer to it by
+    an index, not by an offset, so its length may change. The high bit of the type (FLAG_REF) says
+    that it has such an index. Short ASCII strings have the type "z" and a length of one byte, and
+    other strings "u" and four bytes. For interned strings, the types are "Z" and "t".
     """
     before, separator, after = code.partition(placeholder.encode())
     if not separator:
-        # Then the name is wrong in the file only: Python corrects it when it imports the module.
+        # A wrong path in the file does no harm: Python corrects it when it imports the module.
         return code
     text = path.encode("utf-8", "surrogatepass")
-    has_number, is_interned = before[-2] & 0x80, before[-2] & 0x7F == ord("Z")
     if path.isascii() and len(text) < 256:
         return before[:-1] + bytes([len(text)]) + text + after
-    kind = has_number | ord("t" if is_interned else "u")
-    return before[:-2] + struct.pack("<BI", kind, len(text)) + text + after
+    old_type = before[-2]
+    ref_flag = old_type & 0x80
+    is_interned = old_type & 0x7F == ord("Z")
+    new_type = ref_flag | ord("t" if is_interned else "u")
+    return before[:-2] + struct.pack("<BI", new_type, len(text)) + text + after
 
 
-def _write_whole(path: str, data: bytes) -> None:
+def _write_or_remove(path: str, data: bytes) -> None:
     """Write a file, or leave none: Python cannot import a module whose bytecode is cut off."""
     try:
         write_file(path, [data])

@@ -1,9 +1,13 @@
 """`dpip install` and `dpip download`: the choice between the fast path and pip.
 
-It runs where pip would: with the command's node, and inside the steps of the other features
-(`client/run/tool_run.py`). So the node, its rules and its warnings are the same for both ways.
+On the *fast path* (`fast_path.py`), dpip resolves, downloads and installs by itself. It does so
+only if it is certain to get pip's result. Each check raises FallbackToPip otherwise, and pip then
+runs the command (`with_pip.py`).
 
-The cheap questions come first, so that a command for pip waits for little.
+`client/run/tool_run.py` calls `run` at the point where it would start pip. The command's node
+(dpip's caching server) is ready by then, so its rules and warnings apply in both cases.
+
+The cheap checks come first, so that a command that needs pip is hardly delayed.
 """
 
 from __future__ import annotations
@@ -46,42 +50,43 @@ def run(argv: Sequence[str], session: NodeSession, *, use_pip: bool = False) -> 
     use_pip = use_pip or session.environ.get(USE_PIP, "0").lower() not in {"", *OFF}
     try:
         with stopping_on_signals(), closing(KeptBuilds()) as builds:
-            return _choose(PipCommand(argv, session), builds, use_pip=use_pip)
+            return _run_fast_path_or_pip(PipCommand(argv, session), builds, use_pip=use_pip)
     except Stopped as stopped:
         return stopped.exit_code
 
 
-def _choose(command: PipCommand, builds: KeptBuilds, *, use_pip: bool) -> int:
+def _run_fast_path_or_pip(command: PipCommand, builds: KeptBuilds, *, use_pip: bool) -> int:
     """Try the fast path, else fall back to pip, which reuses what has been found out so far."""
-    examined = None  # as long as dpip does not know all that pip is told
-    has_tried = False
+    examined = None  # until the probe has examined the Python and pip's settings are read
+    has_tried_fast_path = False
     try:
         arguments = parse_arguments(command.arguments)
         try:
             _check_arguments(command, arguments, use_pip=use_pip)
         except FallbackToPip:
             if arguments.command == "install":
-                # To compile, dpip must know where pip installs, and whether bytecode is wanted.
+                # pip will install, but dpip still compiles the bytecode afterwards. For that it
+                # must know where pip installs, and whether bytecode is wanted.
                 examined = _examine(command, arguments, PythonProbe(command, arguments))
             raise
         probe = PythonProbe(command, arguments)
-        # Only now: it takes as long as the probe, and pip's way needs none of it.
+        # This slow import runs while the probe, a subprocess, examines the user's Python.
         from dpip.features.install import fast_path  # noqa: PLC0415 - slow
 
         examined = _examine(command, arguments, probe)
         decision.check_options(examined.options)
         known_pips.check(examined.pip)
         decision.check_environment(examined.options, examined.python, examined.pip)
-        has_tried = True
+        has_tried_fast_path = True
         fast_path.run(examined, builds)
     except FallbackToPip as reason:
         debug_log.debug("using pip: %s", reason, error=reason)
-        _explain(f"using pip: {reason}", command, examined)
+        _print_if_verbose(f"using pip: {reason}", command, examined)
         if isinstance(reason, known_pips.PipTooNew) and not use_pip:
             _mention_once(reason.version, command.environ)
-        return run_pip(command, examined, builds, after_fast_path=has_tried)
+        return run_pip(command, examined, builds, after_fast_path=has_tried_fast_path)
     debug_log.debug("used the fast path, without pip")
-    _explain("used the fast path, without pip", command, examined)
+    _print_if_verbose("used the fast path, without pip", command, examined)
     return 0
 
 
@@ -94,6 +99,7 @@ def _check_arguments(command: PipCommand, arguments: PipOptions, *, use_pip: boo
 
 
 def _examine(command: PipCommand, arguments: PipOptions, probe: PythonProbe) -> ExaminedCommand:
+    """Wait for the facts about the user's Python and its pip, and read pip's settings."""
     python = probe.answer()
     if python.pip is None:
         if known_pips.is_untested(python.pip_version):
@@ -107,23 +113,24 @@ def _examine(command: PipCommand, arguments: PipOptions, probe: PythonProbe) -> 
 
 
 def _mention_once(version: str, environ: Mapping[str, str]) -> None:
-    """Tell the user that a pip is too new, unless a mark in the home says that this was done."""
+    """Tell the user that their pip is too new, once for each release of pip."""
     release = ".".join(map(str, release_of_pip(version)))
-    mark = Home(find_home(environ=environ)).resolver_cache / f"mentioned-pip-{release}"
+    marker_file = Home(find_home(environ=environ)).resolver_cache / f"mentioned-pip-{release}"
     with suppress(OSError):
-        if mark.exists():
+        if marker_file.exists():
             return
-        mark.parent.mkdir(exist_ok=True)
-        mark.touch()
+        marker_file.parent.mkdir(exist_ok=True)
+        marker_file.touch()
     sys.stderr.write(
         f"dpip: pip {version} is too new for this version of dpip, so pip does the installs."
         " Upgrade dpip to make them faster.\n"
     )
 
 
-def _explain(line: str, command: PipCommand, examined: ExaminedCommand | None) -> None:
+def _print_if_verbose(line: str, command: PipCommand, examined: ExaminedCommand | None) -> None:
     if debug_log.is_on():
-        return  # The log has the same line, and without the secrets that a reason may quote.
+        # The log has the same line already, with any secrets in the reason removed.
+        return
     if examined is not None:
         is_verbose = examined.options.verbosity > 0
     else:

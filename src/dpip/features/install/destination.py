@@ -1,4 +1,8 @@
-"""Where pip would install: into the environment, the user's site, a prefix or a target folder."""
+"""Works out where pip would install: into the environment, the user's site, a prefix or a target.
+
+`fast_path.py` calls `destination_of` when dpip installs without pip. If pip would refuse the
+command, or would do something that dpip does not imitate, FallbackToPip hands the command to pip.
+"""
 
 from __future__ import annotations
 
@@ -22,11 +26,11 @@ _OPTIONS: dict[Kind, Option] = {
 
 
 class Destination(NamedTuple):
-    """The place of an install. Nothing outside `root` is changed."""
+    """The folders that an install writes to. Nothing outside `root` is changed."""
 
     kind: Kind
     root: Path
-    """As pip spells it, which shows in bytecode."""
+    """Spelled as pip would, with links unresolved, because bytecode has the paths of sources."""
     scheme: Scheme
 
     def sites(self) -> list[Path]:
@@ -37,15 +41,15 @@ class Destination(NamedTuple):
     def uninstalls(self, old: PackageMetadata, python: PythonFacts) -> bool:
         """Return whether pip removes an installed package when it installs another version here.
 
-        Raises FallbackToPip if it does so in a way that dpip does not.
+        Raises FallbackToPip if pip would remove it, but dpip cannot.
         """
         folder = old.path.parent.resolve()
-        # pip compares the text, so for it /opt/venv-2 is inside /opt/venv.
+        # pip compares these paths as strings, so it takes /opt/venv-2 to be inside /opt/venv.
         if python.is_virtual and not str(folder).startswith(os.path.realpath(python.prefix)):
-            return False  # It is inherited from the system, and only gets hidden.
+            return False  # It is a system package, which the new version only shadows.
         if folder not in self.sites():
             if self.kind == "user":
-                return False
+                return False  # The user's site shadows the other folders.
             raise FallbackToPip(f"{old.record.name} has to be removed from {folder}")
         if old.path.suffix != ".dist-info" or not (old.path / "RECORD").is_file():
             raise FallbackToPip(f"{old.path.name} has to be replaced, and has no RECORD")
@@ -58,18 +62,16 @@ class Destination(NamedTuple):
 def destination_of(examined: ExaminedCommand) -> Destination:
     """Return where a command installs. Raises FallbackToPip, also if pip would refuse."""
     _, options, python, _ = examined
-    given = [kind for kind, option in _OPTIONS.items() if options.get(option)]
-    if len(given) > 1:
-        raise FallbackToPip(f"--{given[0]} is combined with --{given[1]}")
-    destination = _destination(given[0] if given else "environment", examined)
+    kinds = [kind for kind, option in _OPTIONS.items() if options.get(option)]
+    if len(kinds) > 1:
+        raise FallbackToPip(f"--{kinds[0]} is combined with --{kinds[1]}")
+    destination = _destination(kinds[0] if kinds else "environment", examined)
     if destination.kind in {"prefix", "target"}:
         return destination
-    if (
-        python.is_managed
-        and not python.is_virtual
-        and not options.get(Option.BREAK_SYSTEM_PACKAGES)
-    ):
+    is_externally_managed = python.is_managed and not python.is_virtual  # PEP 668
+    if is_externally_managed and not options.get(Option.BREAK_SYSTEM_PACKAGES):
         raise FallbackToPip("the Python is externally managed")
+    # Unless --user or --no-user is given, pip turns to the user's site if it cannot write here.
     if not options.values(Option.USER) and not all(map(_is_writable, destination.sites())):
         return _destination("user", examined)
     return destination
@@ -89,5 +91,5 @@ def _destination(kind: Kind, examined: ExaminedCommand) -> Destination:
 
 def _is_writable(folder: Path) -> bool:
     """Return whether a folder can be written to, or be created."""
-    existing = next(each for each in (folder, *folder.parents) if os.access(each, os.F_OK))
+    existing = next(path for path in (folder, *folder.parents) if os.access(path, os.F_OK))
     return os.access(existing, os.W_OK)

@@ -1,4 +1,9 @@
-"""The metadata of distributions: of those that are installed, and of those that are to be."""
+"""Reads the metadata of installed distributions, for installs that dpip does without pip.
+
+`installed_in` finds the distributions on a Python's `sys.path`. `PackageMetadata` describes one of
+them, or a wheel that is about to be installed (`wheels.py`). Where dpip cannot be sure what pip
+would see, it raises FallbackToPip, which hands the command to pip.
+"""
 
 from __future__ import annotations
 
@@ -23,11 +28,14 @@ _IGNORED_BY_PIP = frozenset({"python", "wsgiref", "argparse"})
 
 
 class PackageMetadata(NamedTuple):
-    """What a distribution says about itself. `path` is its .dist-info, .egg-info or archive."""
+    """The metadata of an installed distribution or of a wheel."""
 
     written: CoreMetadata
+    """The fields of METADATA as they are written, unparsed."""
     record: Dependencies
+    """The normalized name and version and the parsed requirements. This is not the RECORD file."""
     path: Path
+    """Its .dist-info or .egg-info, or the archive of a wheel."""
     has_headers: bool = False
     """Whether it is a wheel with C headers."""
     is_purelib: bool = True
@@ -35,7 +43,8 @@ class PackageMetadata(NamedTuple):
     unpacked_size: int = 0
     """For a wheel, the bytes of its files."""
     is_unclear: bool = False
-    """Whether it is installed in a way that pips read differently, such as twice in one folder."""
+    """Whether it is installed so that versions of pip may disagree about it: twice in one folder,
+    with an .egg-link, or with invalid requirements."""
 
     @classmethod
     def parse(cls, text: bytes, path: Path) -> Self:
@@ -53,16 +62,19 @@ class PackageMetadata(NamedTuple):
 
 
 def installed_in(folders: Iterable[str]) -> dict[str, PackageMetadata]:
-    """Return the distributions in some folders by name; of two, that in the earlier folder.
+    """Return the distributions in the folders of a `sys.path`, by normalized name.
 
-    Raises FallbackToPip for those that dpip cannot read, BadMetadata and OSError.
+    If several folders have a project, the first one wins, as it does for imports. Raises
+    BadMetadata, OSError, and FallbackToPip for forms that dpip does not read, such as eggs.
     """
     distributions: dict[str, PackageMetadata] = {}
     unclear = set()
     for folder in map(Path, dict.fromkeys(folders)):
         if folder.suffix == ".egg" or folder.is_file():
             raise FallbackToPip(f"packages are imported from {folder.name}")
-        for path in sorted(folder.iterdir()) if folder.is_dir() else []:
+        if not folder.is_dir():
+            continue
+        for path in sorted(folder.iterdir()):
             if path.suffix.lower() == ".egg-link":
                 unclear.add(normalize(path.stem))
             elif path.suffix.lower() in {".dist-info", ".egg-info"}:
@@ -71,9 +83,12 @@ def installed_in(folders: Iterable[str]) -> dict[str, PackageMetadata]:
                 if not normalize(path.stem).startswith(name):
                     raise FallbackToPip(f"the installed {path.name} is not in order")
                 first = distributions.setdefault(name, package)
-                if first.record.repaired or (first.path != path and first.path.parent == folder):
+                has_invalid_requirements = bool(first.record.repaired)
+                is_twice_in_folder = first.path != path and first.path.parent == folder
+                if has_invalid_requirements or is_twice_in_folder:
                     unclear.add(name)
-    if missing := unclear - distributions.keys():
+    missing = unclear - distributions.keys()
+    if missing:
         raise FallbackToPip(f"the project that {min(missing)}.egg-link names is not in use")
     return {
         name: package._replace(is_unclear=name in unclear)

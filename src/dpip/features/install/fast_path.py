@@ -281,7 +281,7 @@ class _Job:
         ):
             requirements = [*self._wanted.named, *self._add_direct(built)]
             request = self._pip_request(requirements, fetcher.sources)
-            preparation.start_early({each.requirement.name for each in requirements})
+            preparation.start_early({required.requirement.name for required in requirements})
             fetcher.download_locked(request, preparation.is_prepared)
             choices = fetcher.choose(request, self._build_sdists)
             new = self._fetch_new(choices, fetcher, preparation)
@@ -497,9 +497,8 @@ class _Job:
         for warning in warnings:
             self._add_message(f"WARNING: {warning}", WARNING)
         for package in replaced.values():
-            self._add_message(
-                f"Successfully uninstalled {package.written.name}-{package.record.version}"
-            )
+            release = f"{package.written.name}-{package.record.version}"
+            self._add_message(f"Successfully uninstalled {release}")
         releases = sorted(
             (self._spellings[name][0], self._packages[name].record.version) for name in trees
         )

@@ -1,4 +1,6 @@
-"""Which versions of pip dpip stands in for.
+"""Decides whether dpip knows the user's version of pip well enough to install in its place.
+
+`commands.py` calls `check`. With an unknown pip, dpip does not imitate it, and runs it instead.
 
 The tests compare dpip with the oldest and the newest pip. But pip has a release each quarter, which
 many users get at once. So dpip also accepts the releases of the following year, if their source has
@@ -27,18 +29,33 @@ DEFAULTS = {
     "upgrade_strategy": {"'only-if-needed'"},
     "warn_about_conflicts": {"True"},
 }
-"""The defaults of pip's options as source code, by `dest`. All others are off, or harmless."""
+"""The defaults that dpip expects for pip's options, as source code, by the `dest` of each option.
+
+Every other option must have a default in `_OFF`, or be listed in `_HARMLESS`."""
 _OFF = frozenset({"None", "False", "0", "''", "[]", "set()"})
-_HARMLESS = frozenset({
-    "cache_dir", "disable_pip_version_check", "keyring_provider", "progress_bar", "resume_retries",
-    "retries", "root_user_action", "src_dir", "timeout", "use_pep517", "warn_script_location",
-})  # fmt: skip
+_HARMLESS = frozenset(
+    {
+        "cache_dir",
+        "disable_pip_version_check",
+        "keyring_provider",
+        "progress_bar",
+        "resume_retries",
+        "retries",
+        "root_user_action",
+        "src_dir",
+        "timeout",
+        "use_pep517",
+        "warn_script_location",
+    }
+)
 """Options whose defaults change no file that dpip writes."""
 _TEMPLATE = re.compile(
     r"""script_template = textwrap\.dedent\(\s*(\"\"\".*?\"\"\")|SCRIPT_TEMPLATE = (r'''.*?''')""",
     re.DOTALL,
 )
+"""Matches the template for console scripts, in pip's own source or in its vendored distlib."""
 _PLACEHOLDERS = {"module", "import_name", "func"}
+"""The fields of that template that `scripts.py` can fill in."""
 
 
 class PipTooNew(FallbackToPip):
@@ -60,13 +77,11 @@ def check(pip: PipFacts) -> None:
         raise FallbackToPip(f"dpip does not know pip {pip.version}")
     if not is_untested(pip.version):
         return
-    with suppress(OSError, SyntaxError, ValueError):
-        if (
-            pip.release <= pip_versions.NEWEST_ACCEPTED
-            and _defaults(pip) == DEFAULTS
-            and script_template(pip)
-        ):
-            return
+    if pip.release <= pip_versions.NEWEST_ACCEPTED:
+        # A pip whose source cannot be read or parsed counts as too new.
+        with suppress(OSError, SyntaxError, ValueError):
+            if _defaults(pip) == DEFAULTS and script_template(pip):
+                return
     raise PipTooNew(pip.version)
 
 
@@ -77,6 +92,7 @@ def _defaults(pip: PipFacts) -> dict[str, set[str]]:
         tree = ast.parse(Path(pip.folder, "_internal", module).read_bytes())
         for call in (node for node in ast.walk(tree) if isinstance(node, ast.Call)):
             keywords = {keyword.arg: keyword.value for keyword in call.keywords}
+            # A call with these two keywords is taken for the definition of an option.
             if "default" in keywords and "help" in keywords:
                 name = ast.literal_eval(keywords["dest"]) if "dest" in keywords else ""
                 default = ast.unparse(keywords["default"])
@@ -86,11 +102,14 @@ def _defaults(pip: PipFacts) -> dict[str, set[str]]:
 
 
 def script_template(pip: PipFacts) -> str:
-    """Return the text of the scripts that a pip writes; empty if unknown. Raises OSError."""
+    """Return a pip's template for console scripts; empty if it is unfamiliar. Raises OSError."""
     source = Path(pip.folder, "_internal/operations/install/wheel.py").read_text("utf-8")
     if "script_template" not in source and not is_untested(pip.version):
-        # Older pips leave it to this library.
+        # Older pips use the template of distlib.
         source = Path(pip.folder, "_vendor/distlib/scripts.py").read_text("utf-8")
     match = _TEMPLATE.search(source)
-    template = textwrap.dedent(ast.literal_eval(match[1] or match[2])) if match else ""
-    return template if set(re.findall(r"%\((\w+)\)", template)) == _PLACEHOLDERS else ""
+    if not match:
+        return ""
+    template = textwrap.dedent(ast.literal_eval(match[1] or match[2]))
+    placeholders = set(re.findall(r"%\((\w+)\)", template))
+    return template if placeholders == _PLACEHOLDERS else ""

@@ -1,4 +1,7 @@
-"""What pip says about a result, in pip's words: people and scripts look for them."""
+"""pip's warnings and notices, for installs that dpip does without pip (`fast_path.py`).
+
+They keep pip's exact wording, because people and scripts search the output for it.
+"""
 
 from __future__ import annotations
 
@@ -40,8 +43,9 @@ def warnings(choices: Sequence[PipChoice], *, with_extras: bool) -> Iterator[str
     """Yield the warnings about extras that do not exist, and about yanked files."""
     for choice in choices:
         name, version, file = choice.record.name, choice.record.version, choice.file
-        for extra in sorted(choice.extras.difference(choice.record.extras)) if with_extras else ():
-            yield f"WARNING: {name} {version} does not provide the extra '{extra}'"
+        if with_extras:
+            for extra in sorted(choice.extras.difference(choice.record.extras)):
+                yield f"WARNING: {name} {version} does not provide the extra '{extra}'"
         if file is not None and file.yanked is not None:
             yield (
                 "WARNING: The candidate selected for download or install is a yanked version:"
@@ -53,28 +57,31 @@ def warnings(choices: Sequence[PipChoice], *, with_extras: bool) -> Iterator[str
 def conflicts(
     packages: Mapping[str, PackageMetadata], new: Collection[str], markers: Mapping[str, str]
 ) -> list[str]:
-    """Return pip's complaint about installed packages that require a `new` one, if it has any.
+    """Return the lines of pip's report on dependency conflicts after an install; [] if none.
 
-    `packages` are all that the environment has afterwards. Raises PipMayDiffer.
+    `packages` has all packages of the environment after the install, and `new` the names of those
+    that were just installed. Only the other packages that require a new one are checked. Raises
+    PipMayDiffer.
     """
     missing, incompatible = [], []
     for name, package in packages.items():
-        if name in new or not any(each.name in new for each in package.record.requires):
+        # This first test ignores markers. It saves parsing the metadata of most packages again.
+        if name in new or not any(required.name in new for required in package.record.requires):
             continue
         lines = {parse_dependency(line): line for line in package.written.requires_dist}
-        required = [each for each in lines if applies(each, markers, ())]
-        if not any(each.name in new for each in required):
+        requirements = [required for required in lines if applies(required, markers, ())]
+        if not any(required.name in new for required in requirements):
             continue
-        for each in sorted(required, key=str):
-            other = packages.get(each.name)
-            if other is not None and admits(each, other.record.version):
+        for required in sorted(requirements, key=str):
+            dependency = packages.get(required.name)
+            if dependency is not None and admits(required, dependency.record.version):
                 continue
             from packaging.requirements import Requirement  # noqa: PLC0415 - slow, rarely needed
 
-            start = f"{name} {package.record.version} requires {Requirement(lines[each])}"
-            if other is None:
+            start = f"{name} {package.record.version} requires {Requirement(lines[required])}"
+            if dependency is None:
                 missing.append(f"{start}, which is not installed.")
             else:
-                has = f"{each.name} {other.record.version}"
-                incompatible.append(f"{start}, but you have {has} which is incompatible.")
+                installed = f"{required.name} {dependency.record.version}"
+                incompatible.append(f"{start}, but you have {installed} which is incompatible.")
     return [CONFLICTS, *missing, *incompatible] if missing or incompatible else []

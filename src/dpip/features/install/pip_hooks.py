@@ -1,8 +1,14 @@
-"""Runs pip so that it hands over or reuses the wheels that it builds, and refuses hostile ones.
+"""A script that runs pip with a few of its internal functions wrapped. `with_pip.py` starts it.
 
-No command of pip hands over an editable wheel, and its cache keeps no wheel of a local folder. So
-the user's Python runs this text, which wraps a few of pip's functions and then starts pip. The
-arguments are five paths, followed by pip's own arguments:
+dpip runs pip like this in two cases:
+
+- To build wheels that dpip then installs itself (`builds.py`). No command of pip outputs an
+  editable wheel, so the hooks make `pip install` copy its wheels to a folder instead of installing.
+- To run the whole command after dpip has begun it and given up. The hooks make pip reuse the wheels
+  from the first case, as pip's cache keeps no wheel of a local folder. They also make it refuse
+  *hostile* wheels, which would write outside the environment or replace its Python.
+
+The user's Python runs this text with `-c`. The arguments are five paths, followed by pip's own:
 
 1. The folder that has pip; empty if pip is in the environment.
 2. The folder of kept builds. A project that has a wheel there is not built again.
@@ -38,9 +44,9 @@ def _module(name: str) -> Any:
 
 
 def _folder_for(requirement: Any, kept: Path) -> Path:
-    """Return the folder for the wheel of one of pip's requirements."""
+    """Return the folder below `kept` for the wheel of one of pip's `InstallRequirement`s."""
     link = requirement.link
-    # A branch may move between two runs of pip.
+    # The commit is part of the key, because a branch may move between two runs of pip.
     origin = requirement.download_info.to_json() if requirement.download_info else ""
     commit = re.findall(r'"commit_id": "(\w+)"', origin)
     key = (link.url_without_fragment, link.subdirectory_fragment, requirement.editable, commit)
@@ -48,13 +54,16 @@ def _folder_for(requirement: Any, kept: Path) -> Path:
 
 
 def reuse_builds(kept: Path, *, keeps_new: bool) -> None:
-    """Make pip take wheels, and their metadata, from the folder `kept`."""
+    """Make pip take wheels, and their metadata, from the folder `kept` instead of building them.
+
+    With `keeps_new`, the wheels that pip does build are added to that folder.
+    """
     builder = _module("wheel_builder")
-    requirements = _module("req.req_install")
+    req_install = _module("req.req_install")
     build = builder._build_one_inside_env
-    prepare_metadata = requirements.InstallRequirement.prepare_metadata
-    names = ("generate_metadata", "generate_editable_metadata")
-    generators = {name: getattr(requirements, name) for name in names}
+    prepare_metadata = req_install.InstallRequirement.prepare_metadata
+    generator_names = ("generate_metadata", "generate_editable_metadata")
+    original_generators = {name: getattr(req_install, name) for name in generator_names}
 
     def build_once(requirement: Any, output_dir: str, *args: Any, **kwargs: Any) -> Any:
         folder = _folder_for(requirement, kept)
@@ -71,14 +80,16 @@ def reuse_builds(kept: Path, *, keeps_new: bool) -> None:
     def prepare_once(requirement: Any, *args: Any, **kwargs: Any) -> Any:
         # Some backends, such as that for Meson, build the whole wheel to get its metadata.
         if wheel := next(_folder_for(requirement, kept).glob("*.whl"), None):
-            vars(requirements).update(dict.fromkeys(names, lambda **_: _extract_metadata(wheel)))
+            # For this one call, pip's metadata generators read the kept wheel instead.
+            for name in generator_names:
+                setattr(req_install, name, lambda **_: _extract_metadata(wheel))
         try:
             return prepare_metadata(requirement, *args, **kwargs)
         finally:
-            vars(requirements).update(generators)
+            vars(req_install).update(original_generators)
 
     builder._build_one_inside_env = build_once
-    requirements.InstallRequirement.prepare_metadata = prepare_once
+    req_install.InstallRequirement.prepare_metadata = prepare_once
 
 
 def _extract_metadata(wheel: Path) -> str:
@@ -90,9 +101,12 @@ def _extract_metadata(wheel: Path) -> str:
 
 
 def hand_over_wheels(output: Path) -> None:
-    """Make pip copy each wheel to `output` and not install it, with its name and its origin."""
-    requirements = _module("req.req_install")
-    install = requirements.InstallRequirement.install
+    """Make pip copy each wheel to `output` instead of installing it.
+
+    Beside `X.whl`, `X.json` gets the text of direct_url.json, and `X.name` the project's name.
+    """
+    req_install = _module("req.req_install")
+    install = req_install.InstallRequirement.install
 
     def install_only_wheels(requirement: Any, *args: Any, **kwargs: Any) -> None:
         if not requirement.is_wheel:
@@ -105,24 +119,24 @@ def hand_over_wheels(output: Path) -> None:
         path.with_suffix(".json").write_text(direct_url.to_json(), "utf-8")
         path.with_suffix(".name").write_text(name, "utf-8")
 
-    requirements.InstallRequirement.install = install_only_wheels
-    # Older pips have imported it by now, and newer ones do so when they need it.
-    requirements.install_wheel = _module("operations.install.wheel").install_wheel = copy
+    req_install.InstallRequirement.install = install_only_wheels
+    # Older pips have imported `install_wheel` by now, and newer ones do so when they need it.
+    req_install.install_wheel = _module("operations.install.wheel").install_wheel = copy
 
 
 def refuse_hostile_wheels(dpip_folder: str, refusal: Path) -> None:
     """Make pip stop before it installs or saves a hostile wheel, and write why to `refusal`.
 
-    A package can always make dpip leave the job to pip, even before dpip has seen its wheel.
+    Otherwise a package could get around dpip's check, by making dpip leave the job to pip.
     """
     # Only `dpip.installer` is imported, which needs nothing but the standard library.
     sys.modules["dpip"] = types.ModuleType("dpip")
     sys.modules["dpip"].__path__ = [dpip_folder]
     # This may be another Python than dpip's, and should leave nothing in dpip's folder.
-    before, sys.dont_write_bytecode = sys.dont_write_bytecode, True
+    previous_setting, sys.dont_write_bytecode = sys.dont_write_bytecode, True
     wheel_install = importlib.import_module("dpip.installer.wheel_install")
     hostile_wheels = importlib.import_module("dpip.installer.hostile_wheels")
-    sys.dont_write_bytecode = before
+    sys.dont_write_bytecode = previous_setting
 
     def check(requirement: Any) -> None:
         if not (requirement.is_wheel and requirement.local_file_path):
@@ -154,7 +168,7 @@ def refuse_hostile_wheels(dpip_folder: str, refusal: Path) -> None:
 
 
 def main() -> None:
-    """Run pip."""
+    """Install the hooks, and run pip."""
     pip_folder, kept, output, dpip_folder, refusal = sys.argv[1:6]
     del sys.argv[1:6]
     if pip_folder:
@@ -165,7 +179,7 @@ def main() -> None:
         sys.modules["pip"] = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(sys.modules["pip"])
     if output:
-        # In another order, pip's modules import each other in a circle.
+        # This module has to be imported first, or pip's modules run into a circular import.
         _module("commands.install")
         reuse_builds(Path(kept), keeps_new=True)
         hand_over_wheels(Path(output))
@@ -177,7 +191,7 @@ def main() -> None:
                 f"error: dpip cannot check the wheels that this pip would install: {error}\n"
                 "hint: add --use-pip to rely on pip's own checks"
             )
-        # Without this, pip only has to build again.
+        # This hook is optional: without it, pip merely builds the wheels again.
         with contextlib.suppress(ImportError, AttributeError):
             reuse_builds(Path(kept), keeps_new=False)
     runpy.run_module("pip", run_name="__main__", alter_sys=True)

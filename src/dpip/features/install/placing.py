@@ -1,4 +1,8 @@
-"""Puts the prepared trees into place, by the steps that pip would take and in its order.
+"""The last step of an install without pip: moves the new files into place, in pip's order.
+
+By now each new package is a *tree*: a staged folder with its files, laid out like the destination
+(`trees.py`). `fast_path.py` calls one of the two public functions. They make all changes through a
+`FileTransaction` (`staging.py`), which undoes them after an error.
 
 pip uninstalls the old version of one package, installs the new one over whatever is there, and goes
 on to the next. Taking the same steps gives the same result also where packages share a file, or
@@ -34,11 +38,15 @@ def place_in_environment(
     trees: Mapping[str, Path],
     removals: Mapping[str, Removal],
 ) -> list[str]:
-    """Replace the old versions by the new ones. `trees` and `removals` are by project."""
+    """Uninstall each old version and install the new one.
+
+    `trees` has the new files and `removals` the old ones, both by project name.
+    """
     _check_independent(order.uncertain, trees, removals, transaction.root)
     scheme = destination.scheme
-    staged = [tree / site for tree in trees.values() for site in {scheme.purelib, scheme.platlib}]
-    transaction.watch(destination.sites(), staged)
+    site_names = {scheme.purelib, scheme.platlib}
+    staged_sites = [tree / site for tree in trees.values() for site in site_names]
+    transaction.watch(destination.sites(), staged_sites)
     for name in (*order.certain, *order.uncertain):
         with transaction.package(name):
             if name in removals:
@@ -61,21 +69,28 @@ def place_in_target(
 ) -> list[str]:
     """Do what pip does for `--target`, which knows nothing of the packages in that folder.
 
-    It installs into a temporary folder, and moves the top-level files and folders from there. Those
-    that the target has already are skipped, or with `--upgrade` replaced as a whole.
+    pip installs into a temporary folder, and moves the top-level files and folders from there. A
+    name that the target has already is skipped, or with `--upgrade` replaced as a whole.
     """
     _check_independent(order.uncertain, trees, {}, transaction.root)
+    # pip's files would get their group and permissions from the temporary folder.
     transaction.check_ownership(Path(tempfile.gettempdir()))
     merged = transaction.folder / "merged"
     for name in (*order.certain, *order.uncertain):
         _merge(trees[name], merged)
-    names = dict.fromkeys((destination.scheme.purelib, destination.scheme.platlib))
-    sites = [merged / name for name in names if (merged / name).exists()]
-    # pip compares the text of these paths, so it leaves out a data folder `li` as well as `lib`.
-    data = [x for x in merged.iterdir() if not any(str(site).startswith(str(x)) for site in sites)]
+    site_names = dict.fromkeys((destination.scheme.purelib, destination.scheme.platlib))
+    sites = [merged / name for name in site_names if (merged / name).exists()]
+    # Everything beside the folders for modules is data. pip compares these paths as strings, so it
+    # leaves out a data folder `li` as well as `lib`.
+    data_paths = [
+        path
+        for path in merged.iterdir()
+        if not any(str(site).startswith(str(path)) for site in sites)
+    ]
     transaction.watch(destination.sites(), sites)
+    module_paths = [path for site in sites for path in sorted(site.iterdir())]
     warnings = []
-    for source in [*(each for site in sites for each in sorted(site.iterdir())), *data]:
+    for source in (*module_paths, *data_paths):
         path = transaction.root / source.name
         if path.is_symlink():
             raise FallbackToPip(f"{path} is a link")
@@ -89,6 +104,7 @@ def place_in_target(
 
 
 def _merge(source: Path, destination: Path) -> None:
+    """Move `source` to `destination`, merging folders and overwriting files."""
     if source.is_dir() and destination.is_dir():
         for child in source.iterdir():
             _merge(child, destination / child.name)
@@ -99,16 +115,22 @@ def _merge(source: Path, destination: Path) -> None:
 def _check_independent(
     names: Sequence[str], trees: Mapping[str, Path], removals: Mapping[str, Removal], root: Path
 ) -> None:
-    """Raise FallbackToPip unless some packages give the same result in any order."""
-    # By path: the first package that touches it, and the file that it leaves there, if any.
+    """Raise FallbackToPip if the result depends on the order in which `names` are installed.
+
+    pip's order is not certain for packages in a dependency cycle (`order.py`). That matters only if
+    two of them touch the same path, and leave different contents there.
+    """
+    if len(names) < 2:
+        return
+    # For each path: the first package that touches it, and its staged file; None if it removes it.
     results: dict[str, tuple[str, Path | None]] = {}
-    for name in names if len(names) > 1 else ():
-        files: dict[str, Path | None] = dict.fromkeys(
-            removals[name].paths if name in removals else ()
-        )
+    for name in names:
+        removed_paths = removals[name].paths if name in removals else ()
+        files: dict[str, Path | None] = dict.fromkeys(removed_paths)
         for folder, _, filenames in os.walk(trees[name]):
-            final = (root / Path(folder).relative_to(trees[name])).resolve()
-            files |= {str(final / each): Path(folder, each) for each in filenames}
+            final_folder = (root / Path(folder).relative_to(trees[name])).resolve()
+            for filename in filenames:
+                files[str(final_folder / filename)] = Path(folder, filename)
         for path, file in files.items():
             other, other_file = results.setdefault(path, (name, file))
             if other != name and not _is_same(file, other_file):
@@ -118,10 +140,10 @@ def _check_independent(
 
 
 def _is_same(first: Path | None, second: Path | None) -> bool:
-    """Packages of one namespace often share an `__init__.py`."""
+    """Return whether two staged files are equal, as the `__init__.py` of a namespace often is."""
     if first is None or second is None:
         return first is second
     if first.stat().st_mode != second.stat().st_mode:
         return False
-    # Bytecode has the time of its source, which is compared itself.
+    # Bytecode differs by the timestamp in its header. Comparing its source is enough.
     return first.parent.name == "__pycache__" or filecmp.cmp(first, second, shallow=False)

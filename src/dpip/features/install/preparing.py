@@ -228,9 +228,8 @@ class Preparation:
 
     def _start_tree(self, wheel: NewWheel, spellings: Sequence[str]) -> None:
         layout = _layout(wheel.package, spellings, self._destination.scheme)
-        self._trees[wheel.package.record.name] = self._workers.start(
-            self._write_tree, wheel, layout
-        )
+        name = wheel.package.record.name
+        self._trees[name] = self._workers.start(self._write_tree, wheel, layout)
 
     def _write_tree(self, wheel: NewWheel, layout: Layout) -> Path:
         """Write a tree and return its path. Raises FilesChanged if a prepared wheel is damaged."""

@@ -1,12 +1,13 @@
 """Prints what `environment.py` has to know about a Python and its pip, as JSON.
 
-The user's Python runs this text, so it imports nothing of dpip and suits any version. Its argument
-is JSON too: where pip is, if not in the environment, and the options that choose wheel tags.
+The user's Python runs this text with `-c`, so it imports nothing of dpip and suits any version. Its
+argument is a JSON object. "pip" is the folder to import pip from, or empty for the environment's
+own pip. "tags" has the arguments for pip's `get_supported`, from options such as `--platform`.
 
-Tags, markers and the places of configuration files come from pip's own modules: what counts is not
-what is right, but what this pip thinks. They are no stable interface. If one has changed, the
-answer has no `pip`, and pip does the job. Only small modules are used; starting pip takes ten times
-as long.
+Tags, markers and the paths of configuration files come from pip's own modules, because dpip has to
+match this very pip. These modules are no stable interface. If one has changed, `pip` is null in the
+answer, and pip runs the command itself. Only small modules are imported: starting all of pip would
+take ten times as long.
 """
 
 import importlib.machinery
@@ -34,6 +35,7 @@ def about_pip(question: "dict[str, str]") -> "dict[str, object]":
 
     tags = compatibility_tags.get_supported(**json.loads(question["tags"]))
     name, old_folder = ("pip.ini", "pip") if os.name == "nt" else ("pip.conf", ".pip")
+    global_folders = appdirs.site_config_dirs("pip")
     user_folders = [
         os.path.join(os.path.expanduser("~"), old_folder),
         appdirs.user_config_dir("pip"),
@@ -44,16 +46,17 @@ def about_pip(question: "dict[str, str]") -> "dict[str, object]":
         "default_index": PyPI.simple_url,
         "tags": [str(tag) for tag in tags],
         "markers": default_environment(),
-        "global_files": [os.path.join(each, name) for each in appdirs.site_config_dirs("pip")],
-        "user_files": [os.path.join(each, name) for each in user_folders],
+        "global_files": [os.path.join(folder, name) for folder in global_folders],
+        "user_files": [os.path.join(folder, name) for folder in user_folders],
         "site_file": os.path.join(sys.prefix, name),
         "schemes": schemes(os.path.dirname(pip.__file__)),
     }
 
 
 def scheme(name: str, base: str = "") -> "dict[str, str] | None":
-    """Return the fields of `Scheme` for one of sysconfig's, unless its folders are far apart.
+    """Return the fields of `Scheme` for the sysconfig scheme `name`, optionally below `base`.
 
+    Returns None if modules or scripts would go outside the scheme's data folder, which is its root.
     This follows `get_scheme` in pip's `locations/_sysconfig.py`, which is too slow to import.
     """
     keys = ("installed_base", "base", "installed_platbase", "platbase", "prefix", "exec_prefix")
@@ -61,11 +64,11 @@ def scheme(name: str, base: str = "") -> "dict[str, str] | None":
     if sys.prefix != sys.base_prefix:
         version = f"python{sysconfig.get_python_version()}"
         paths["include"] = os.path.join(base or sys.prefix, "include", "site", version)
-    inside = os.path.join(paths["data"], "")
+    root_prefix = os.path.join(paths["data"], "")
     folders = {
-        key: paths[key][len(inside) :].replace(os.sep, "/")
+        key: paths[key][len(root_prefix) :].replace(os.sep, "/")
         for key in ("purelib", "platlib", "scripts", "include")
-        if paths[key].startswith(inside)
+        if paths[key].startswith(root_prefix)
     }
     if not {"purelib", "platlib", "scripts"} <= set(folders):
         return None
@@ -73,7 +76,7 @@ def scheme(name: str, base: str = "") -> "dict[str, str] | None":
 
 
 def schemes(pip_folder: str) -> "dict[str, dict[str, str] | None]":
-    """Return where this pip installs: by default, and with each option for another place."""
+    """Return where this pip installs: by default, and with --user, --prefix and --target."""
     preferred = getattr(sysconfig, "get_preferred_scheme", None)
     if preferred is None or not getattr(sysconfig, "_PIP_USE_SYSCONFIG", True):
         return {}  # pip asks distutils, which has configuration files of its own
@@ -83,21 +86,23 @@ def schemes(pip_folder: str) -> "dict[str, dict[str, str] | None]":
         with open(os.path.join(pip_folder, "_internal/locations/_sysconfig.py"), "rb") as source:
             if f'scheme_name == "{for_prefix}"'.encode() in source.read():
                 for_prefix = "posix_prefix"
-    anywhere = os.path.abspath("/anywhere")
+    # Any folder will do as the base, because the result is relative to it.
+    sample_base = os.path.abspath("/anywhere")
     return {
         "environment": scheme(preferred("prefix")),
         "user": scheme(preferred("user")) if site.ENABLE_USER_SITE else None,
-        "prefix": scheme(for_prefix, anywhere),
-        "target": scheme(preferred("home"), anywhere),
+        "prefix": scheme(for_prefix, sample_base),
+        "target": scheme(preferred("home"), sample_base),
     }
 
 
 def compiler() -> "dict[str, str] | None":
     """Return the fields of `CompilerFacts`, if bytecode is CPython's and beside its source."""
-    is_known = sys.implementation.name == "cpython" and sys.version_info[:2] >= (3, 8)
-    if not is_known or sys.pycache_prefix:
+    is_supported = sys.implementation.name == "cpython" and sys.version_info[:2] >= (3, 8)
+    if not is_supported or sys.pycache_prefix:
         return None
     suffix = os.path.basename(importlib.util.cache_from_source("x.py"))[1:]
+    # These variables change what the compiler produces.
     variables = [os.environ.get(name) for name in ("PYTHONNODEBUGRANGES", "PYTHONINTMAXSTRDIGITS")]
     return {
         "suffix": suffix,
@@ -108,8 +113,12 @@ def compiler() -> "dict[str, str] | None":
 def main() -> None:
     """Print the answer as the last line: a .pth file may have printed something before."""
     sys.dont_write_bytecode = True
-    own = [sysconfig.get_path("purelib"), sysconfig.get_path("platlib"), *site.getsitepackages()]
-    sites = dict.fromkeys(own, sys.prefix)
+    site_folders = [
+        sysconfig.get_path("purelib"),
+        sysconfig.get_path("platlib"),
+        *site.getsitepackages(),
+    ]
+    sites = dict.fromkeys(site_folders, sys.prefix)
     sites[site.getusersitepackages()] = site.getuserbase()
     answer: dict[str, object] = {
         "executable": sys.executable,

@@ -1,7 +1,9 @@
-"""What a command asks for: its arguments, requirements files and lock files, as pip reads them.
+"""Reads the requirements of a pip command: its arguments, requirements files and lock files.
 
-`dpip resolve` also accepts the forms of uv, and forgives what it can. Here anything that is not
-plain is left to pip, and the options in files keep their order, on which pip's indexes depend.
+`fast_path.py`, which installs without pip, needs exactly the requirements that pip would read. So
+this reader is strict, unlike that of `dpip resolve`, which also accepts uv's syntax and repairs
+what it can. Anything unusual raises FallbackToPip, which hands the command to pip. The options in
+files keep their order, because pip's list of indexes depends on it.
 """
 
 from __future__ import annotations
@@ -44,28 +46,32 @@ _LOCK = re.compile(r"pylock(\.[^.]+)?\.toml")
 
 
 class WantedPackages:
-    """Reads all that a command names. Raises FallbackToPip, PipMayDiffer and UsageError.
+    """The requirements, constraints and options of a command, including those in its files.
 
-    Of the last kind, InvalidHash and UnsafePath name their file as `origin`, and end the command.
+    The constructor reads them all. It raises FallbackToPip, PipMayDiffer and UsageError. Two kinds
+    of UsageError, InvalidHash and UnsafePath, name their file as `origin`. They end the command
+    instead of handing it to pip.
     """
 
     def __init__(self, options: PipOptions, pip: PipFacts, environ: Mapping[str, str]) -> None:
         self._pip = pip
         self._environ = environ
-        self._read = ProjectFiles().includes()
-        self._in_files: list[GivenOption] = []
+        self._read_file = ProjectFiles().includes()
+        self._file_options: list[GivenOption] = []
         self.named: list[UserRequirement] = []
+        """The requirements by name, such as "flask>=3"."""
         self.direct: list[tuple[UserRequirement, GivenOption]] = []
-        """Paths and URLs, each as it was given."""
+        """The requirements by path or URL, each parsed and as it was written."""
         self.constraints: list[Requirement] = []
         self.locked: dict[str, CandidateFile] = {}
+        """The file that a pylock.toml gives for each project."""
         self.lines: list[str] = []
         """The requirements in `named`, as they were written."""
         self.ignored: list[Requirement] = []
-        """Those whose marker is false."""
+        """The requirements whose marker is false."""
 
-        naming_packages = (Option.EDITABLE, Option.REQUIREMENT, Option.GROUP)
-        if not options.packages and not any(map(options.values, naming_packages)):
+        package_options = (Option.EDITABLE, Option.REQUIREMENT, Option.GROUP)
+        if not options.packages and not any(map(options.values, package_options)):
             raise FallbackToPip("nothing is required")
         for path in options.values(Option.CONSTRAINT):
             self._add_file(path, is_constraint=True)
@@ -80,32 +86,34 @@ class WantedPackages:
                 self._add_lock(Path(path), options)
             else:
                 self._add_file(path, is_constraint=False)
-        self.options = options._replace(given=[*options.given, *self._in_files])
-        """Those of the command, and then those in its files."""
+        self.options = options._replace(given=[*options.given, *self._file_options])
+        """The options of the command, followed by the options in its requirements files."""
         if self.locked and any(map(self.options.get, (Option.NO_BINARY, Option.UPLOADED_PRIOR_TO))):
             raise FallbackToPip("dpip does not know how pip filters the files of a lock")
 
     def _add(
         self, given: GivenOption, hashes: Sequence[str] = (), *, is_constraint: bool = False
     ) -> None:
+        """Parse one requirement or constraint, and add it to the list that it belongs in."""
         is_editable = given.name == Option.EDITABLE
-        wanted = parse_requirement(
+        parsed = parse_requirement(
             given.value, working_directory=str(Path.cwd()), editable=is_editable
         )
-        requirement = wanted.requirement
+        requirement = parsed.requirement
         if hashes:
             # Even if its marker is false, a requirement with hashes makes pip require them.
-            self._in_files.append(GivenOption(Option.REQUIRE_HASHES, "1", "file"))
+            self._file_options.append(GivenOption(Option.REQUIRE_HASHES, "1", "file"))
         if is_constraint and (requirement.url or requirement.extras or hashes):
             raise FallbackToPip("a constraint has a URL, extras or hashes")
         if not applies(requirement, self._pip.markers, ()):
-            self.ignored += [] if is_constraint else [requirement]
+            if not is_constraint:
+                self.ignored.append(requirement)
         elif is_constraint:
             self.constraints.append(requirement)
         elif requirement.url:
-            self.direct.append((wanted, given))
+            self.direct.append((parsed, given))
         else:
-            self.named.append(replace(wanted, hashes=tuple(hashes)))
+            self.named.append(replace(parsed, hashes=tuple(hashes)))
             self.lines.append(given.value)
 
     def _add_group(self, value: str) -> None:
@@ -115,7 +123,9 @@ class WantedPackages:
         path, colon, name = value.rpartition(":")
         if colon and Path(path).name != "pyproject.toml":
             raise FallbackToPip(f"the group {name} is not in a pyproject.toml")
-        groups = toml.parse_as_pip(self._read(path or "pyproject.toml")).get("dependency-groups")
+        groups = toml.parse_as_pip(self._read_file(path or "pyproject.toml")).get(
+            "dependency-groups"
+        )
         if not isinstance(groups, dict):
             raise FallbackToPip("the project has no dependency groups")
         try:
@@ -126,47 +136,52 @@ class WantedPackages:
             for line in lines:
                 self._add(GivenOption("", line, "file"))
         except (InvalidHash, UnsafePath) as error:
-            raise _in_file(error, path or "pyproject.toml") from None
+            raise _with_origin(error, path or "pyproject.toml") from None
 
     def _add_file(self, path: str, *, is_constraint: bool, depth: int = 0) -> None:
-        # What is read from a pipe would be missing for pip, should it have to do the job.
+        """Add the lines of a requirements file or a constraints file."""
+        # A pipe can be read only once, and pip would find it empty if it had to take over.
         is_url = "://" in path or path.startswith("file:")
         if is_url or is_stream(Path(path)) or path.endswith((".toml", "]")):
             raise FallbackToPip("a requirements file is no plain file")
         if depth > MAX_DEPTH:
             raise FallbackToPip("requirements files include each other too deeply")
-        for number, written in logical_lines(self._read(path)):
+        for number, written in logical_lines(self._read_file(path)):
             line = VARIABLE.sub(lambda match: self._environ.get(match[1]) or match[0], written)
-            # The options begin at the first argument with a dash.
-            text, rest = re.split(r"(?:^| )(?=-)|$", line, maxsplit=1)
-            options = list(parse_argv(split_argv(rest), "file"))
+            # The options begin at the first word with a dash. A line may be a requirement with
+            # only --hash options, or one option alone.
+            requirement, option_text = re.split(r"(?:^| )(?=-)|$", line, maxsplit=1)
+            options = list(parse_argv(split_argv(option_text), "file"))
             try:
-                if text and all(each.name == Option.HASH for each in options):
+                if requirement and all(option.name == Option.HASH for option in options):
                     hashes = _sha256_hashes(options)
-                    self._add(GivenOption("", text, "file"), hashes, is_constraint=is_constraint)
-                elif text or len(options) != 1 or not options[0].name:
+                    given = GivenOption("", requirement, "file")
+                    self._add(given, hashes, is_constraint=is_constraint)
+                elif requirement or len(options) != 1 or not options[0].name:
                     raise FallbackToPip(
                         f"dpip does not handle the options in line {number} of {path}"
                     )
                 else:
                     self._add_option(options[0], Path(path).parent, is_constraint, depth)
             except (InvalidHash, UnsafePath) as error:
-                raise _in_file(error, f"{path}, line {number}") from None
+                raise _with_origin(error, f"{path}, line {number}") from None
 
     def _add_option(
         self, option: GivenOption, folder: Path, is_constraint: bool, depth: int
     ) -> None:
-        beside = folder / option.value
+        """Apply an option from a requirements file. Its paths are relative to the file's folder."""
+        local_path = folder / option.value
         if option.name in {Option.REQUIREMENT, Option.CONSTRAINT}:
-            # As a path, a URL would be unrecognizable, and its secrets would get into messages.
-            path = option.value if "://" in option.value else str(beside)
+            # A URL is not joined to the folder. `_add_file` would no longer recognize it, and an
+            # error about the missing file would show its password.
+            path = option.value if "://" in option.value else str(local_path)
             self._add_file(path, is_constraint=option.name == Option.CONSTRAINT, depth=depth + 1)
         elif option.name == Option.EDITABLE:
             self._add(option, is_constraint=is_constraint)
-        elif option.name == Option.FIND_LINKS and beside.exists():
-            self._in_files.append(option._replace(value=str(beside.absolute())))
+        elif option.name == Option.FIND_LINKS and local_path.exists():
+            self._file_options.append(option._replace(value=str(local_path.absolute())))
         else:
-            self._in_files.append(option)
+            self._file_options.append(option)
 
     def _add_lock(self, path: Path, options: PipOptions) -> None:
         """Add the packages of a pylock.toml, as pins with hashes whose files are known."""
@@ -175,13 +190,14 @@ class WantedPackages:
         if self._pip.release < pip_versions.FIRST_WITH_PYLOCK or any(map(options.get, FOR_TAGS)):
             raise FallbackToPip(f"dpip does not know how this pip reads {path.name}")
         try:
-            selected = select_as_pip(self._read(str(path)), self._pip.markers, self._pip.tags)
+            selected = select_as_pip(self._read_file(str(path)), self._pip.markers, self._pip.tags)
         except (InvalidHash, UnsafePath) as error:
-            raise _in_file(error, str(path)) from None
+            raise _with_origin(error, str(path)) from None
         except (ValueError, RecursionError) as error:
             raise FallbackToPip(f"{path.name}: {error}") from None
         for package in selected:
-            if (file := package.file) is None:
+            file = package.file
+            if file is None:
                 raise FallbackToPip(
                     f"{path.name} has a folder, a repository or a URL for {package.name}"
                 )
@@ -198,14 +214,14 @@ class WantedPackages:
 
 def _sha256_hashes(options: Sequence[GivenOption]) -> list[str]:
     """Return the values of `--hash`, with their digits in lower case."""
-    hashes = [parse_hash(each.value) for each in options]
-    if not all(each.value.startswith("sha256:") for each in options):
+    hashes = [parse_hash(option.value) for option in options]
+    if not all(option.value.startswith("sha256:") for option in options):
         raise FallbackToPip("a requirement has another hash than SHA-256")
     return hashes
 
 
-def _in_file(error: InvalidHash | UnsafePath, origin: str) -> InvalidHash | UnsafePath:
-    """Return an error with its place, unless it has that of an included file."""
+def _with_origin(error: InvalidHash | UnsafePath, origin: str) -> InvalidHash | UnsafePath:
+    """Return the error with its file and line in front, unless an included file has done that."""
     if error.context.get("origin"):
         return error
     return type(error)(f"{origin}: {error.message}", origin=origin)

@@ -1,4 +1,9 @@
-"""The scripts of an install, as the user's pip would write them."""
+"""Writes console scripts byte for byte as the user's pip would, for installs without pip.
+
+`ScriptWriter` (`installer/wheel_install.py`) creates the scripts of a wheel. `PipScripts` overrides
+the parts that must match pip: the template, the shebang, the names and the Windows launcher.
+`trees.py` uses it for each wheel.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +26,7 @@ class PipScripts(ScriptWriter):
     """Writes scripts as the pip of a command does. Raises OSError."""
 
     trusts_modes = True
+    """As in pip, a script in a wheel is executable only if the archive marks it so."""
 
     def __init__(self, examined: ExaminedCommand) -> None:
         command, _, python, pip = examined
@@ -29,12 +35,17 @@ class PipScripts(ScriptWriter):
         self._pip_folder = pip.folder
         with Path(python.executable).open("rb") as program:
             is_wrapper = program.read(2) == b"#!"
-        is_known = not is_wrapper and "ENSUREPIP_OPTIONS" not in command.environ
-        self.template = script_template(pip) if is_known else ""
+        # dpip does not imitate pip's scripts for a Python that is itself a script, nor under
+        # ensurepip, whose variable changes the names of pip's own scripts.
+        can_imitate = not is_wrapper and "ENSUREPIP_OPTIONS" not in command.environ
+        self.template = script_template(pip) if can_imitate else ""
         """Empty if dpip does not know which scripts this pip writes."""
 
     def names(self, entry_points: Collection[str]) -> dict[str, str]:
-        """Return the names; pip's own scripts are named after this Python, as in `pip3.12`."""
+        """Map the name of each script to its entry point.
+
+        When pip itself is installed, its versioned scripts are named after this Python: `pip3.12`.
+        """
         if "pip" not in entry_points:
             return super().names(entry_points)
         others = [name for name in entry_points if not re.fullmatch(r"pip\d+(\.\d+)?", name)]
@@ -42,7 +53,10 @@ class PipScripts(ScriptWriter):
         return {**super().names(others), f"pip{major}": "pip", f"pip{major}.{minor}": "pip"}
 
     def first_line(self) -> bytes:
-        """Return the plain path, even if it is one that the system cannot run."""
+        """Return the line that replaces `#!python` in a wheel's own scripts.
+
+        As in pip, it has the plain path of Python, even if that is too long or has a space.
+        """
         return os.fsencode(f"#!{self.python}{os.linesep}")
 
     def source(self, module: str, function: str) -> str:
@@ -51,14 +65,17 @@ class PipScripts(ScriptWriter):
         return self.template % names
 
     def shebang(self, python: str) -> bytes:
-        """Return one line, or three for a shell if the path is long or has a space."""
+        """Return the shebang for an entry point's script, as distlib writes it.
+
+        If the path is too long for the kernel or has a space, the script starts through /bin/sh.
+        """
         quoted = f'"{python}"' if " " in python else python
         line = f"#!{quoted}\n".encode()
-        longest = 512 if sys.platform == "darwin" else 127
-        if os.name == "nt" or (" " not in python and len(line) <= longest):
+        max_length = 512 if sys.platform == "darwin" else 127
+        if os.name == "nt" or (" " not in python and len(line) <= max_length):
             return line
         return f"#!/bin/sh\n'''exec' {quoted} \"$0\" \"$@\"\n' '''\n".encode()
 
     def launcher(self, name: str) -> bytes:
-        """Return the launcher of this pip."""
+        """Return a Windows launcher, such as "t64.exe", from this pip's vendored distlib."""
         return Path(self._pip_folder, "_vendor", "distlib", name).read_bytes()

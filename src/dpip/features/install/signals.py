@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Stopped(BaseException):
-    """A signal has arrived."""
+    """A signal such as SIGINT has arrived. `exit_code` is what a shell would report for it."""
 
     def __init__(self, number: int) -> None:
         self.exit_code = 128 + number
@@ -23,17 +23,17 @@ class Stopped(BaseException):
 def stopping_on_signals() -> Iterator[None]:
     """Raise Stopped in the main thread at the first signal. Further ones are ignored."""
 
-    def stop(number: int, _: object) -> NoReturn:
-        # A second Ctrl-C must not break off the undoing.
-        for each in before:
-            signal.signal(each, signal.SIG_IGN)
+    def stop(number: int, _frame: object) -> NoReturn:
+        # A second Ctrl-C must not interrupt the rollback.
+        for signum in previous_handlers:
+            signal.signal(signum, signal.SIG_IGN)
         raise Stopped(number)
 
-    before = {each: signal.getsignal(each) for each in handled_signals()}
+    previous_handlers = {signum: signal.getsignal(signum) for signum in handled_signals()}
     try:
-        for each in before:
-            signal.signal(each, stop)
+        for signum in previous_handlers:
+            signal.signal(signum, stop)
         yield
     finally:
-        for each, handler in before.items():
-            signal.signal(each, handler)
+        for signum, handler in previous_handlers.items():
+            signal.signal(signum, handler)

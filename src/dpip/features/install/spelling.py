@@ -1,4 +1,9 @@
-"""Where it matters to pip how a name is spelled, although `Foo_Bar` and `foo-bar` are one name."""
+"""Tracks how requirements spell names, in the few cases where pip does not normalize them.
+
+`Foo_Bar` and `foo-bar` are the same project. But pip uses the spelling of a requirement in its
+messages and for the folder of C headers, and before 24.2 it may take `my_extra` and `my-extra` for
+different extras. `fast_path.py`, which installs without pip, has to get the same results.
+"""
 
 from __future__ import annotations
 
@@ -22,21 +27,21 @@ _EXTRAS = re.compile(r"\[(.*?)\]|extra\s*==\s*(\S+)")
 def spellings(
     lines: Sequence[str], choices: Sequence[PipChoice], packages: Mapping[str, PackageMetadata]
 ) -> dict[str, list[str]]:
-    """Return the names that pip may call each project by; the most likely one first.
+    """Return the spellings that pip may use for each normalized name, the most likely one first.
 
-    pip uses the first requirement that it meets, in its messages and for the folder of C headers.
-    `lines` are the user's requirements, which it meets before all others.
+    pip uses the first requirement that it meets. `lines` are the user's requirements, which it
+    meets before all others, so their spelling is certain. A dependency gets one spelling for each
+    package that requires it.
     """
     spellings: dict[str, list[str]] = {}
     for line in lines:
         name = _NAME.findall(line)[0]
         spellings.setdefault(normalize(name), [name])
-    of_user = set(spellings)
+    named_by_user = set(spellings)
     for choice in choices:
         for line in packages[choice.record.name].written.requires_dist:
-            if (
-                required := parse_dependency(line)
-            ) in choice.requires and required.name not in of_user:
+            required = parse_dependency(line)
+            if required in choice.requires and required.name not in named_by_user:
                 spellings.setdefault(required.name, []).append(_NAME.findall(line)[0])
     return spellings
 
@@ -44,12 +49,16 @@ def spellings(
 def check_extras(
     lines: Sequence[str], choices: Sequence[PipChoice], packages: Mapping[str, PackageMetadata]
 ) -> None:
-    """Raise FallbackToPip if an extra in use has several spellings. Older pips tell them apart."""
-    used = {extra for choice in choices for extra in choice.extras}
-    metadata = [packages[choice.record.name].written for choice in choices]
-    requirements = [*lines, *(line for each in metadata for line in each.requires_dist)]
-    strings = [" ".join(groups) for line in requirements for groups in _EXTRAS.findall(line)]
-    strings += [extra for each in metadata for extra in each.provides_extra]
-    for extra in _NAME.findall(" ".join(strings)):
-        if normalize(extra) in used and normalize(extra) != extra:
+    """Raise FallbackToPip if an extra in use is written anywhere in a form that is not normalized.
+
+    An older pip may then take the two spellings for different extras.
+    """
+    used_extras = {extra for choice in choices for extra in choice.extras}
+    all_metadata = [packages[choice.record.name].written for choice in choices]
+    requirements = [*lines, *(line for metadata in all_metadata for line in metadata.requires_dist)]
+    # Extras are written in brackets, in markers and in Provides-Extra.
+    mentions = [" ".join(groups) for line in requirements for groups in _EXTRAS.findall(line)]
+    mentions += [extra for metadata in all_metadata for extra in metadata.provides_extra]
+    for extra in _NAME.findall(" ".join(mentions)):
+        if normalize(extra) in used_extras and normalize(extra) != extra:
             raise FallbackToPip(f"this pip may not take the extra {extra} for {normalize(extra)}")

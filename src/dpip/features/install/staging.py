@@ -1,4 +1,6 @@
-"""All or nothing: everything is prepared in a folder beside its place, and then renamed.
+"""Makes an install all or nothing: files are prepared in a staging folder, and then renamed.
+
+`fast_path.py` opens a transaction with `staging`, which creates `.dpip-staging` in the destination.
 
 Nothing is deleted or overwritten while an install is under way. Old files are moved into the
 staging folder, and new ones out of it. Each move is written to a journal before it is made, and
@@ -88,11 +90,11 @@ class FileTransaction:
         self._numbers = itertools.count()
 
     def watch(self, sites: Sequence[Path], staged_sites: Iterable[Path]) -> None:
-        """Note the packages that are in `sites` or will be, to tell them from those of others."""
-        if not all(each.is_relative_to(self.root) for each in sites):
+        """Journal the packages in `sites` and `staged_sites`, so a repair can spot newer ones."""
+        if not all(folder.is_relative_to(self.root) for folder in sites):
             raise FallbackToPip(f"the folder for packages is a link out of {self.root}")
         (self.root / _RESERVE).write_bytes(os.urandom(_RESERVE_BYTES))
-        entries = [["site", self._relative(each)] for each in sites]
+        entries = [["site", self._relative(folder)] for folder in sites]
         self._write([*entries, ["known", *_packages_in([*sites, *staged_sites])]])
 
     @contextlib.contextmanager
@@ -133,7 +135,7 @@ class FileTransaction:
             raise FallbackToPip(f"files in {folder} get another group or other permissions")
 
     def _moves(self, tree: Path, folder: Path) -> Iterator[tuple[Path, Path]]:
-        """Yield the files of a tree, and whole folders where they are new, each with its place."""
+        """Yield the files of a tree, and whole folders where they are new, each with its target."""
         for staged in tree.iterdir():
             path = folder / staged.name
             if staged.is_dir() and path.is_dir():
@@ -219,14 +221,14 @@ def repair(argv: Sequence[str], environ: Mapping[str, str]) -> bool:
 @contextlib.contextmanager
 def _created(target: Path) -> Iterator[None]:
     """Create a folder and its parents. In the end, remove those that are new and still empty."""
-    missing = [each for each in (target, *target.parents) if not each.exists()]
+    missing = [folder for folder in (target, *target.parents) if not folder.exists()]
     try:
         target.mkdir(parents=True, exist_ok=True)
         yield
     finally:
-        for each in missing:
+        for folder in missing:
             with contextlib.suppress(OSError):
-                each.rmdir()
+                folder.rmdir()
 
 
 def _refuse_planted_journal(root: Path) -> None:
@@ -269,27 +271,33 @@ def _discard(folder: Path) -> None:
 
 
 def _moves_to_undo(root: Path) -> list[_Move]:
+    """Read the journal, and return the moves that can be undone without harming later installs."""
     sites = []
-    known = set()
+    known_digests = set()
     moves: list[_Move] = []
-    unfinished: list[str] = []
-    its_first_move = 0
+    unfinished: list[str] = []  # the name of the package that was left half-way, if any
+    first_unfinished_move = 0
     # The last line is empty, or was cut off before its move was made.
     for kind, *values in map(json.loads, (root / JOURNAL).read_text("ascii").split("\n")[:-1]):
         if kind == "site":
             sites.append(root.joinpath(*values))
         elif kind == "known":
-            known.update(values)
+            known_digests.update(values)
         elif kind == "package":
             unfinished = values
-            its_first_move = len(moves)
+            first_unfinished_move = len(moves)
         else:
             staged, path, *files = values
             moves.append(_Move(kind, root / staged, root / path, frozenset(files)))
-    by_others = {name for digest, name in _packages_in(sites).items() if digest not in known}
-    if not by_others:
+    packages = _packages_in(sites)
+    installed_by_others = {name for digest, name in packages.items() if digest not in known_digests}
+    if not installed_by_others:
         return moves
-    return moves[its_first_move:] if unfinished and by_others.isdisjoint(unfinished) else []
+    # Another installer has run since. Only the unfinished package is put back, unless that
+    # installer has replaced it.
+    if unfinished and installed_by_others.isdisjoint(unfinished):
+        return moves[first_unfinished_move:]
+    return []
 
 
 def _packages_in(sites: Iterable[Path]) -> dict[str, str]:

@@ -1,11 +1,15 @@
-"""Writes the tree of one wheel: a folder that looks like an environment with nothing else in it.
+"""Installs one wheel into a *tree*: a staged folder that is laid out like the environment.
 
-The files come from the archive, and are kept as a prepared wheel while they are written. Or they
-come from that prepared wheel. Either way, the same steps then add what depends on the environment:
-scripts, bytecode and RECORD.
+`preparing.py` calls `TreeWriter.write` for each wheel, and `placing.py` later moves the trees into
+the real environment.
 
-With hard links, a source has the same time in all environments. So they share its bytecode too,
-which is a third of their size. It then names the source without the folder of any environment.
+The first time, the files come from the wheel's archive. While they are written, they are also saved
+as an entry of the cache, a *prepared wheel* (`reuse.py`). Later installs take them from that entry.
+Either way, the same steps then add what depends on the environment: scripts, bytecode and RECORD.
+
+If files are hard-linked from the cache, a source has the same timestamp in all environments. So its
+bytecode, a third of a package's size, is hard-linked too. Such bytecode names its source by a
+relative path, because it belongs to no single environment.
 """
 
 from __future__ import annotations
@@ -47,8 +51,9 @@ class NewWheel(NamedTuple):
 
     package: PackageMetadata
     is_requested: bool
+    """Whether the user has named it, so that it gets a REQUESTED file."""
     file: CandidateFile | None = None
-    """With its SHA-256. None for a wheel that pip has handed over."""
+    """Its file on an index, with the SHA-256. None for a wheel from pip's builds (`builds.py`)."""
     prepared: PreparedWheel | None = None
     """Its entry in the cache. Without one, `package.path` is its archive."""
     direct_url: str = ""
@@ -56,7 +61,7 @@ class NewWheel(NamedTuple):
 
     @property
     def sha256(self) -> str:
-        """Empty for a wheel that pip has handed over."""
+        """The hash of its archive; empty for a wheel from pip's builds."""
         return (self.file and self.file.sha256) or ""
 
 
@@ -77,10 +82,11 @@ class TreeWriter:
         self._suffix = python.compiler.suffix
         # `mamba env export` leaves out the packages of installers that it does not know.
         self._installer = "pip" if (root / "conda-meta").is_dir() else "dpip"
-        # The path of Python is only a comment in a script. It changes the bytecode by the hash in
-        # the header, or if it is no plain text, or if it reads like the name of an encoding.
-        is_comment = re.fullmatch(r"(?!.*coding[:=])[ -~]*", python.executable)
-        self._stores_scripts = self._compiler.has_times and bool(is_comment)
+        # A script's shebang differs between environments, but it is only a comment, so its bytecode
+        # can be cached. There are three exceptions: the header has the hash of the source, the path
+        # of Python is not printable ASCII, or that path reads like an encoding line (PEP 263).
+        is_plain_path = re.fullmatch(r"(?!.*coding[:=])[ -~]*", python.executable)
+        self._caches_script_bytecode = self._compiler.uses_timestamps and bool(is_plain_path)
 
     def write(self, wheel: NewWheel, layout: Layout, tree: str) -> None:
         """Fill the empty folder `tree`.
@@ -102,7 +108,8 @@ class TreeWriter:
     ) -> None:
         plan = prepared.manifest.plan
         if wheel.package.has_headers and plan.layout != layout:
-            # Their folder is named only after the wheel was looked up, so the key cannot have it.
+            # The folder for C headers depends on how requirements spell the project's name. That is
+            # known only after the cache lookup, so it cannot be part of the cache key.
             raise FilesChanged("its headers are for another spelling of its name")
         installation = Installation(plan, tree)
         for file in prepared.manifest.bytecode:
@@ -111,7 +118,7 @@ class TreeWriter:
             for _ in steps:
                 self._stop_if_closed()
         has_bytecode = prepared.manifest.link_mode == "hardlink"
-        self._finish(wheel, installation, [] if has_bytecode else plan.files)
+        self._write_generated_files(wheel, installation, [] if has_bytecode else plan.files)
 
     def _from_archive(self, wheel: NewWheel, layout: Layout, tree: str) -> None:
         with wheel_install.opened(str(wheel.package.path)) as archive:
@@ -130,25 +137,32 @@ class TreeWriter:
                         else:
                             write_file(path, pieces, file.mode)
                 is_linked = self._reuse.link_mode == "hardlink"
-                self._finish(wheel, installation, plan.files, entry if is_linked else None)
+                self._write_generated_files(
+                    wheel, installation, plan.files, entry if is_linked else None
+                )
 
     def _stop_if_closed(self) -> None:
-        """After an error or Ctrl-C, nobody should wait for the rest of a large wheel."""
+        """Raise after an error or Ctrl-C, so that nobody waits for the rest of a large wheel."""
         if self._workers.is_closed:
             raise CancelledError
 
-    def _finish(
+    def _write_generated_files(
         self,
         wheel: NewWheel,
         installation: Installation,
         files: list[PlannedFile],
-        linked: EntryWriter | None = None,
+        hardlink_entry: EntryWriter | None = None,
     ) -> None:
-        """Write what is not in the plan. Those of `files` that are sources still need bytecode."""
+        """Write scripts, bytecode and metadata such as RECORD.
+
+        `files` are the unpacked files that have no bytecode yet.
+        """
         installation.write_scripts(self._scripts)
         plan = installation.plan
-        if self._compiles and (sources := _sources([*files, *plan.scripts], plan)):
-            self._add_bytecode(wheel, installation, sources, linked)
+        if self._compiles:
+            sources = _python_sources([*files, *plan.scripts], plan)
+            if sources:
+                self._add_bytecode(wheel, installation, sources, hardlink_entry)
         installation.write_metadata(
             is_requested=wheel.is_requested, direct_url=wheel.direct_url, installer=self._installer
         )
@@ -158,38 +172,45 @@ class TreeWriter:
         wheel: NewWheel,
         installation: Installation,
         sources: dict[str, str],
-        linked: EntryWriter | None,
+        hardlink_entry: EntryWriter | None,
     ) -> None:
-        """Write the bytecode of some sources; also into `linked`, an entry for hard links."""
+        """Write the bytecode of `sources`, and add it to the new cache entry if one is given."""
 
         def check_sources() -> None:
-            # Bytecode outlives the entry, so even an edit that keeps size and time must not get
-            # into it. Hashing takes little time beside compiling.
+            # Cached bytecode outlives the prepared wheel, so it must never come from an edited
+            # source, even one with the old size and time. Hashing is fast compared with compiling.
             if wheel.prepared:
                 wheel.prepared.verify(with_hashes=True)
 
         layout = installation.plan.layout
         paths = {name: f"{installation.target}/{path}" for name, path in sources.items()}
         scripts = {script.name for script in installation.plan.scripts}
-        not_stored = set[str]() if wheel.sha256 and self._stores_scripts else scripts
+        caches_scripts = wheel.sha256 and self._caches_script_bytecode
+        not_stored = set[str]() if caches_scripts else scripts
         key = wheel.sha256 or digest_of(paths, not_stored)
         final_site = os.path.join(self._root, *layout.site.split("/"), "")
         for name, code in self._compiler.bytecode(key, paths, not_stored, check_sources).items():
             path, status = bytecode_path(sources[name], self._suffix), os.stat(paths[name])
-            # As in pip's bytecode, a `..` in this name stays.
+            # The path is not normalized, because pip's bytecode keeps a `..` in it too.
             relative = in_record(sources[name], layout)
-            if linked and name not in scripts:
-                # Python corrects the path when it imports the module.
-                content = self._compiler.finished(code, key, relative, status)
+            if hardlink_entry and name not in scripts:
+                # Shared bytecode gets the relative path. Python corrects it on import.
+                content = self._compiler.for_source(code, key, relative, status)
                 file = PlannedFile(in_record(path, layout), path, len(content), 0)
-                linked.manifest.bytecode.append(file)
-                linked.write(file, installation.add(path), [content])
+                hardlink_entry.manifest.bytecode.append(file)
+                hardlink_entry.write(file, installation.add(path), [content])
             else:
-                content = self._compiler.finished(code, key, final_site + relative, status)
+                content = self._compiler.for_source(code, key, final_site + relative, status)
                 write_file(installation.add(path), [content])
 
 
-def _sources(files: Iterable[PlannedFile | PlannedScript], plan: InstallPlan) -> dict[str, str]:
+def _python_sources(
+    files: Iterable[PlannedFile | PlannedScript], plan: InstallPlan
+) -> dict[str, str]:
     """Return the paths of the Python files by their names, unless an entry point replaces them."""
     generated = {f"{plan.layout.scripts}/{name}" for name in plan.entry_points}
-    return {x.name: x.path for x in files if x.path.endswith(".py") and x.path not in generated}
+    return {
+        file.name: file.path
+        for file in files
+        if file.path.endswith(".py") and file.path not in generated
+    }

@@ -1,7 +1,9 @@
-"""What pip removes when it uninstalls a package (`req_uninstall.py` in pip).
+"""Lists the files to remove when dpip replaces an installed package without running pip.
 
-There is one difference. Outside a virtual environment, pip removes whatever a RECORD names. dpip
-never removes anything outside the destination, nor a folder that holds all of its packages.
+`fast_path.py` gets the list from `files_of`, and `placing.py` removes the files. The rules follow
+pip's `req_uninstall.py`, with one difference. Outside a virtual environment, pip removes whatever a
+RECORD names. dpip never removes anything outside the folder that it installs into, nor a shared
+folder such as `site-packages` or `bin`.
 
 Paths are strings, because `Path` is slow for 10,000 files.
 """
@@ -28,50 +30,54 @@ class Removal(NamedTuple):
 
     paths: set[str]
     refused: set[str]
-    """Those that dpip must not remove."""
+    """The paths that the package lists but dpip must not remove. They are not in `paths`."""
 
 
-def files_of(info: Path, destination: Destination, bytecode_suffix: str) -> Removal:
-    """Return the files of the package with the .dist-info folder `info`.
+def files_of(dist_info: Path, destination: Destination, bytecode_suffix: str) -> Removal:
+    """Return the files of the package with the .dist-info folder `dist_info`.
 
     `bytecode_suffix` is like ".cpython-312.pyc". Raises OSError, ValueError, csv.Error, BadWheel.
     """
-    rows = csv.reader((info / "RECORD").read_text("utf-8").splitlines())
-    site = str(info.parent)
-    named = [os.path.join(site, row[0]) for row in rows if row]
-    for source in [path for path in named if path.endswith(".py")]:
-        named += [f"{source}c", f"{source}o"]
+    rows = csv.reader((dist_info / "RECORD").read_text("utf-8").splitlines())
+    site = str(dist_info.parent)
+    listed = [os.path.join(site, row[0]) for row in rows if row]
+    for source in [path for path in listed if path.endswith(".py")]:
+        listed += [f"{source}c", f"{source}o"]
         if os.path.exists(source):
             folder, module = os.path.split(source.removesuffix(".py"))
-            named.append(os.path.join(folder, "__pycache__", module + bytecode_suffix))
+            listed.append(os.path.join(folder, "__pycache__", module + bytecode_suffix))
     scripts = (destination.root / destination.scheme.scripts).resolve()
-    if (entry_points := info / "entry_points.txt").is_file():
+    if (entry_points := dist_info / "entry_points.txt").is_file():
         # conda writes these scripts itself, so RECORD may lack them.
         names = wheel_install.entry_points(entry_points.read_text("utf-8"), windows=False)
-        named += [os.path.join(scripts, name) for name in names]
+        listed += [os.path.join(scripts, name) for name in names]
 
-    # A link is removed itself, but the links among its folders are followed.
-    real = cache(os.path.realpath)
+    # Only the folder of each path is resolved, so that a symbolic link is removed, not its target.
+    realpath = cache(os.path.realpath)
     paths = {
-        os.path.normpath(os.path.join(real(folder), name))
-        for folder, name in map(os.path.split, named)
+        os.path.normpath(os.path.join(realpath(folder), name))
+        for folder, name in map(os.path.split, listed)
     }
-    inside = os.path.join(destination.root.resolve(), "")
-    vital = {
-        str(each) for path in (*destination.sites(), scripts) for each in (path, *path.parents)
+    root_prefix = os.path.join(destination.root.resolve(), "")
+    shared_folders = {
+        str(folder) for path in (*destination.sites(), scripts) for folder in (path, *path.parents)
     }
     allowed = {
-        x
-        for x in paths - vital
-        if x.startswith(inside) and not x.startswith(inside + STAGING_FOLDER)
+        path
+        for path in paths - shared_folders
+        if path.startswith(root_prefix) and not path.startswith(root_prefix + STAGING_FOLDER)
     }
     return Removal(allowed, paths - allowed)
 
 
 def topmost(paths: Iterable[str]) -> list[str]:
-    """Return the existing paths, with a folder in place of its files if it has no other ones."""
+    """Return a short list of files and folders whose removal removes all of `paths` that exist.
+
+    A folder stands in for its files if it has no other files, so that one rename removes them all.
+    """
     existing = set(filter(os.path.exists, paths))
-    emptied = {each for each in set(map(os.path.dirname, existing)) if _has_only(each, existing)}
+    folders = set(map(os.path.dirname, existing))
+    emptied = {folder for folder in folders if _has_only(folder, existing)}
     result: list[str] = []
     # In this order, the contents of a folder come right after it.
     for path in sorted(existing | emptied, key=lambda path: path + os.sep):

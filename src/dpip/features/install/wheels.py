@@ -1,8 +1,13 @@
-"""Which wheels dpip installs itself.
+"""Reads a wheel's metadata, and checks that dpip can install the wheel exactly as pip would.
 
-pip has an answer for many a broken wheel, and it has changed over time. dpip knows only ordinary
-wheels. For those, `installer/wheel_install.py` writes the same files as pip. An unusual wheel is
-left to pip. A hostile one ends the command, because older pips would install it.
+pip tolerates many broken wheels, in ways that have changed between its versions. dpip does not
+imitate that. `read_wheel` tells three sorts of wheels apart:
+
+- An *ordinary* wheel follows the specification. `installer/wheel_install.py` writes the same files
+  for it as pip.
+- An *unusual* wheel, such as one without a RECORD, raises FallbackToPip: pip then runs the command.
+- A *hostile* wheel would write outside the environment or replace its Python. It raises
+  UnsafeWheel, which ends the command, because older pips would install it.
 """
 
 from __future__ import annotations
@@ -31,7 +36,7 @@ if TYPE_CHECKING:
 _WHEEL_VERSION = re.compile(r"(?:[\w-]+:.*\n)*?Wheel-Version: 1\.0\r?(?:\n|$)")
 _DATA = re.compile(r"[^/]+\.data/(purelib|platlib|scripts|headers|data)/.+")
 _SCRIPT_NAME = re.compile(r"(?!easy_install$)\w[\w.+-]*", re.ASCII)
-"""pip adds the version of Python to the name of that one."""
+"""An ordinary name of a script. `easy_install` is not: pip adds the version of Python to it."""
 
 
 class UnsafeWheel(DpipError):
@@ -45,16 +50,17 @@ class UnsafeWheel(DpipError):
 def read_wheel(path: Path, *, to_install: bool) -> PackageMetadata:
     """Return the metadata of an ordinary wheel.
 
+    Its list of files has to be ordinary only if the wheel is `to_install`, not for a download.
     Raises UnsafeWheel, FallbackToPip, BadWheel, BadMetadata and OSError.
     """
     with wheel_install.opened(str(path)) as files:
-        # Also for a download, which plain pip may install later.
+        # A download is checked too, because plain pip may install the file later.
         _refuse_hostile(files, path.name)
-        package, oddity = _read(files, path)
-        if to_install and not oddity:
-            oddity = _oddity(files, files.names)
-    if oddity:
-        raise FallbackToPip(f"{path.name} is unusual: {oddity}")
+        package, problem = _read_metadata(files, path)
+        if to_install and not problem:
+            problem = _problem_with_files(files, files.names)
+    if problem:
+        raise FallbackToPip(f"{path.name} is unusual: {problem}")
     return package
 
 
@@ -66,13 +72,13 @@ def _refuse_hostile(files: wheel_install.ZippedWheel, filename: str) -> None:
 
 
 def encode_metadata(package: PackageMetadata) -> bytes:
-    """Return the metadata of a wheel as a prepared wheel keeps it."""
+    """Serialize a wheel's metadata for its entry in the cache of unpacked wheels (`reuse.py`)."""
     fields = package.written, package.record, package.has_headers, package.is_purelib
     return msgspec.msgpack.encode(fields)
 
 
 def read_prepared(prepared: PreparedWheel) -> PackageMetadata | None:
-    """Return the metadata of a wheel in the cache; None if another dpip has kept other fields."""
+    """Return the metadata that `encode_metadata` has cached; None if it has another format."""
     try:
         written, record, has_headers, is_purelib = msgspec.msgpack.decode(
             prepared.manifest.metadata, type=tuple[CoreMetadata, Dependencies, bool, bool]
@@ -83,32 +89,40 @@ def read_prepared(prepared: PreparedWheel) -> PackageMetadata | None:
     return PackageMetadata(written, record, path, has_headers, is_purelib)
 
 
-def _read(files: wheel_install.ZippedWheel, path: Path) -> tuple[PackageMetadata, str]:
-    """Return the metadata of a wheel, and what is unusual about that."""
+def _read_metadata(files: wheel_install.ZippedWheel, path: Path) -> tuple[PackageMetadata, str]:
+    """Return the metadata of a wheel, and what is unusual about it, or an empty string."""
     info = wheel_install.metadata_directory(files.sizes)
-    text = wheel_install.read_text(files, f"{info}/METADATA")
-    fields = wheel_install.read_text(files, f"{info}/WHEEL")
-    package = PackageMetadata.parse(text.encode(), path)._replace(
+    metadata_text = wheel_install.read_text(files, f"{info}/METADATA")
+    wheel_text = wheel_install.read_text(files, f"{info}/WHEEL")
+    package = PackageMetadata.parse(metadata_text.encode(), path)._replace(
         has_headers=any(".data/headers/" in name for name in files.sizes),
-        is_purelib=bool(re.search(r"(?im)^Root-Is-Purelib:[ \t]*true\r?$", fields)),
+        is_purelib=bool(re.search(r"(?im)^Root-Is-Purelib:[ \t]*true\r?$", wheel_text)),
         unpacked_size=sum(files.sizes.values()),
     )
     if not normalize(info).startswith(package.record.name):
         return package, f"its metadata is in {info}"
-    return package, "" if _WHEEL_VERSION.match(fields) else "its format is not 1.0"
+    if not _WHEEL_VERSION.match(wheel_text):
+        return package, "its format is not 1.0"
+    return package, ""
 
 
-def _oddity(files: wheel_install.ZippedWheel, names: list[str]) -> str:
+def _problem_with_files(files: wheel_install.ZippedWheel, names: list[str]) -> str:
     """Return what is unusual about the files of a wheel, or an empty string."""
-    windows, info = os.name == "nt", wheel_install.metadata_directory(names)
+    windows = os.name == "nt"
+    info = wheel_install.metadata_directory(names)
     if files.compressions - {zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED}:
         return "it has a compression that not every Python can read"
-    places = wheel_install.destinations(names, wheel_install.FLAT, windows=windows)
-    if len(set(places.values())) != sum(not name.endswith("/") for name in names):
+    destinations = wheel_install.destinations(names, wheel_install.FLAT, windows=windows)
+    file_count = sum(not name.endswith("/") for name in names)
+    if len(set(destinations.values())) != file_count:
         return "two files have the same place"
-    for name, place in places.items():
-        is_data = name.partition("/")[0].endswith(".data")
-        if not (_DATA.fullmatch(name) if is_data else place == f"{wheel_install.SITE}/{name}"):
+    for name, destination in destinations.items():
+        if name.partition("/")[0].endswith(".data"):
+            is_ordinary = bool(_DATA.fullmatch(name))
+        else:
+            # The two differ if the name had to be normalized, as "a/./b.py" has.
+            is_ordinary = destination == f"{wheel_install.SITE}/{name}"
+        if not is_ordinary:
             return f"it has a file {name!r}"
     if f"{info}/RECORD" not in names:
         return "it has no RECORD"
@@ -123,8 +137,9 @@ def _oddity(files: wheel_install.ZippedWheel, names: list[str]) -> str:
         # On Windows, pip drops a suffix such as `.py` from the name.
         if not _SCRIPT_NAME.fullmatch(name) or (windows and ".py" in name):
             return f"it has a script {name!r}"
-    # pip takes the last of two scripts with one name, and knows no section with defaults.
+    # The parser used above could disagree with pip's. pip takes the last of two scripts with one
+    # name, and gives [DEFAULT] no meaning. So each line must have produced exactly one script.
     sections = re.findall(r"(?ms)^\s*\[(?:console|gui)_scripts\](.*?)(?=^\s*\[|\Z)", text)
-    lines = [line for each in sections for line in each.splitlines() if line.strip()]
+    lines = [line for section in sections for line in section.splitlines() if line.strip()]
     is_plain = len(lines) == len(scripts) and "[DEFAULT]" not in text
     return "" if is_plain else "its entry points are not one on each line"

@@ -1,11 +1,12 @@
-"""pip's way: pip does the job, and dpip compiles the bytecode on all cores.
+"""Runs the real pip when dpip cannot do a command itself, and then compiles the bytecode.
 
-pip runs with `--no-compile`. Afterwards, each distribution with a new list of files is compiled,
-unless the store has bytecode for the very same sources. The bytecode is added to that list, so the
-environment is as pip would have left it, also for uninstalling.
+`commands.py` calls `run_pip`. pip compiles on one core, so it is run with `--no-compile`. dpip then
+compiles each distribution with a new RECORD on all cores, or takes its bytecode from the cache. The
+.pyc files are added to RECORD, so the environment is as pip would have left it, also for
+uninstalling.
 
-pip compiles by itself if it installs to another place than the environment, and if its arguments
-are not understood.
+pip compiles by itself if an option such as `--target` makes it install outside the environment, or
+if dpip does not understand its arguments.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import csv
 import sys
 import tempfile
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import dpip
 from dpip.base.safe_path import with_safe_path
@@ -33,26 +34,39 @@ if TYPE_CHECKING:
     from dpip.features.install.options import PipOptions
 
 
+class _RecordState(NamedTuple):
+    """What is noted about a RECORD file. If pip writes it anew, its inode or its time changes."""
+
+    root: Path
+    """The installation root that the files of the distribution are below, such as `sys.prefix`."""
+    inode: int
+    mtime_ns: int
+
+
 class KeptBuilds:
-    """The wheels that pip builds during one command, so that it builds none of them twice."""
+    """A temporary folder with the wheels that pip builds during one command.
+
+    The fast path (`fast_path.py`) may have pip build wheels, and then give up. The pip that takes
+    over reuses these wheels through the hooks of `pip_hooks.py`, so nothing is built twice.
+    """
 
     def __init__(self) -> None:
         self._folder: tempfile.TemporaryDirectory[str] | None = None
 
     def close(self) -> None:
-        """Delete them."""
+        """Delete the folder with the wheels."""
         if self._folder:
             self._folder.cleanup()
 
     def raise_if_refused(self) -> None:
         """Raise UnsafeWheel if a pip from `pip_argv` has stopped at a hostile wheel."""
-        if self._folder is None or not self._refusal().exists():
+        if self._folder is None or not self._refusal_file().exists():
             return
         from dpip.features.install.wheels import UnsafeWheel  # noqa: PLC0415 - slow
 
-        raise UnsafeWheel(self._refusal().read_text("utf-8"))
+        raise UnsafeWheel(self._refusal_file().read_text("utf-8"))
 
-    def _refusal(self) -> Path:
+    def _refusal_file(self) -> Path:
         return self._subfolder("work") / "refusal.txt"
 
     def new_folder(self) -> Path:
@@ -74,9 +88,15 @@ class KeptBuilds:
         With `output`, that pip keeps what it builds, and copies wheels there instead of installing.
         """
         code = Path(__file__).with_name("pip_hooks.py").read_text("utf-8") + "\nmain()"
-        folders = [command.pip_folder, self._subfolder("kept"), output or ""]
-        for_checks = [Path(dpip.__file__).parent, self._refusal()]
-        return with_safe_path(command.python, "-c", code, *folders, *for_checks, *arguments)
+        # The docstring of `pip_hooks.py` explains these five arguments.
+        hook_arguments = [
+            command.pip_folder,
+            self._subfolder("kept"),
+            output or "",
+            Path(dpip.__file__).parent,
+            self._refusal_file(),
+        ]
+        return with_safe_path(command.python, "-c", code, *hook_arguments, *arguments)
 
 
 def run_pip(
@@ -88,13 +108,15 @@ def run_pip(
 ) -> int:
     """Run pip, compile what it has installed, and return its exit code.
 
-    `after_fast_path` says that dpip has begun the job and given up. A package can bring that about,
-    so this then raises UnsafeWheel for the same wheels as the fast path.
+    `examined` is None if dpip could not examine the Python or parse the arguments.
+
+    `after_fast_path` says that dpip has begun the job and given up. A hostile package could cause
+    that on purpose, so pip's wheels are then checked like dpip's, which may raise UnsafeWheel.
     """
     environ = command.session.environ_for_tools()
     if after_fast_path:
-        # It may have failed because its pages lack a release that is a minute old. So pip has the
-        # index confirm each page, as it always did before 26.3.
+        # The fast path may have failed because a cached index page lacks a release that is a minute
+        # old. So pip is told to revalidate each page, as it always did before 26.3.
         environ = {**environ, **REFRESH_ALL}
 
     def run_with(*options: str) -> int:
@@ -105,42 +127,49 @@ def run_pip(
         builds.raise_if_refused()
         return code
 
-    if examined is None or examined.python.compiler is None or not _compiles_here(examined.options):
+    if examined is None or examined.python.compiler is None:
+        return run_with()
+    if not _compiles_into_environment(examined.options):
         return run_with()
     python = examined.python
-    before = _records(python)
+    before = _record_states(python)
     code = run_with("--no-compile")
     if code != 0:
         return code
-    new = [
-        (path, state[0]) for path, state in _records(python).items() if before.get(path) != state
-    ]
-    if not new:
+    after = _record_states(python)
+    new_records = [path for path, state in after.items() if before.get(path) != state]
+    if not new_records:
         return 0
     try:
         with Workers(python.executable, environ) as workers:
             compiler = Compiler(workers, python, environ)
-            workers.for_each(new, lambda each: compiler.compile(InstalledFiles(*each)))
+            workers.for_each(
+                new_records, lambda path: compiler.compile(InstalledFiles(path, after[path].root))
+            )
     except (OSError, ValueError, csv.Error) as error:
         sys.stderr.write(f"dpip: warning: not all bytecode was compiled: {error}\n")
     return 0
 
 
-def _compiles_here(options: PipOptions) -> bool:
+def _compiles_into_environment(options: PipOptions) -> bool:
     """Return whether pip would write bytecode into the environment that the probe has examined."""
     is_elsewhere = any(map(options.get, ELSEWHERE))
-    is_unclear = any(each.name == Option.COMPILE and each.is_invalid_flag for each in options.given)
-    is_wanted = options.command == "install" and bool(options.get(Option.COMPILE, "1"))
-    return is_wanted and not is_elsewhere and not is_unclear
+    has_invalid_setting = any(
+        option.name == Option.COMPILE and option.is_invalid_flag for option in options.given
+    )
+    wants_bytecode = options.command == "install" and bool(options.get(Option.COMPILE, "1"))
+    return wants_bytecode and not is_elsewhere and not has_invalid_setting
 
 
-def _records(python: PythonFacts) -> dict[Path, tuple[Path, int, int]]:
-    """Return the lists of installed files, each with its root and what changes if it is new."""
+def _record_states(python: PythonFacts) -> dict[Path, _RecordState]:
+    """Return the state of each RECORD, or legacy `installed-files.txt`, in a Python's sites."""
     records = {}
-    # One folder may have several names, as `lib` and `lib64`.
-    for site in {Path(each).resolve(): each for each in reversed(python.sites)}.values():
+    # One folder may have several names, as `lib` and `lib64`. Only the first name is used.
+    sites_by_real_path = {Path(site).resolve(): site for site in reversed(python.sites)}
+    for site in sites_by_real_path.values():
         for path in (*Path(site).glob(RECORD), *Path(site).glob(LEGACY_RECORD)):
             with contextlib.suppress(OSError):
                 status = path.stat()
-                records[path] = Path(python.sites[site]), status.st_ino, status.st_mtime_ns
+                root = Path(python.sites[site])
+                records[path] = _RecordState(root, status.st_ino, status.st_mtime_ns)
     return records

@@ -1,9 +1,10 @@
-"""Compiles sources, in a process of the user's Python (`workers.py`).
+"""A script that compiles Python sources to bytecode on request. `workers.py` starts it.
 
-That Python runs this text, so it suits 3.8, and imports nothing of dpip.
+The user's Python runs this text with `-c`, so it must work on 3.8, and imports nothing of dpip.
 
-A request has the arguments of `compile_sources`. The answer is "done" and the result, or "OSError"
-and the number and text of the error. Any other error ends the process.
+Requests arrive on stdin and answers go to stdout, both in the format of `marshal`. A request has
+the arguments of `compile_sources`. The answer is `("done", result)`, or `("OSError", (errno,
+message))`. Any other error ends the process.
 """
 
 from __future__ import annotations
@@ -16,7 +17,10 @@ import warnings
 
 
 def compile_sources(paths: list[str], name: str) -> list[bytes]:
-    """Return the bytecode of files as if each had the path `name`; none for one with an error."""
+    """Return the contents of a .pyc file for each source; b"" for a source that has an error.
+
+    `name` is written into the bytecode as the path of each source. `bytecode.py` replaces it later.
+    """
     return [_compiled(path, name) for path in paths]
 
 
@@ -47,6 +51,6 @@ def main() -> None:
     gc.disable()
     requests, answers = sys.stdin.buffer, sys.stdout.buffer
     while requests.peek():  # type: ignore[union-attr]
-        # Every Python reads version 2 of the format.
+        # dpip may run in another Python, and every Python reads version 2 of the format.
         marshal.dump(_answer(*marshal.load(requests)), answers, 2)
         answers.flush()

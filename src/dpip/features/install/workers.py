@@ -1,6 +1,11 @@
-"""Processes of the user's Python, one for each core, which compile (`worker.py`).
+"""A pool of processes that compile bytecode, one for each core. Each runs `worker.py`.
 
-Only that Python can make its own bytecode. An install that finds all of it stored starts none.
+They are processes of the user's Python, because only that Python can produce its own bytecode. They
+start on demand, so an install that finds all its bytecode in the cache starts none.
+
+There are two pools of threads. *Task* threads run the caller's functions (`start`, `for_each`),
+such as one that unpacks and compiles a wheel. A task calls `compile`, which queues a request. Each
+*request* thread owns one process, sends it a request, and waits for the answer.
 """
 
 from __future__ import annotations
@@ -26,23 +31,22 @@ MAX_WRITERS = 8
 
 
 class Workers:
-    """The processes start when they are needed, and end with the `with` block."""
+    """The threads and processes of one install. They end with the `with` block, or `close`."""
 
     def __init__(self, python: str, environ: Mapping[str, str]) -> None:
         self._environ = environ
         self.is_closed = False
-        """Tells the calls that have begun to give up."""
+        """Long tasks check this, and stop early once it is true."""
         code = Path(__file__).with_name("worker.py").read_text("utf-8") + "\nmain()"
         # Without -S, Python would run the .pth files that were just installed.
         self._command = [python, "-S", *with_safe_path("", "-c", code)[1:]]
         cores = min(_cores(), MAX_WORKERS)
-        self._requests = ThreadPoolExecutor(cores)
-        """Each of its threads has one process."""
-        self._of_thread: dict[int, subprocess.Popen[bytes]] = {}
-        # While some callers work on an answer, the others have a request ready for each process.
-        self._callers = ThreadPoolExecutor(2 * cores)
+        self._request_threads = ThreadPoolExecutor(cores)
+        self._process_by_thread: dict[int, subprocess.Popen[bytes]] = {}
+        # While half of the tasks write their results, the others have a request for each process.
+        self._task_threads = ThreadPoolExecutor(2 * cores)
         self.writing = threading.Semaphore(min(cores, MAX_WRITERS))
-        """For callers that write many files. More at once would only contend for the GIL."""
+        """A task holds this while it writes many files. More writers would contend for the GIL."""
 
     def __enter__(self) -> Self:
         return self
@@ -53,31 +57,38 @@ class Workers:
     def close(self) -> None:
         """Drop the work that has not begun, and wait until nothing is written any more."""
         self.is_closed = True
-        self._callers.shutdown(wait=False, cancel_futures=True)
-        self._requests.shutdown(cancel_futures=True)
-        self._callers.shutdown()
-        for process in self._of_thread.values():
+        self._task_threads.shutdown(wait=False, cancel_futures=True)
+        self._request_threads.shutdown(cancel_futures=True)
+        self._task_threads.shutdown()
+        for process in self._process_by_thread.values():
             with contextlib.suppress(OSError), process:
                 process.kill()
 
     def for_each(self, items: Iterable[Item], call: Callable[[Item], object]) -> None:
-        """Call a function that uses `compile`, in enough threads to keep all processes busy."""
-        list(self._callers.map(call, items))
+        """Run `call(item)` as a task for each item, and wait for all. It may use `compile`."""
+        list(self._task_threads.map(call, items))
 
     def start(self, call: Callable[..., Item], *arguments: object) -> Future[Item]:
-        """Like `for_each`, but for one call, and without waiting for it."""
-        return self._callers.submit(call, *arguments)
+        """Run `call(*arguments)` as a task, without waiting for it. It may use `compile`."""
+        return self._task_threads.submit(call, *arguments)
 
     def compile(self, paths: list[str], name: str) -> Future[list[bytes]]:
-        """Have `compile_sources` of `worker.py` called. The result raises OSError."""
-        return self._requests.submit(self._ask, paths, name)
+        """Run `compile_sources` of `worker.py` in a process. The future may raise OSError."""
+        return self._request_threads.submit(self._send_request, paths, name)
 
-    def _ask(self, paths: list[str], name: str) -> list[bytes]:
-        if (process := self._of_thread.get(threading.get_ident())) is None:
-            process = self._of_thread[threading.get_ident()] = subprocess.Popen(
-                self._command, env=self._environ,
-                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
-            )  # fmt: skip
+    def _send_request(self, paths: list[str], name: str) -> list[bytes]:
+        """Send a request to this thread's process, which is started at the first request."""
+        thread_id = threading.get_ident()
+        process = self._process_by_thread.get(thread_id)
+        if process is None:
+            process = subprocess.Popen(
+                self._command,
+                env=self._environ,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.DEVNULL,
+            )
+            self._process_by_thread[thread_id] = process
         assert process.stdin is not None
         assert process.stdout is not None
         try:
