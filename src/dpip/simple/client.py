@@ -486,6 +486,12 @@ def _mapped_errors(
         shown = without_credentials(url)
     except ValueError as error:
         raise UpstreamInvalid(f"an address in the index is not a URL: {error}") from None
+
+    def failure(message: str, cause: str, retry_after: float | None = 0) -> UpstreamUnavailable:
+        error = unavailable(message, retry_after=retry_after)
+        error.cause = cause
+        return error
+
     try:
         yield
     except PrivateAddress as error:
@@ -496,20 +502,22 @@ def _mapped_errors(
         retry_after = None if error.permanent else 0
         raise unavailable(error.message, retry_after=retry_after) from None
     except TimeoutError:
-        raise unavailable(f"{shown} did not answer in time", retry_after=0) from None
+        cause = "did not answer in time"
+        raise failure(f"{shown} {cause}", cause) from None
     except aiohttp.ClientConnectorCertificateError as error:
-        untrusted = unavailable(f"{shown} cannot be trusted: {error}")
+        cause = f"cannot be trusted: {error}"
+        untrusted = failure(f"{shown} {cause}", cause, retry_after=None)
         untrusted.hint = CERTIFICATE_HINT
         raise untrusted from None
     except (aiohttp.InvalidURL, aiohttp.NonHttpUrlClientError, ValueError) as error:
         raise UpstreamInvalid(f"{shown} is not a URL that can be fetched: {error}") from None
     except aiohttp.ClientConnectorError as error:
         # Its own text includes the address of a Python object.
-        reason = f"cannot connect to {error.host}:{error.port}: {error.strerror}"
-        raise unavailable(f"{shown} cannot be fetched: {reason}", retry_after=0) from None
+        cause = f"cannot connect to {error.host}:{error.port}: {error.strerror}"
+        raise failure(f"{shown} cannot be fetched: {cause}", cause) from None
     except (aiohttp.ClientError, OSError) as error:
-        reason = str(error) or type(error).__name__
-        raise unavailable(f"{shown} cannot be fetched: {reason}", retry_after=0) from None
+        cause = str(error) or type(error).__name__
+        raise failure(f"{shown} cannot be fetched: {cause}", cause) from None
 
 
 async def decoded(response: PageResponse, name: str, index_url: str) -> Fetched:
@@ -595,11 +603,13 @@ def _check_status(status: int, headers: Mapping[str, str], url: str) -> None:
             hint=HOW_TO_AUTHENTICATE,
             status=status,
         )
-    message = f"{shown} returned {status} {http.client.responses.get(status, '')}".rstrip()
+    cause = f"returned {status} {http.client.responses.get(status, '')}".rstrip()
+    error = UpstreamUnavailable(f"{shown} {cause}")
+    error.cause = cause
     if status in TEMPORARY_STATUSES:
         # With `retry_after`, even 0, the request is repeated here, and then by the package tool.
-        raise UpstreamUnavailable(message, retry_after=_retry_after(headers))
-    raise UpstreamUnavailable(message)
+        error.retry_after = _retry_after(headers)
+    raise error
 
 
 def _retry_after(headers: Mapping[str, str]) -> float:

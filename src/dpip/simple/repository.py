@@ -87,6 +87,9 @@ class UpstreamUnavailable(DpipError):
     http_status = 504
     side = "theirs"
     default_hint = "check the network and run `dpip doctor`; stored packages can still be installed"
+    cause = ""
+    """What went wrong, without the URL, such as "did not answer in time". Empty if it is not known
+    apart from the message. For callers that name the server in their own words."""
 
 
 class NoResponse(UpstreamUnavailable):

@@ -10,10 +10,11 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
+import msgspec
 from prometheus_client.core import GaugeMetricFamily
 
 from dpip.base.cache_directory import state
-from dpip.base.errors import DpipError
+from dpip.base.errors import DpipError, ErrorJson
 from dpip.base.system.clock import is_recent
 from dpip.base.system.processes import start_time
 from dpip.features.guard.alarm_monitor import AlarmMonitor
@@ -431,7 +432,7 @@ class GuardService(Service, Explainer):
             "DPIP_OSV_FEEDS": ",".join(settings.osv_feeds),
             "DPIP_OFFLINE": str(settings.offline),
         }
-        command = (sys.executable, "-P", "-m", "dpip", "rules", "osv", "update")
+        command = (sys.executable, "-P", "-m", "dpip", "rules", "osv", "update", "--json")
         child = await asyncio.create_subprocess_exec(
             *command, stdin=pipes.DEVNULL, stdout=pipes.DEVNULL, stderr=pipes.PIPE, env=environ
         )
@@ -444,7 +445,16 @@ class GuardService(Service, Explainer):
         await self._core.rules.reload()
         await self._spread_rules()
         if child.returncode:
-            message = errors.decode(errors="replace").partition("\nhint: ")[0]
-            self._feeds_error = message.removeprefix("error: ")[-500:] or "loading was interrupted"
+            self._feeds_error = _error_message(errors)[-500:] or "loading was interrupted"
             raise NoOsvData(self._feeds_error)
         self._feeds_error = ""
+
+
+def _error_message(stderr: bytes) -> str:
+    """Return the message of a command that has failed under `--json`, from its standard error."""
+    text = stderr.decode(errors="replace").strip()
+    try:
+        return msgspec.json.decode(text.rpartition("\n")[2], type=ErrorJson)["message"]
+    except msgspec.DecodeError:
+        # It has crashed or was killed, so this is a traceback or nothing.
+        return text

@@ -133,8 +133,7 @@ class ImportSource:
                 status=error.status,
             ) from None
         except NoResponse as error:
-            reason = error.message.partition(" cannot be fetched: ")[2] or error.message
-            message = f"{self.name} cannot be reached: {reason}"
+            message = f"{self.name} cannot be reached: {error.cause or error.message}"
             raise NoResponse(message, hint="check the URL and the network") from None
         except UpstreamUnavailable as error:
             error.hint = CHECK_URL if error.retry_after is None else _TRY_AGAIN

@@ -247,7 +247,9 @@ class TeamClient:
                     if len(received) > limit:
                         break
         except (DpipError, TimeoutError) as error:
-            reason = str(error).removeprefix(f"{url} ").removeprefix("cannot be fetched: ")
+            reason = str(error)
+            if isinstance(error, UpstreamUnavailable) and error.cause:
+                reason = error.cause
             message = f"the team server {base} cannot be reached: {reason or 'timed out'}"
             is_untrusted = isinstance(error, DpipError) and error.hint == CERTIFICATE_HINT
             raise TeamUnreachable(

@@ -346,7 +346,7 @@ class Refusals:
             message = f"The upstream index does not answer. {failure.message}"
             if name not in failure.message:
                 # The last request that failed was for another project, whose URL would mislead.
-                cause = re.sub(r"^\S+://\S+ (cannot be fetched: )?", "", failure.message)
+                cause = failure.cause or failure.message
                 message = (
                     f"Cannot get {name}. The upstream index does not answer. Last error: {cause}"
                 )

@@ -145,7 +145,7 @@ class ProjectPages:
             cached = self._current(index, name)
             if isinstance(cached, UnavailableFact):
                 # 401 is never passed over: the tool may have credentials that dpip lacks.
-                if not (self._config.rule.skips_forbidden and cached.detail.endswith("status 403")):
+                if not (self._config.rule.skips_forbidden and cached.is_forbidden):
                     return cached
                 refusal = refusal or cached
             elif cached.record != NOT_FOUND:
@@ -278,7 +278,8 @@ class ProjectPages:
                 detail = f"{bare} responded with status 401 ({HOW_TO_AUTHENTICATE})"
                 return UnavailableFact("refused", detail)
             elif response.status == 403:
-                return UnavailableFact("refused", f"{bare} responded with status 403")
+                detail = f"{bare} responded with status 403"
+                return UnavailableFact("refused", detail, is_forbidden=True)
             elif response.status != 200:
                 raise HttpFailure(bare, response.status)
             else:

@@ -214,6 +214,8 @@ class UnavailableFact(msgspec.Struct, frozen=True):
     """The kind of failure, by which an explanation chooses its words."""
     detail: str = ""
     """One line for the error message, such as the error of the last source that was tried."""
+    is_forbidden: bool = False
+    """Whether an index has responded with status 403."""
 
 
 NOT_ON_INDEX = UnavailableFact("refused", "the index that is its source does not have it")
