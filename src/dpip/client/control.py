@@ -1,24 +1,32 @@
-"""Start, find and stop the node from another process.
+"""Start, find and stop the node, dpip's caching server, from the process of a command.
 
-What a command installs must not depend on which command happened to start the node. So a node that
-starts by itself inherits neither the settings of package tools nor the active environment: it reads
-the user's own files. It does inherit `DPIP_*` settings, proxies, certificates and the location of
-those files, and remembers their digests. A command that has others restarts the node, unless
-another command is using it.
+Each *home* (dpip's data directory) has at most one node. Commands such as `dpip install` call
+`ensure_running`, which starts the node in the background if necessary. The node outlives the
+command, and that is the difficulty: what a later command installs must not depend on which command
+happened to start the node. There are two kinds of node.
 
-A node that the user has started, that plain pip and uv use after `dpip setup`, or that serves other
-machines, is shared and keeps its settings. A command whose `DPIP_*` variables differ is refused.
+An *automatic* node was started by a command that needed one. It inherits neither variables such as
+PIP_INDEX_URL nor the active virtual environment: it reads the user's configuration files. It does
+inherit the variables for `DPIP_*` settings, proxies, certificates and the location of those files,
+and records a digest of each. A command with other values restarts the node, unless another command
+is using it. For example, `DPIP_OFFLINE=1 dpip install` restarts the node offline, and the next
+plain `dpip install` restarts it online.
 
-A node with other code is restarted too, unless it is in use. A shared one only if it runs in the
-background, and is not of a later version. A background node whose Python or installation is gone is
-always restarted: it imports some modules only when it needs them, so any request may fail.
+A *shared* node keeps its settings, because others rely on them: the user has started it, plain pip
+and uv use it after `dpip setup`, or it serves other machines. A command whose `DPIP_*` variables
+differ from those settings is refused.
 
-Three things in the home let commands agree on this without talking to each other:
+After an upgrade of dpip, the node runs other code than the command. It is then restarted too,
+unless it is in use. A shared node is restarted only if it runs in the background, and is not of a
+later version. A background node whose Python or installation is gone is restarted even while in
+use: it imports some modules only when it needs them, so any request may fail.
 
-- `node.json` is the record of the running node. Its `variables` are the digests, or None if the
-  node is shared.
-- Each command that uses the node has a file named after its process ID. Nobody needs to remove it:
-  it counts only while that process lives.
+Commands agree on all this through three kinds of file in the home:
+
+- `node.json` is the *record* of the running node (`RunningNode`). Its `variables` are the digests,
+  or None if the node is shared.
+- Each command that uses the node has a file named after its process ID. Nobody needs to remove the
+  file: it counts only while that process lives.
 - A lock beside those files lets one command at a time decide to start or restart the node.
 """
 
@@ -105,9 +113,9 @@ if TYPE_CHECKING:
 
     from dpip.ipc.answers import Health, NodeIndexes, ProxyPlan, Readiness, ReportedError
 
-_KNOWN: dict[str, type[DpipError]] = {
-    kind.slug: kind
-    for kind in (
+_START_ERRORS_BY_SLUG: dict[str, type[DpipError]] = {
+    error_class.slug: error_class
+    for error_class in (
         AlreadyRunning,
         DiskFull,
         HomeNotWritable,
@@ -117,14 +125,24 @@ _KNOWN: dict[str, type[DpipError]] = {
         UsageError,
     )
 }
+"""The errors that `start` raises again when a starting node reports them."""
 SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
 HEALTH_TIMEOUT = 20.0
 """Seconds until a node counts as unresponsive: on a busy machine, it may stall for several."""
-_RUN = ["-P", "-m", "dpip", "node", "run", "--json"]
-"""How `start` has always begun the arguments of a node."""
-_HARMLESS = frozenset({"home", "port", "name", "log_level", "cache_extra_indexes", *OF_COMMANDS})
+_RUN_ARGUMENTS = ["-P", "-m", "dpip", "node", "run", "--json"]
+"""Python's first arguments for a node. They also identify a node that an older dpip has started."""
+_HARMLESS_SETTINGS = frozenset(
+    {"home", "port", "name", "log_level", "cache_extra_indexes", *OF_COMMANDS}
+)
 """Settings that do not change what the node serves, and to whom."""
-_LOCATIONS = ("HOME", "APPDATA", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS", "PIP_CONFIG_FILE", "NETRC")
+_CONFIG_LOCATION_VARIABLES = (
+    "HOME",
+    "APPDATA",
+    "XDG_CONFIG_HOME",
+    "XDG_CONFIG_DIRS",
+    "PIP_CONFIG_FILE",
+    "NETRC",
+)
 """Variables that say where the user's own configuration files are."""
 
 
@@ -185,15 +203,16 @@ def admin(home: Path) -> Admin:
 def ensure_running(settings: Settings) -> RunningNode:
     """Return a node that has the settings of this command, starting it if necessary.
 
-    If the configured port is taken, for example by another user's node, a free one is used. But
-    after `dpip setup`, pip and uv would then ask a stranger, so PortTaken is raised. Raises
-    NodeInUse, SettingsDiffer, and the errors of `start` and `stop`.
+    If the configured port is taken, for example by another user's node, a free port is used. But
+    after `dpip setup`, pip and uv would still send their requests to the configured port, so
+    PortTaken is raised. Also raises NodeInUse, SettingsDiffer, and the errors of `start` and
+    `stop`.
     """
-    home, variables = settings.home, _inherited(os.environ)
-    with _as_user(home) as has_other_users:
-        node = _usable(home)
+    home, variables = settings.home, _variable_digests(os.environ)
+    with _register_and_lock(home) as has_other_users:
+        node = _usable_node(home)
         if node and Home(home).has_secondaries():
-            node = _caught_up(home, node, with_pages=not has_other_users)
+            node = _wait_until_caught_up(home, node, with_pages=not has_other_users)
         has_our_variables = node is not None and node.variables == variables
         # After an upgrade of dpip, the old node will do while another install depends on it.
         if node and has_our_variables and (has_other_users or node.has_our_code()):
@@ -201,15 +220,15 @@ def ensure_running(settings: Settings) -> RunningNode:
         is_shared = (node is not None and node.variables is None) or serves_others(home)
         if node and is_shared:
             if not has_other_users and is_outdated(node):
-                node = _successor(home, node)
-            _require_same(settings, node)
+                node = _restart_if_possible(home, node)
+            _require_same_settings(settings, node)
             return node
         if is_shared or needs_port(home):
             # Others will use the node that is started here. So `DPIP_OFFLINE=1 dpip install` must
             # not leave them a node that differs from the settings in the file.
-            _require_same(settings, None)
+            _require_same_settings(settings, None)
         if node and has_other_users:
-            raise _in_use(node, variables)
+            raise _in_use_error(node, variables)
         if node:
             stop(home)
         return _start_on_any_port(settings, user_environment(os.environ))
@@ -217,71 +236,80 @@ def ensure_running(settings: Settings) -> RunningNode:
 
 def start_if_missing(settings: Settings) -> RunningNode:
     """Return the running node as it is, or start one with the variables of this process."""
-    with _as_user(settings.home):
-        return _usable(settings.home) or _start_on_any_port(settings, os.environ)
+    with _register_and_lock(settings.home):
+        return _usable_node(settings.home) or _start_on_any_port(settings, os.environ)
 
 
-def _usable(home: Path) -> RunningNode | None:
-    """Like `_settled`, but first replace a node whose Python or installation is gone."""
+def _usable_node(home: Path) -> RunningNode | None:
+    """Return the answering node of a home, or None. Restart it first if its code is gone."""
     node = read_record(home)
     if node and node.has_lost_installation():
         resume_if_suspended(home, node)
-        # It may have been about to stop.
+        # The node may have been about to stop anyway.
         with contextlib.suppress(NotRunning):
-            _successor(home, node)
-    return _settled(home)
+            _restart_if_possible(home, node)
+    return _wait_for_answer_or_exit(home)
 
 
-def _caught_up(home: Path, node: RunningNode, *, with_pages: bool) -> RunningNode | None:
-    """Return the node of a shared home once it has what other machines have changed."""
-    record = str(Home(home).node_record)
-    before = state(record)
+def _wait_until_caught_up(home: Path, node: RunningNode, *, with_pages: bool) -> RunningNode | None:
+    """Return the node once it has applied other machines' changes to the rules and settings.
+
+    This is for a home that several machines use. The node may restart for the changes, and None is
+    returned if it ends instead. `with_pages` lets it also restart to copy newer index pages.
+    """
+    record_path = str(Home(home).node_record)
+    old_fingerprint = state(record_path)
     # A node that does not answer may have begun to restart by itself.
     with contextlib.suppress(NotRunning):
-        if not Admin(home, node).post(CATCH_UP, with_pages=with_pages):
+        is_restarting = Admin(home, node).post(CATCH_UP, with_pages=with_pages)
+        if not is_restarting:
             return node
-    # It keeps its process and its lock, but writes a new record.
+    # A node that restarts itself keeps its process and its lock, but writes a new record.
     timeouts = Timeouts.from_environment()
     for _ in attempts(timeouts.node_stop + timeouts.node_start, 0.02):
-        if state(record) not in {before, ""} or not is_locked(home):
+        has_new_record = state(record_path) not in {old_fingerprint, ""}
+        if has_new_record or not is_locked(home):
             break
-    return _settled(home)
+    return _wait_for_answer_or_exit(home)
 
 
-def _in_use(node: RunningNode, variables: Mapping[str, str]) -> DpipError:
+def _in_use_error(node: RunningNode, variables: Mapping[str, str]) -> DpipError:
     """Return the error for a node that has other variables, and cannot be restarted now."""
-    differing = sorted({name for name, _ in (node.variables or {}).items() ^ variables.items()})
-    own = [name for name in differing if name.startswith(ENVIRONMENT_PREFIX)]
-    message = f"another command is using the node with another {', '.join(own or differing)}"
-    # The kind of error decides whether pip may run without the node. It obeys HTTPS_PROXY by
+    differing_items = (node.variables or {}).items() ^ variables.items()
+    differing = sorted({name for name, _ in differing_items})
+    dpip_variables = [name for name in differing if name.startswith(ENVIRONMENT_PREFIX)]
+    listed_names = ", ".join(dpip_variables or differing)
+    message = f"another command is using the node with another {listed_names}"
+    # The class of the error decides whether pip may run without the node. pip obeys HTTPS_PROXY by
     # itself, but would ignore a variable such as DPIP_OFFLINE.
-    if own:
+    if dpip_variables:
         return SettingsDiffer(message, hint=NodeInUse.default_hint)
     return NodeInUse(message)
 
 
-def _successor(home: Path, node: RunningNode) -> RunningNode:
-    """Restart a node and return the new one; the same one if dpip cannot restart it."""
+def _restart_if_possible(home: Path, node: RunningNode) -> RunningNode:
+    """Restart a node and return the new node, or the old node if dpip cannot restart it."""
     with contextlib.suppress(NotRestartable):
-        node = stop_for_restart(home, Admin(home, node))()
+        start_again = stop_for_restart(home, Admin(home, node))
+        node = start_again()
     return node
 
 
 def restart_if_outdated(home: Path) -> None:
-    """Restart an outdated node, or warn if it is in use or not dpip's to restart."""
+    """Restart an outdated node, or warn if it is in use or dpip cannot restart it."""
     if (node := read_record(home)) is None or not is_outdated(node):
         return
-    with using(home), _as_user(home) as has_other_users:
+    with using(home), _register_and_lock(home) as has_other_users:
         may_restart = not has_other_users or node.has_lost_installation()
-        # Another command may have replaced it while this one waited for its turn.
+        # Another command may have replaced the node while this command waited for the lock.
         if may_restart and read_record(home) == node:
-            node = _successor(home, node)
+            node = _restart_if_possible(home, node)
     if warning := outdated_warning(read_record(home) or node):
         sys.stderr.write(f"warning: {warning}\n")
 
 
 def is_outdated(node: RunningNode) -> bool:
-    """Return whether a node runs an earlier version, other code of this one, or deleted code."""
+    """Return whether a node runs an earlier version, another build, or code that is deleted."""
     if node.has_lost_installation():
         return True
     if node.version == __version__:
@@ -304,43 +332,49 @@ def outdated_warning(node: RunningNode) -> str:
     return f"the node still runs dpip {node.version}, not {__version__}: {RESTART_HINT}"
 
 
-def _require_same(settings: Settings, node: RunningNode | None) -> None:
-    """Raise SettingsDiffer if a variable differs from the setting of a shared node.
+def _require_same_settings(settings: Settings, node: RunningNode | None) -> None:
+    """Raise SettingsDiffer if a `DPIP_*` variable differs from the setting of a shared node.
 
-    None stands for the node that is about to start, with the settings in the file.
+    If `node` is None, compare with the settings file, which the node that is about to start reads.
     """
     # Only variables count. A shared node may well differ from the file, as after `dpip node start
     # --offline`: the user has started it that way.
-    given = from_environment(os.environ).keys() - _HARMLESS
-    if not given:
+    set_by_variables = from_environment(os.environ).keys() - _HARMLESS_SETTINGS
+    if not set_by_variables:
         return  # the usual case, which needs no request to the node
-    ours = comparable(settings)
+    command_values = comparable(settings)
     home = settings.home
-    theirs = Admin(home, node).get(NODE_SETTINGS) if node else comparable(saved(home))
-    if differing := sorted(name for name in given if theirs.get(name) != ours[name]):
-        variables = ", ".join(ENVIRONMENT_PREFIX + name.upper() for name in differing)
+    node_values = Admin(home, node).get(NODE_SETTINGS) if node else comparable(saved(home))
+    differing = [name for name in set_by_variables if node_values.get(name) != command_values[name]]
+    if differing:
+        variables = ", ".join(ENVIRONMENT_PREFIX + name.upper() for name in sorted(differing))
         raise SettingsDiffer(f"the node is shared, and {variables} would change it for everybody")
 
 
-def _inherited(environ: Mapping[str, str]) -> dict[str, str]:
-    """Return digests of the variables that change what a node serves; they may hold secrets."""
-    own = [ENVIRONMENT_PREFIX + name.upper() for name in names() if name not in _HARMLESS]
+def _variable_digests(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return, by name, a digest of each variable that changes what a node serves.
+
+    The values themselves are not recorded, because they may hold secrets.
+    """
+    setting_names = [name for name in names() if name not in _HARMLESS_SETTINGS]
+    dpip_variables = [ENVIRONMENT_PREFIX + name.upper() for name in setting_names]
     # SSL_CERT_FILE=ca.pem names another file in another folder, and must have another digest.
     environ = with_absolute_paths(user_environment(environ))
     return {
         name: sha256(os.fsencode(environ[name])).hexdigest()
-        for name in (*own, *NETWORK_VARIABLES, *_LOCATIONS)
+        for name in (*dpip_variables, *NETWORK_VARIABLES, *_CONFIG_LOCATION_VARIABLES)
         if environ.get(name)
     }
 
 
 @contextlib.contextmanager
-def _as_user(home: Path) -> Iterator[bool]:
-    """Register this process as a user of the node; yield whether there are others.
+def _register_and_lock(home: Path) -> Iterator[bool]:
+    """Register this process as a user of the node; yield whether other processes use it too.
 
-    Only one process at a time is inside the block.
+    The block holds a lock, so only one process at a time is inside it. The registration lasts
+    beyond the block: see `using`.
     """
-    folder, own = Home(home).node_users, f"{os.getpid()}.pid"
+    folder, own_filename = Home(home).node_users, f"{os.getpid()}.pid"
     timeouts = Timeouts.from_environment()
     with contextlib.ExitStack() as stack:
         # If the users cannot be listed, assume that there are some, so that no install loses its
@@ -348,7 +382,8 @@ def _as_user(home: Path) -> Iterator[bool]:
         has_others = True
         # A running node goes on serving from a home that has become full or read-only.
         with contextlib.suppress(OSError, HomeNotWritable):
-            # A node with this code has checked the formats, for which SQLite would be loaded.
+            # Checking the home's format would import SQLite, which is slow. A node that runs the
+            # same code as this command has made that check already.
             node = read_record(home)
             prepare(home, checks_format=not (node and node.has_our_code()))
             folder.mkdir(exist_ok=True)
@@ -357,36 +392,38 @@ def _as_user(home: Path) -> Iterator[bool]:
             with announcing_slow_start():
                 stack.callback(wait_for_lock(folder / "users.lock", seconds))
             for path in folder.glob("*.pid"):
-                # That command has ended. The start time tells it from a later process with its ID.
+                # Remove the files of commands that have ended. Each file holds a start time, which
+                # tells the command from a later process with the same ID.
                 if path.read_text() != start_time(int(path.stem)):
                     path.unlink()
-            has_others = any(path.name != own for path in folder.glob("*.pid"))
-            (folder / own).write_text(start_time(os.getpid()) or "")
+            has_others = any(path.name != own_filename for path in folder.glob("*.pid"))
+            (folder / own_filename).write_text(start_time(os.getpid()) or "")
         yield has_others
 
 
-_blocks: Counter[Path] = Counter()
+_open_blocks: Counter[Path] = Counter()
 """The number of open `using` blocks, by home."""
-_blocks_lock = threading.Lock()
+_open_blocks_lock = threading.Lock()
 
 
 @contextlib.contextmanager
 def using(home: Path, *, stop_node: bool = False) -> Iterator[None]:
     """Limit this process's use of the node to a block, for a process that lives on afterwards.
 
-    `ensure_running` registers a user until it ends, and nobody restarts a node that has one. With
-    `stop_node`, the block ends with `stop_if_unused`.
+    `ensure_running` registers a process as a user of the node until that process ends, which keeps
+    other commands from restarting the node. The end of this block removes the registration. With
+    `stop_node`, it also calls `stop_if_unused`.
     """
-    with _blocks_lock:
-        _blocks[home] += 1
+    with _open_blocks_lock:
+        _open_blocks[home] += 1
     try:
         yield
     finally:
-        with _blocks_lock:
-            _blocks[home] -= 1
+        with _open_blocks_lock:
+            _open_blocks[home] -= 1
             # A process has one file for all its blocks, which threads of the Python API may have
             # open at the same time.
-            if not _blocks[home]:
+            if not _open_blocks[home]:
                 with contextlib.suppress(OSError):
                     (Home(home).node_users / f"{os.getpid()}.pid").unlink()
         if stop_node:
@@ -395,7 +432,7 @@ def using(home: Path, *, stop_node: bool = False) -> Iterator[None]:
 
 def stop_if_unused(home: Path) -> None:
     """Stop a node that is not shared, unless another process is using it. Raises StopFailed."""
-    with using(home), _as_user(home) as has_other_users:
+    with using(home), _register_and_lock(home) as has_other_users:
         node = read_record(home)
         if node and node.variables is not None and not has_other_users:
             stop(home)
@@ -403,14 +440,15 @@ def stop_if_unused(home: Path) -> None:
 
 @contextlib.contextmanager
 def node_with_pips_index(settings: Settings) -> Iterator[RunningNode]:
-    """Replace a node that has started by itself by one with all variables of this process.
+    """Replace an automatic node, for a block, by one that has all variables of this process.
 
-    It is stopped at the end of the block. Raises NodeInUse and SettingsDiffer.
+    The sync of a mirror needs this, because an automatic node ignores PIP_INDEX_URL. The new node
+    is stopped at the end of the block. Raises NodeInUse and SettingsDiffer.
     """
     if serves_others(settings.home):
         raise SettingsDiffer("the node is shared, and pip's index would change it for everybody")
     with using(settings.home, stop_node=True):
-        with _as_user(settings.home) as has_other_users:
+        with _register_and_lock(settings.home) as has_other_users:
             if has_other_users:
                 raise NodeInUse("another command is using the node with another index than pip's")
             stop(settings.home)
@@ -419,28 +457,33 @@ def node_with_pips_index(settings: Settings) -> Iterator[RunningNode]:
 
 
 def _start_on_any_port(settings: Settings, environ: Mapping[str, str]) -> RunningNode:
+    """Start an automatic node, on a free port if its own is taken and no tool relies on that."""
     # The node copies the digests into its record, which marks it as not shared.
-    environ = {**environ, STARTED_WITH: json.dumps(_inherited(os.environ))}
+    environ = {**environ, STARTED_WITH: json.dumps(_variable_digests(os.environ))}
     try:
         return start(settings, environ=environ)
     except PortTaken:
-        if needs_port(settings.home) and not _is_owners_port(settings):
+        if needs_port(settings.home) and not _is_port_used_by_same_home(settings):
             raise
         # Commands find the port in the record, so any free one will do.
         return start(settings, ["--port", "0"], environ)
     except AlreadyRunning:
-        # Another process is starting it at this moment.
+        # Another process is starting the node at this moment.
         if (node := wait_for(settings.home)) is None:
             raise
         return node
 
 
-def _is_owners_port(settings: Settings) -> bool:
-    """Return whether another node of a shared home has its port, such as that of another job."""
+def _is_port_used_by_same_home(settings: Settings) -> bool:
+    """Return whether the port is taken by another node of this home, such as another job's.
+
+    That can happen only in a home that several machines use.
+    """
     if not Home(settings.home).has_secondaries():
         return False
     seconds = settings.timeouts.port_owner
     try:
+        # This fails unless the server proves that it knows the token of the home's owner.
         connect(settings.url, Owner(settings.home).token(), timeout=seconds).close()
     except OSError:
         return False
@@ -456,11 +499,14 @@ def needs_port(home: Path) -> bool:
 
 
 def prepare_to_serve(settings: Settings) -> None:
-    """Prepare for an invitation or a trust rule. Raises the errors of `ensure_running`."""
+    """Give an automatic node this command's variables, before other machines are let in.
+
+    Call it before creating an invitation or a trust rule. Raises the errors of `ensure_running`.
+    """
     node = read_record(settings.home)
     if node is not None and node.variables is not None:
         # An install has started the node. Its variables must not become the team's settings, and
-        # once it serves others, the node is no longer restarted for other ones.
+        # once it serves others, the node is no longer restarted to change them.
         ensure_running(settings)
 
 
@@ -483,7 +529,7 @@ def wait_for(home: Path, seconds: float | None = None) -> RunningNode | None:
     """Return the node of a home that another process is starting; None if it does not answer."""
     with announcing_slow_start():
         for _ in attempts(seconds or Timeouts.from_environment().node_start, 0.05):
-            if (node := _answering(home)) is not None:
+            if (node := _node_if_answering(home)) is not None:
                 return node
     return None
 
@@ -497,7 +543,14 @@ def start(
     default that of this process, so that it has the same index as with `dpip node run`.
     Raises the error that the node reported, or StartFailed.
     """
-    command = [sys.executable, *_RUN, "--background", "--home", str(settings.home), *flags]
+    command = [
+        sys.executable,
+        *_RUN_ARGUMENTS,
+        "--background",
+        "--home",
+        str(settings.home),
+        *flags,
+    ]
     with tempfile.TemporaryFile() as errors:
         child = subprocess.Popen(
             command,
@@ -512,24 +565,25 @@ def start(
         )
         # The node prints "ready URL" once it listens, or else an error as JSON, and ends.
         with announcing_slow_start():
-            ready = _line(child, Timeouts.from_environment().node_start)
-        if ready is None:
-            # It is not killed: plain pip and uv may need it, and a new one would be no faster.
-            child.returncode = 0
+            line = _first_line(child, Timeouts.from_environment().node_start)
+        if line is None:
+            # The node is not killed: plain pip and uv may need it, and a second attempt would be no
+            # faster.
+            child.returncode = 0  # keeps Popen from warning, as below
             raise StartFailed(
                 f"the node (process {child.pid}) is still starting",
                 hint="try again in a moment, or see `dpip node logs`",
             )
-        if not ready.startswith("ready "):
+        if not line.startswith("ready "):
             # A node that has failed is about to end, and may still be writing its error.
             with contextlib.suppress(subprocess.TimeoutExpired):
                 child.wait(1.0)
             child.kill()
             child.wait()
             errors.seek(0)
-            error = _failure(errors.read().decode("utf-8", "replace"), child.returncode)
-            # The others are about the options of this start, or about a node that does run. And
-            # a home that is too old must stay as it is.
+            error = _start_error(errors.read().decode("utf-8", "replace"), child.returncode)
+            # Save the reason for `last_start_failure`, except for errors about the options of this
+            # start or about a node that does run. A home that is too old must not be written to.
             if not isinstance(error, AlreadyRunning | PortTaken | UsageError | HomeTooOld):
                 with contextlib.suppress(OSError):
                     Home(settings.home).start_failure.write_text(error.message, "utf-8")
@@ -538,7 +592,7 @@ def start(
             raise error
         # Popen would warn about a child that outlives this process.
         child.returncode = 0
-    started = RunningNode(pid=child.pid, started=start_time(child.pid) or "", url=ready.split()[1])
+    started = RunningNode(pid=child.pid, started=start_time(child.pid) or "", url=line.split()[1])
     return read_record(settings.home) or started
 
 
@@ -551,7 +605,7 @@ def last_start_failure(home: Path) -> str:
 
 
 def as_arguments(flags: Mapping[str, object]) -> list[str]:
-    """Return the options that were given as arguments for `dpip node run`."""
+    """Turn options into arguments of `dpip node run`: {"port": 80} gives ["--port", "80"]."""
     arguments: list[str] = []
     for name, value in flags.items():
         flag = "--" + name.replace("_", "-")
@@ -561,7 +615,8 @@ def as_arguments(flags: Mapping[str, object]) -> list[str]:
         if value is True:
             arguments.append(flag)
         elif isinstance(value, list):
-            arguments += [arg for one in value for arg in (flag, str(one))]
+            for item in value:
+                arguments += [flag, str(item)]
         else:
             arguments += [flag, str(value)]
     return arguments
@@ -570,42 +625,46 @@ def as_arguments(flags: Mapping[str, object]) -> list[str]:
 def stop_for_restart(
     home: Path, admin: Admin, network: Mapping[str, str] | None = None
 ) -> Callable[[], RunningNode]:
-    """Stop a node, and return a function that starts one as this one was started.
+    """Stop a node, and return a function that starts it again with its flags and variables.
 
-    `network` replaces its `NETWORK_VARIABLES`. Raises NotRestartable, and UsageError if the
-    settings are invalid: then the node goes on. Also raises the errors of `stop`.
+    `network` replaces the node's `NETWORK_VARIABLES` (proxies and certificates). Raises
+    NotRestartable, or UsageError if the settings are invalid; in both cases the node keeps running.
+    Also raises the errors of `stop`.
     """
-    if (launch := _launch_of(home, admin)) is None:
+    if (launch := _flags_and_environ_of(home, admin)) is None:
         raise NotRestartable(
             f"the node (process {admin.node.pid}) runs in a terminal or under a service manager"
         )
     flags, environ = launch
     if network is not None:
-        others = {name: value for name, value in environ.items() if name not in NETWORK_VARIABLES}
-        environ = {**others, **network}
-        if STARTED_WITH in others:
-            environ = {**environ, STARTED_WITH: json.dumps(_inherited(environ))}
+        kept = {name: value for name, value in environ.items() if name not in NETWORK_VARIABLES}
+        environ = {**kept, **network}
+        # The digests of an automatic node must match its new variables.
+        if STARTED_WITH in kept:
+            environ = {**environ, STARTED_WITH: json.dumps(_variable_digests(environ))}
     stop(home)
     return partial(start, Settings(home=home), flags, environ)
 
 
-def _launch_of(home: Path, admin: Admin) -> tuple[list[str], Mapping[str, str]] | None:
+def _flags_and_environ_of(home: Path, admin: Admin) -> tuple[list[str], Mapping[str, str]] | None:
     """Return the flags and variables of a node; None if `start` has not started it."""
     node = admin.node
     with contextlib.suppress(NotRunning):
         if (launch := admin.get(LAUNCH)) is None:
             return None
-        # Commands that are running know the node by its port.
+        # A node that was free to choose its port keeps it, because running commands use that port.
         port = {"port": urlsplit(node.url).port} if launch["any_port"] else {}
         return as_arguments(launch["flags"] | port), launch["environ"]
-    # A node that hangs, or is too old for the query, needs a restart most of all.
-    if (process := launch_of(node.pid) if may_signal(home, node) else None) is None:
+    # A node that hangs, or is too old for the query, needs a restart most of all. So ask the
+    # operating system for its command line and environment.
+    process = launch_of(node.pid) if may_signal(home, node) else None
+    if process is None:
         raise NotRestartable(
             f"the node (process {node.pid}) does not say how it was started",
             hint="run `dpip node stop`, and start it as before",
         )
     (_, *argv), environ = process
-    if argv[: len(_RUN)] != _RUN or "--home" not in argv:
+    if argv[: len(_RUN_ARGUMENTS)] != _RUN_ARGUMENTS or "--home" not in argv:
         return None
     # `start` puts the flags after `--home DIR`.
     return argv[argv.index("--home") + 2 :], environ
@@ -621,14 +680,16 @@ def stop(home: Path) -> RunningNode:
         resume_if_suspended(home, node)
         request_stop(node.pid)
     else:
-        # The ID may be that of another process. On a connection, the node proves who it is.
+        # The recorded process ID may belong to another process, so send a request instead of a
+        # signal. On a connection, the node proves its identity.
         Admin(home, node).post(STOP)
-    # `node_stop` includes the default time for downloads.
+    # A stopping node gives running downloads `stop_timeout` seconds. `node_stop` allows for the
+    # default of that setting, so wait longer for a node that has a higher value.
     extra_time = max(0.0, (node.stop_timeout or 0.0) - Settings(home).stop_timeout)
     if _ends_within(timeouts.node_stop + extra_time, home, node):
         return node
     if may_signal(home, node):
-        # Nothing is lost by that: a home is made to survive a crash.
+        # Killing the node loses nothing: a home is made to survive a crash.
         sys.stderr.write(f"dpip: the node (process {node.pid}) does not stop, so it is killed\n")
         kill(node.pid)
         if _ends_within(timeouts.node_settling, home, node):
@@ -641,16 +702,17 @@ def stop(home: Path) -> RunningNode:
 
 def stop_process(node: RunningNode) -> None:
     """Like `stop`, for a record that is known to be true. It opens no file of the node's home."""
-    for end in (request_stop, kill):
+    for send_signal in (request_stop, kill):
         if is_alive(node):
-            end(node.pid)
+            send_signal(node.pid)
         if any(not is_alive(node) for _ in attempts(Timeouts.from_environment().node_stop, 0.02)):
             return
     raise StopFailed(f"the node (process {node.pid}) did not stop in time")
 
 
 def _ends_within(seconds: float, home: Path, node: RunningNode) -> bool:
-    if node.started and this_process()[1]:
+    _, own_start_time = this_process()
+    if node.started and own_start_time:
         return any(not is_alive(node) for _ in attempts(seconds, 0.02))
     # Where the system does not say when a process started, as on Linux without /proc, the ID alone
     # proves nothing. But the node holds the lock of its home while it runs.
@@ -658,7 +720,7 @@ def _ends_within(seconds: float, home: Path, node: RunningNode) -> bool:
 
 
 def health_of(home: Path, node: RunningNode) -> Health:
-    """Return `health` for the owner, and leave a suspended node as it is. Raises NotRunning."""
+    """Return `health` as the owner sees it. Raises NotRunning, also for a suspended node."""
     if is_alive(node) and is_suspended(node.pid):
         hint = f"the next install lets it go on; or {RESTART_HINT}"
         raise NotRunning(f"the node (process {node.pid}) is suspended", hint=hint)
@@ -667,7 +729,7 @@ def health_of(home: Path, node: RunningNode) -> Health:
 
 def health(url: str, home: Path | None = None, timeout: float = HEALTH_TIMEOUT) -> Health:
     """Return the JSON of `/healthz`, as the owner sees it if `home` is given. Raises NotRunning."""
-    answer: Health = _get(url, "/healthz", timeout, home)
+    answer: Health = _get_json(url, "/healthz", timeout, home)
     return answer
 
 
@@ -678,26 +740,29 @@ def is_offline(url: str) -> bool:
 
 def readiness(home: Path, url: str) -> Readiness:
     """Return the JSON of `/readyz` as the owner sees it: `status`, and any `problems`."""
-    answer: Readiness = _get(url, "/readyz", HEALTH_TIMEOUT, home)
+    answer: Readiness = _get_json(url, "/readyz", HEALTH_TIMEOUT, home)
     return answer
 
 
 def indexes(home: Path, url: str) -> NodeIndexes:
     """Return the JSON of `/upstream/`: for which indexes the node answers."""
-    answer: NodeIndexes = _get(url, "/upstream/", 30.0, home)
+    answer: NodeIndexes = _get_json(url, "/upstream/", 30.0, home)
     _require_key(answer, "urls")
     return answer
 
 
 def proxy_plan(home: Path, url: str, headers: Mapping[str, str]) -> ProxyPlan:
-    """Return the longer JSON that `/upstream/` has for the headers of `plan_headers`."""
-    answer: ProxyPlan = _get(url, "/upstream/", 30.0, home, headers)
+    """Return the JSON of `/upstream/` with the details that dpip's proxy needs for a command.
+
+    `headers` ask for those details, and come from `relay_protocol.plan_headers`.
+    """
+    answer: ProxyPlan = _get_json(url, "/upstream/", 30.0, home, headers)
     _require_key(answer, "has_rules")
     return answer
 
 
 def _require_key(answer: Mapping[str, object], key: str) -> None:
-    """Raise NotRunning if an answer of `/upstream/` lacks a key, as an error does."""
+    """Raise NotRunning if an answer of `/upstream/` lacks a key, as an error response does."""
     if key not in answer:
         hint = f"if it is of an earlier version, {RESTART_HINT}"
         raise NotRunning(
@@ -705,14 +770,17 @@ def _require_key(answer: Mapping[str, object], key: str) -> None:
         )
 
 
-def _get(
+def _get_json(
     url: str,
     path: str,
     timeout: float,
     home: Path | None,
     headers: Mapping[str, str] | None = None,
 ) -> Any:
-    """Ask a node as the owner of `home`; anonymously without one, or if it is not that home's."""
+    """Request a path from a node, with the token of the owner of `home`. Raises NotRunning.
+
+    The request is anonymous if `home` is None, or if the server cannot prove to be its node.
+    """
     connection, credentials = None, {}
     try:
         if home is not None:
@@ -723,16 +791,15 @@ def _get(
                 # its port never gets to see it.
                 connection = connect(url, token, timeout=timeout)
                 credentials = {"Authorization": f"Bearer {token}", **(headers or {})}
-        with request(
-            connection or connect_without_proof(url, timeout), url, path, credentials
-        ) as response:
+        connection = connection or connect_without_proof(url, timeout)
+        with request(connection, url, path, credentials) as response:
             answer = read_json(response)
     except (OSError, ValueError) as error:
         raise NotRunning(f"{url} does not answer: {error}", hint=RESTART_HINT) from None
     return dict(answer)
 
 
-def _answering(home: Path) -> RunningNode | None:
+def _node_if_answering(home: Path) -> RunningNode | None:
     node = read_record(home)
     try:
         return node if node and health(node.url, timeout=2.0) else None
@@ -740,22 +807,22 @@ def _answering(home: Path) -> RunningNode | None:
         return None
 
 
-def _settled(home: Path) -> RunningNode | None:
-    """Return the node of a home; None if there is none, or once a stopping one has ended.
+def _wait_for_answer_or_exit(home: Path) -> RunningNode | None:
+    """Return the node of a home once it answers; None if there is no node, or once it has ended.
 
-    Raises NotRunning if it neither answers nor ends.
+    Raises NotRunning if the node neither answers nor ends.
     """
     for _ in attempts(Timeouts.from_environment().node_settling, 0.05):
         if (recorded := read_record(home)) is None:
             return None
         resume_if_suspended(home, recorded)
-        if (node := _answering(home)) is not None:
+        if (node := _node_if_answering(home)) is not None:
             return node
         pid = recorded.pid
     raise NotRunning(f"the node (process {pid}) does not answer", hint=RESTART_HINT)
 
 
-def _line(child: subprocess.Popen[bytes], timeout: float) -> str | None:
+def _first_line(child: subprocess.Popen[bytes], timeout: float) -> str | None:
     """Return the first line of a child's output; empty if it ends, and None after the time-out."""
     lines: list[bytes] = []
 
@@ -771,16 +838,16 @@ def _line(child: subprocess.Popen[bytes], timeout: float) -> str | None:
     return lines[0].decode("utf-8", "replace").strip() if lines else None
 
 
-def _failure(output: str, exit_code: int) -> DpipError:
+def _start_error(output: str, exit_code: int) -> DpipError:
     """Return the error that the child reported as JSON in its last line, or why it crashed."""
     output = output.replace(FAULT_NOTICE.format(version=__version__), "")
     # Python may go on to complain about the objects that the failure has left half built.
     lines = output.partition("\nException ignored")[0].strip().splitlines()
     try:
         reported: ReportedError = json.loads(lines[-1])
-        # Callers act on the kind of error: after PortTaken, for example, they try another port.
-        kind = _KNOWN.get(reported["error"], StartFailed)
-        return kind(reported["message"], hint=reported["hint"])
+        # Callers act on the class of the error. After PortTaken, they try another port.
+        error_class = _START_ERRORS_BY_SLUG.get(reported["error"], StartFailed)
+        return error_class(reported["message"], hint=reported["hint"])
     except (IndexError, KeyError, TypeError, ValueError):
         # After a crash, the last line is that of the traceback, which names the exception.
         reason = lines[-1] if lines else f"it ended with code {exit_code}, and no message"

@@ -251,8 +251,8 @@ def test_a_signal_while_its_node_starts_leaves_no_temporary_home(
     tmp_path: Path, number: int
 ) -> None:
     code = (
-        "import runpy, signal; from dpip.client import control; wait = control._line;"
-        f"control._line = lambda *args: signal.raise_signal({number}) or wait(*args);"
+        "import runpy, signal; from dpip.client import control; wait = control._first_line;"
+        f"control._first_line = lambda *args: signal.raise_signal({number}) or wait(*args);"
         "runpy.run_module('dpip', run_name='__main__')"
     )
     argv = [sys.executable, "-c", code, "install", "--no-cache-dir", "--no-index", "lamp"]

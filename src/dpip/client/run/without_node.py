@@ -1,11 +1,15 @@
-"""Decide whether a package tool may run without the node.
+"""Decide whether a package tool may run without the node, dpip's caching server.
 
-A tool can miss the node for two reasons: it has a setting that leads around dpip's proxy, such as
-`pip --proxy URL`, or no node can be started. Either way, the question is whether the home has
-private packages, routes or other rules, or the setting `index_url` or `offline`. If not, the node
-is only a cache, and a tool that misses it is merely slower, so dpip warns. If it has, the tool
-might install what the rules forbid, or a stranger's package from PyPI in place of the company's, so
-dpip refuses. The option `--no-node` runs a command without the node in any case.
+`dpip install` and `dpip run` send a tool's requests through a local proxy to the node
+(`tool_environment.py`). That can fail for two reasons: the tool has a setting that leads around
+dpip's proxy, such as `pip --proxy URL`, or no node can be started.
+
+Either way, the question is whether the *home* (dpip's data directory) has rules, such as private
+packages, blocks or routes to other indexes, or the setting `index_url` or `offline`. If it has
+none, the node is only a cache. A tool that misses the cache is merely slower, so dpip warns.
+Otherwise the tool might install what the rules forbid, or a stranger's package from PyPI in place
+of the company's, so dpip refuses. The option `--no-node` runs a command without the node in any
+case. The rules belong to dpip's features, so this module asks for them through `ToolAdditions`.
 
 Root never uses the node of another user's home (`cli/as_root.py`), so a similar question decides
 whether `sudo -E dpip install` may go on.
@@ -50,21 +54,23 @@ class BypassesNode(UsageError):
 
 
 def check_bypasses(
-    command: ToolCommand, settings: ToolSettings, loaded: Settings, additions: ToolAdditions
+    command: ToolCommand, tool_settings: ToolSettings, settings: Settings, additions: ToolAdditions
 ) -> None:
     """Raise BypassesNode or warn if the tools of a command would not use the proxy of dpip."""
-    _check_pip_options(command, loaded, additions)
+    _check_pip_options(command, settings, additions)
     # The node connects in place of the tool, which it cannot do through a socks5:// proxy, say.
-    if scheme := settings.unsupported_proxy:
+    if scheme := tool_settings.unsupported_proxy:
         raise BypassesNode(f"a {scheme}:// proxy bypasses the node", hint="use an http:// proxy")
     # For example `https-proxy` in uv.toml, which uv prefers to the variables that dpip sets.
-    if tool_and_file := own_proxy(command):
-        message = "{} bypasses the node, because {} sets a proxy".format(*tool_and_file)
-        _refuse_or_warn(loaded, additions, message, "use the variable HTTPS_PROXY instead")
-    # Such a file may set a proxy too. Without rules, it is left to the tool to accept or refuse it.
-    # The files come first, because they have been parsed already, and reading the rules is slow.
+    if tool_and_source := own_proxy(command):
+        tool, source = tool_and_source
+        message = f"{tool} bypasses the node, because {source} sets a proxy"
+        _refuse_or_warn(settings, additions, message, "use the variable HTTPS_PROXY instead")
+    # A configuration file that dpip cannot parse may set a proxy too. Without rules, it is left to
+    # the tool to accept or refuse that file. The files are checked before the rules, because they
+    # have been parsed already, and reading the rules is slow.
     problem = unknown_settings(command)
-    if problem and _needs_node(loaded, additions):
+    if problem and _needs_node(settings, additions):
         raise BypassesNode(
             f"dpip cannot tell whether the command would bypass your rules or settings, because"
             f" {problem}",
@@ -72,21 +78,24 @@ def check_bypasses(
         )
 
 
-def _check_pip_options(command: ToolCommand, loaded: Settings, additions: ToolAdditions) -> None:
-    """Raise BypassesNode if pip leaves the proxy or, in a home with rules, if it may."""
+def _check_pip_options(command: ToolCommand, settings: Settings, additions: ToolAdditions) -> None:
+    """Raise BypassesNode, or warn, if an option of pip bypasses dpip's proxy.
+
+    In a home with rules, also raise it for an option that dpip does not know.
+    """
     options = unsafe_options(command)
     if bypass := next((option for option in options if option.name in BYPASSES), None):
         message, hint = f"{bypass.shown} bypasses the node", BYPASSES[bypass.name]
-        # Nothing of this command would use the node. In a home without rules, the caller catches
-        # the error and runs pip as it is.
+        # The command itself takes pip's options, so no part of it would use the node. In a home
+        # without rules, the caller catches the error and runs pip as it is.
         if command.tool.takes_pip_options:
             raise BypassesNode(message, hint=hint)
-        # The other tools of the command can still use the node.
-        _refuse_or_warn(loaded, additions, f"pip's {message}", hint)
+        # pip is only one of the tools that the command may start. The others can use the node.
+        _refuse_or_warn(settings, additions, f"pip's {message}", hint)
         return
     # The remaining options are unknown to dpip, perhaps those of a newer pip. Without rules, the
-    # worst that one can do is to miss the cache, which is no reason to refuse it.
-    if not options or not _needs_node(loaded, additions):
+    # worst that such an option can do is to miss the cache, which is no reason to refuse it.
+    if not options or not _needs_node(settings, additions):
         return
     if unknown := first_unknown(options, command):
         raise BypassesNode(
@@ -96,47 +105,51 @@ def _check_pip_options(command: ToolCommand, loaded: Settings, additions: ToolAd
         )
 
 
-def _refuse_or_warn(loaded: Settings, additions: ToolAdditions, message: str, hint: str) -> None:
-    if _needs_node(loaded, additions):
+def _refuse_or_warn(settings: Settings, additions: ToolAdditions, message: str, hint: str) -> None:
+    if _needs_node(settings, additions):
         raise BypassesNode(message, hint=hint)
     sys.stderr.write(f"dpip: not cached: {message}; {hint}\n")
 
 
 def go_without_node_or_raise(
-    loaded: Settings, additions: ToolAdditions, error: DpipError, fallback: str
+    settings: Settings, additions: ToolAdditions, error: DpipError, fallback: str
 ) -> None:
-    """Warn that the command runs without the node because of an error, or raise that error."""
-    if may_go_without_node(loaded, additions, error):
+    """Warn that the command runs without the node because of an error, or raise that error.
+
+    `fallback` ends the warning, and tells the user what happens instead.
+    """
+    if may_go_without_node(settings, additions, error):
         debug_log.debug("going on without the node: %s", error, error=error)
-        state = "not cached" if isinstance(error, BypassesNode) else "no node"
-        sys.stderr.write(f"dpip: {state} ({error.message}): {fallback}\n")
+        label = "not cached" if isinstance(error, BypassesNode) else "no node"
+        sys.stderr.write(f"dpip: {label} ({error.message}): {fallback}\n")
         if isinstance(error, control.StartFailed):
             sys.stderr.write(f"dpip: hint: {error.hint}\n")
-    elif lost := _lost_without_node(loaded, additions):
-        # Otherwise a node that cannot start would leave the user no way to install anything.
+    elif lost := _lost_without_node(settings, additions):
+        # Name the option in the hint. Without it, a node that cannot start would leave the user no
+        # way to install anything.
         hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and so ignores {lost}"
-        if control.needs_port(loaded.home):
-            # The user's own settings lead to the node too.
+        if control.needs_port(settings.home):
+            # After `dpip setup`, the tool's own settings lead to the node too.
             hint += ", after `dpip setup --undo`"
         raise type(error)(error.message, hint=hint.removeprefix("; ")) from None
     else:
         raise error
 
 
-def may_go_without_node(loaded: Settings, additions: ToolAdditions, error: DpipError) -> bool:
-    """Return whether tools give the same result without the node, which has failed."""
+def may_go_without_node(settings: Settings, additions: ToolAdditions, error: DpipError) -> bool:
+    """Return whether tools give the same result without the node, which `error` has ruled out."""
     # PortTaken: `dpip setup` has told pip this port, so pip's own settings lead to the stranger who
     # has it now. SettingsDiffer: the user has asked for something like DPIP_OFFLINE=1, which the
     # tool alone would ignore.
     if isinstance(error, PortTaken | control.SettingsDiffer):
         return False
-    # It would stay so for every command, and a warning does not show the repair.
+    # This error would recur for every command, and a warning would not show the hint that fixes it.
     if isinstance(error, HomeOfAnotherUser):
         return False
     # After `dpip setup`, the user's own settings lead to the very node that has not started.
-    if isinstance(error, control.StartFailed) and control.needs_port(loaded.home):
+    if isinstance(error, control.StartFailed) and control.needs_port(settings.home):
         return False
-    return not _needs_node(loaded, additions)
+    return not _needs_node(settings, additions)
 
 
 class InheritedSettings(NamedTuple):
@@ -151,22 +164,24 @@ class InheritedSettings(NamedTuple):
 def inherited_settings(home: Path, owner: int, additions: ToolAdditions) -> InheritedSettings:
     """Return the settings with which root gets the same packages without another user's home.
 
-    Raises HomeOfAnotherUser if there are none, because that home has rules or files of its own.
+    Raises HomeOfAnotherUser if no settings can do that, because the home has rules or works
+    offline, or if the home cannot be read.
     """
 
-    def examine() -> str:
+    def read_as_json() -> str:
         # Root's own variables apply to its command in any case, so only saved settings count.
-        loaded = saved(home)
-        if loaded.team:
-            has_rules = additions.has_rules_besides_team(loaded)
+        settings = saved(home)
+        if settings.team:
+            has_rules = additions.has_rules_besides_team(settings)
         else:
-            has_rules = additions.rules_in_force(loaded).forbids_bypass
-        lost, index_url = _lost_and_index_url(loaded, has_rules=has_rules)
-        return json.dumps([lost, index_url, loaded.team, loaded.url])
+            has_rules = additions.rules_in_force(settings).forbids_bypass
+        lost, index_url = _lost_and_index_url(settings, has_rules=has_rules)
+        return json.dumps([lost, index_url, settings.team, settings.url])
 
     try:
-        # As the owner, because even reading a database creates files beside it.
-        lost, *values = json.loads(users.call_as(owner, examine))
+        # Read in a child process that runs as the owner, because even reading a database creates
+        # files beside it, and those must not belong to root.
+        lost, *values = json.loads(users.call_as(owner, read_as_json))
     except ChildProcessError as error:
         problem = f"root cannot tell whether it has rules: {error}"
     else:
@@ -181,26 +196,30 @@ def inherited_settings(home: Path, owner: int, additions: ToolAdditions) -> Inhe
     )
 
 
-def _needs_node(loaded: Settings, additions: ToolAdditions) -> bool:
-    return bool(_lost_without_node(loaded, additions))
+def _needs_node(settings: Settings, additions: ToolAdditions) -> bool:
+    return bool(_lost_without_node(settings, additions))
 
 
-def _lost_without_node(loaded: Settings, additions: ToolAdditions) -> str:
+def _lost_without_node(settings: Settings, additions: ToolAdditions) -> str:
     """Return what a tool would not obey without the node, such as "its rules"; "" if nothing."""
-    has_rules = additions.rules_in_force(loaded).forbids_bypass
-    lost, index_url = _lost_and_index_url(loaded, has_rules=has_rules)
-    # `dpip setup` always sets it. If it names PyPI, the node replaces nothing.
+    has_rules = additions.rules_in_force(settings).forbids_bypass
+    lost, index_url = _lost_and_index_url(settings, has_rules=has_rules)
+    # `dpip setup` always sets `index_url`. If it names PyPI, the node replaces nothing.
     if index_url and not is_public_index(index_url):
         return "its setting index_url"
     return lost
 
 
-def _lost_and_index_url(loaded: Settings, *, has_rules: bool) -> tuple[str, str]:
-    """Read the home: return what would be lost besides its index, or else "" and that index."""
+def _lost_and_index_url(settings: Settings, *, has_rules: bool) -> tuple[str, str]:
+    """Return what a tool would ignore without the node, and the home's setting `index_url`.
+
+    The first value is a phrase for messages, such as "its rules", and leaves `index_url` out of
+    account. The URL is returned only if that phrase is empty.
+    """
     if has_rules:
         return "its rules", ""
     try:
-        index_url, is_offline = index_url_and_offline(loaded)
+        index_url, is_offline = index_url_and_offline(settings)
     except DpipError:
         return "the settings that it was started with", ""
     if is_offline:
@@ -209,9 +228,13 @@ def _lost_and_index_url(loaded: Settings, *, has_rules: bool) -> tuple[str, str]
 
 
 def update_no_rules_mark(home: Path, additions: ToolAdditions) -> None:
-    """Record for new shells whether uv may bypass the node once dpip has been uninstalled."""
+    """Record for new shells whether uv may bypass the node once dpip has been uninstalled.
+
+    The *mark* is a file in the home, which the script of `setup/shell_check.py` looks for.
+    """
     rules = None
-    # A home that cannot be read may have rules. One without `dpip setup` needs no mark.
+    # None removes the mark. A home that cannot be read may have rules, and a home without `dpip
+    # setup` needs no mark.
     with contextlib.suppress(DpipError):
         if control.needs_port(home) and not _needs_node(saved(home), additions):
             rules = RulesInForce.NONE

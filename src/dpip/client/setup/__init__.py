@@ -1,7 +1,9 @@
-"""`dpip setup`: the settings, shell files and service with which plain tools use the node.
+"""`dpip setup`: makes pip, uv and poetry use the node even when they are run without dpip.
 
-`cli/commands/setup.py` is the command. `setup.py` writes the settings of pip, uv and poetry, and
-`shell_files.py` the variables. Each new shell runs the script of `shell_check.py`, which starts a
-missing node, or notices that dpip was uninstalled (decision 60). `plain_tools.py` tells `dpip
-doctor` whether all that works.
+The node is dpip's caching server. A tool that is run without dpip is called *plain*.
+
+`cli/commands/setup.py` is the command. `setup.py` plans the settings of pip, uv and poetry, and
+`shell_files.py` the script that sets uv's environment variables. Each new shell also runs the
+script of `shell_check.py`, which starts a missing node, or notices that dpip was uninstalled
+(decision 60). `plain_tools.py` tells `dpip doctor` whether each plain tool does use the node.
 """

@@ -1,11 +1,15 @@
-"""Takes back the changes of `dpip setup` by their values, if a file has lost its marks. Pure.
+"""Undoes the changes of `dpip setup` in a configuration file that has lost dpip's comments.
 
-`base/config_lines.py` marks dpip's lines with comments, and so can restore a file exactly. But
+`base/config_lines.py` puts a comment, called a *mark*, above the lines that dpip adds to pip.conf
+or uv.toml. `dpip setup --undo` normally restores the file exactly by those marks. But
 `pip config set` writes its file anew without any comment, and a formatter may break a line into
-several. So `dpip setup` also records each value that it has changed, with the value before.
+several. So `dpip setup` also records each setting that it has changed, with the earlier value.
 
-A value that is still dpip's gets its earlier one back. One that the user has changed since stays.
-From a list, only dpip's items are taken out.
+A setting that still has dpip's value gets its earlier value back. A setting that the user has
+changed since is kept. From a list, only dpip's items are removed. For example, if `trusted-host`
+was "a", dpip wrote "a 127.0.0.1", and the user has added "b", the result is "a b".
+
+This module works on text, and opens no file.
 """
 
 from __future__ import annotations
@@ -22,12 +26,15 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, MutableMapping, Sequence
     from pathlib import Path
 
-_LISTS_OF_PIP = frozenset({"trusted-host"})
+_PIP_LIST_OPTIONS = frozenset({"trusted-host"})
 """Of the settings that dpip writes for pip, those whose value is a list of words."""
 
 
 class ChangedValue(NamedTuple):
-    """A setting by its section and key, such as ["global", "index-url"]. None means "not set"."""
+    """A setting that `dpip setup` has changed from the value `before` to the value `written`.
+
+    `keys` are its section and key, such as ["global", "index-url"]. None means "not set".
+    """
 
     keys: Sequence[str]
     before: Any
@@ -35,17 +42,20 @@ class ChangedValue(NamedTuple):
 
 
 def changed_values(path: Path, text: str) -> list[ChangedValue]:
-    """Return what `dpip setup` has changed in the new text of a file; nothing for a script."""
+    """Return the settings that dpip has changed in `text`, the marked new content of a file."""
     try:
-        return list(_differences(_parse(path, restore(text)), _parse(path, text), []))
+        before = _parse(path, restore(text))
+        written = _parse(path, text)
+        return list(_differences(before, written, []))
     except ValueError:
+        # For example a shell script, which has no settings.
         return []
 
 
 def original_text(path: Path, text: str, changed: Sequence[ChangedValue]) -> str:
     """Return the text of a file without dpip's changes, and with all other changes since.
 
-    If the file cannot be parsed, only the lines that are still marked are taken back.
+    If the file cannot be parsed, only the lines that are still marked are restored.
     """
     restored = restore(text)
     try:
@@ -57,12 +67,16 @@ def original_text(path: Path, text: str, changed: Sequence[ChangedValue]) -> str
 
 
 def _is_undone(path: Path, text: str, changed: Sequence[ChangedValue]) -> bool:
+    """Return whether a text is valid, and has none of dpip's values left."""
     try:
         settings = _parse(path, text)
     except ValueError:
         # The marks no longer fit the lines below them.
         return False
-    return all(_wanted(settings, each) == _value_at(settings, each.keys) for each in changed)
+    return all(
+        _value_without_dpip(settings, change) == _value_at(settings, change.keys)
+        for change in changed
+    )
 
 
 def _differences(
@@ -81,7 +95,7 @@ def _value_at(settings: Any, keys: Sequence[str]) -> Any:
     return settings
 
 
-def _wanted(settings: Mapping[str, Any], change: ChangedValue) -> Any:
+def _value_without_dpip(settings: Mapping[str, Any], change: ChangedValue) -> Any:
     """Return the value that a setting would have now without dpip."""
     current = _value_at(settings, change.keys)
     if current == change.written:
@@ -91,6 +105,7 @@ def _wanted(settings: Mapping[str, Any], change: ChangedValue) -> Any:
         added = [item for item in change.written if item not in before]
         kept = [item for item in current if item not in added]
         if kept != current:
+            # Bring back the items of the user that dpip had replaced.
             replaced = [item for item in before if item not in [*change.written, *kept]]
             return [*replaced, *kept] or None
     return current
@@ -98,12 +113,12 @@ def _wanted(settings: Mapping[str, Any], change: ChangedValue) -> Any:
 
 def _undo_values(path: Path, text: str, changed: Sequence[ChangedValue]) -> str:
     settings = _parse(path, text)
-    wanted = {tuple(each.keys): _wanted(settings, each) for each in changed}
-    updates = {keys: value for keys, value in wanted.items() if value != _value_at(settings, keys)}
+    targets = {tuple(change.keys): _value_without_dpip(settings, change) for change in changed}
+    updates = {keys: value for keys, value in targets.items() if value != _value_at(settings, keys)}
     return _update_toml(text, updates) if _is_toml(path) else _update_ini(text, updates)
 
 
-# The two formats
+# The two formats: TOML for uv and poetry, INI for pip
 
 
 def _is_toml(path: Path) -> bool:
@@ -120,7 +135,7 @@ def _parse(path: Path, text: str) -> dict[str, Any]:
     settings: dict[str, Any] = {}
     for section in parser.sections():
         values = {option_of(key): value for key, value in parser.items(section)}
-        lists = {key: values[key].split() for key in _LISTS_OF_PIP & values.keys()}
+        lists = {key: values[key].split() for key in _PIP_LIST_OPTIONS & values.keys()}
         settings[section] = values | lists
     return settings
 
@@ -135,17 +150,20 @@ def _read_ini(text: str) -> configparser.RawConfigParser:
 
 
 def _update_ini(text: str, updates: Mapping[tuple[str, ...], Any]) -> str:
-    """Write pip's file anew, as `pip config set` does."""
+    """Return pip's file with new values; None deletes. Comments go, as with `pip config set`."""
     parser = _read_ini(text)
     for (section, option), value in updates.items():
-        for key in [key for key in parser[section] if option_of(key) == option]:
+        # pip accepts several spellings of an option, such as index_url and index-url.
+        spellings = [key for key in parser[section] if option_of(key) == option]
+        for key in spellings:
             parser.remove_option(section, key)
         if value is not None:
             parser[section][option] = " ".join(value) if isinstance(value, list) else value
         elif not parser.options(section):
             parser.remove_section(section)
-    parser.write(written := io.StringIO())
-    return written.getvalue()
+    buffer = io.StringIO()
+    parser.write(buffer)
+    return buffer.getvalue()
 
 
 def _update_toml(text: str, updates: Mapping[tuple[str, ...], Any]) -> str:

@@ -1,8 +1,10 @@
-"""Lets the node follow a laptop from one network to another.
+"""Lets the node (dpip's caching server) follow a laptop from one network to another.
 
-A node gets its proxy and its certificates from variables. It outlives the shell that has started
-it, so these are kept in three places: in its process, in the script with which new shells start it,
-and in its service. `dpip node restart` replaces all three by the variables of its caller.
+The node gets its proxy and its certificates from *network variables*, such as HTTPS_PROXY and
+SSL_CERT_FILE. It outlives the shell that has started it, so their values are kept in three places:
+in the node's process, in the script with which new shells start the node (`shell_check.py`), and in
+the file of its service (`service.py`). All three are out of date when the user leaves the office,
+say. `dpip node restart` replaces them by the values in the shell from which it is run.
 """
 
 from __future__ import annotations
@@ -30,29 +32,33 @@ if TYPE_CHECKING:
 
 def restart_in_callers_network(home: Path, admin: Admin) -> RunningNode:
     """Restart a node with its options, and with the network variables of this process."""
-    if service.runs(home, admin) and _has_other_network(admin):
-        # The variables are in the file of the service.
+    if service.runs(home, admin) and _has_other_connection_settings(admin):
+        # A service has its variables in its file. Writing that file anew restarts the node.
         service.install(home, os.environ)
         if (node := control.wait_for(home)) is None:
             raise control.StartFailed("the service does not answer")
         if node.pid != admin.node.pid:
             return node
-    return service.stop_for_restart(home, admin, network=network_variables(os.environ))()
+        # The file was up to date, so the old node is still running.
+    start_again = service.stop_for_restart(home, admin, network=network_variables(os.environ))
+    return start_again()
 
 
-def _has_other_network(admin: Admin) -> bool:
+def _has_other_connection_settings(admin: Admin) -> bool:
+    """Return whether the node has other proxies or certificates than this process would give it."""
     try:
-        theirs = admin.get(NODE_UPSTREAM)["connection"]
+        node_values = admin.get(NODE_UPSTREAM)["connection"]
     except DpipError:
-        return False  # A node that hangs needs its restart most of all.
-    ours = connection_settings(user_environment(os.environ))
+        return False  # The node may hang, and this error must not prevent its restart.
+    connection = connection_settings(user_environment(os.environ))
     # JSON has turned the node's tuples into lists.
-    return [list(each) if isinstance(each, tuple) else each for each in ours] != list(theirs)
+    own_values = [list(value) if isinstance(value, tuple) else value for value in connection]
+    return own_values != list(node_values)
 
 
 def outdated_variables(home: Path, environ: Mapping[str, str]) -> list[str]:
-    """Return the network variables that new shells give the node, but that have changed."""
-    if (script := _script_of(home, environ)) is None:
+    """Return the names of network variables saved for new shells that differ from `environ`."""
+    if (script := _check_script_path(home, environ)) is None:
         return []
     saved = network_variables(exported_in(added_lines(read(script))))
     current = network_variables(environ)
@@ -61,16 +67,20 @@ def outdated_variables(home: Path, environ: Mapping[str, str]) -> list[str]:
 
 def save_for_new_shells(home: Path, environ: Mapping[str, str]) -> None:
     """Make new shells start the node with the network variables in `environ`."""
-    if (script := _script_of(home, environ)) is None:
+    if (script := _check_script_path(home, environ)) is None:
         return
     text = read(script)
     lines = added_lines(text)
-    if (updated := with_network_variables(lines, network_variables(environ))) != lines:
+    updated = with_network_variables(lines, network_variables(environ))
+    if updated != lines:
         write(script, add_line(text, *updated), private=True)
 
 
-def _script_of(home: Path, environ: Mapping[str, str]) -> Path | None:
+def _check_script_path(home: Path, environ: Mapping[str, str]) -> Path | None:
     """Return the script with which the user's shells start the node of a home, if there is one."""
     script = shell_files.script_path("user", environ).with_name(shell_files.CHECK_NAME)
-    is_set_up = Home(home).setup_record.is_file()
-    return script if is_set_up and str(Home(home.absolute()).shared.root) in read(script) else None
+    if not Home(home).setup_record.is_file():
+        return None
+    # A user has only one such script, and it may start the node of another home (data directory).
+    home_path = str(Home(home.absolute()).shared.root)
+    return script if home_path in read(script) else None

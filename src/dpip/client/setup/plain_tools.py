@@ -1,4 +1,12 @@
-"""Whether pip, uv and poetry use the node when they are run without dpip. Pure."""
+"""Tells whether *plain* pip, uv and poetry, which are run without dpip, use the node.
+
+The node is dpip's caching server, and `dpip setup` points the tools to it. `dpip doctor` shows the
+verdicts of this module, each with a reason and a remedy. `setup.py` reads the tools' settings and
+passes them in: nothing here opens a file or runs a program.
+
+pip uses the node as its index. uv uses it as a *proxy index*: uv fetches from the proxy's URL, but
+writes the URL of the real index (`proxy-for`) into lock files. poetry needs a plugin for mirrors.
+"""
 
 from __future__ import annotations
 
@@ -31,29 +39,33 @@ class PlainTool(NamedTuple):
     reason: str = ""
 
     def unless(self, obstacle: str) -> PlainTool:
-        """Return the tool, which does not use the node after all if there is an obstacle."""
-        return PlainTool(self.tool, False, obstacle) if self.uses_node and obstacle else self
+        """Return this verdict, but turn a yes into a no if `obstacle` gives a reason for that."""
+        if self.uses_node and obstacle:
+            return PlainTool(self.tool, uses_node=False, reason=obstacle)
+        return self
 
 
 class UvProgram(NamedTuple):
-    """A uv that is installed or locked. `version` is None if it does not tell."""
+    """A uv that is installed, or pinned in a lock file. `version` is None if it is unknown."""
 
     path: str
     version: tuple[int, ...] | None
 
     def is_older_than(self, version: tuple[int, ...]) -> bool:
-        """Return whether it is known to be older than a version."""
+        """Return whether this uv is known to be older than a version."""
         return self.version is not None and self.version < version
 
     @property
     def name(self) -> str:
-        """Its version and path."""
+        """The name for messages, such as "uv 0.9.5 at /usr/bin/uv"."""
         return f"uv {'.'.join(map(str, self.version or ()))} at {self.path}"
 
 
 def broken_uv(program: UvProgram, documents: Sequence[Mapping[str, Any]]) -> PlainTool | None:
-    """Return why a uv cannot read its configuration files; None if it can."""
-    if not (program.is_older_than(FIRST_UV) and any("proxy-index" in each for each in documents)):
+    """Return the verdict on a uv that is too old for its parsed configuration files; else None."""
+    if not program.is_older_than(FIRST_UV):
+        return None
+    if not any("proxy-index" in document for document in documents):
         return None
     reason = (
         f"{program.name} stops at the key proxy-index in uv.toml: update it to {FIRST_UV_TEXT} or"
@@ -63,7 +75,7 @@ def broken_uv(program: UvProgram, documents: Sequence[Mapping[str, Any]]) -> Pla
 
 
 def passing_uv(program: UvProgram) -> PlainTool:
-    """Return what holds for a uv without proxy indexes."""
+    """Return the verdict on a uv that is too old for proxy indexes, and so bypasses the node."""
     reason = (
         f"it is older than {FIRST_UV_TEXT}, so it works as before and bypasses the node and its"
         " rules: update it, or use `dpip run`"
@@ -72,22 +84,23 @@ def passing_uv(program: UvProgram) -> PlainTool:
 
 
 def proxy_variable(name: str, key: str) -> str:
-    """Return the variable for a key of the proxy index with a name."""
+    """Return uv's variable for a key of a proxy index, such as UV_PROXY_INDEX_DPIP_PROXY_FOR."""
     return f"{PROXY_VARIABLE}_{name}_{key}".upper().replace("-", "_")
 
 
 def plain_pip(pip: PipSettings, node_url: str) -> PlainTool:
     """Return whether pip uses the node."""
     index = pip.get("index-url")
-    more = " ".join(map(without_credentials, (pip.get("extra-index-url") or "").split()))
+    extra_urls = (pip.get("extra-index-url") or "").split()
+    extra_indexes = " ".join(map(without_credentials, extra_urls))
     if pip.get("no-index"):
         reason = "its setting no-index forbids all indexes"
     elif index is None:
         reason = f"it is not set up: {SETUP}"
-    elif not _is_at(node_url, index):
+    elif not _is_url_of_node(node_url, index):
         reason = f"it uses {without_credentials(index)}, see `pip config debug`: {SETUP}"
     else:
-        reason = f"it also uses {more}: see `dpip rules route`" if more else ""
+        reason = f"it also uses {extra_indexes}: see `dpip rules route`" if extra_indexes else ""
     return PlainTool("pip", uses_node=not reason, reason=reason)
 
 
@@ -101,66 +114,78 @@ def plain_uv(
 ) -> PlainTool:
     """Return whether uv uses the node.
 
-    `documents` are its configuration files, those first that have priority. `script` is the
-    command that sets the variables of `dpip setup`, if that has written any.
+    `documents` are uv's parsed configuration files, in order of falling priority. `script` is the
+    shell command that sets the variables of `dpip setup`, or "" if it has written no variables.
     """
     proxies: list[dict[str, Any]] = []
-    for word in environ.get(PROXY_VARIABLE, "").split():
-        name, _, url = word.partition("=")
+    for entry in environ.get(PROXY_VARIABLE, "").split():
+        name, _, url = entry.partition("=")
         proxies.append({"url": url, "proxy-for": environ.get(proxy_variable(name, "proxy-for"))})
     if environ.get("UV_NO_CONFIG"):
-        # Of all indexes, uv knows only the public one without its configuration.
+        # Without its configuration files, uv knows only the public index, and stops at a proxy for
+        # any other. So only a single proxy can work.
         if len(proxies) != 1:
             reason = "UV_NO_CONFIG turns its configuration off"
             return PlainTool("uv", uses_node=False, reason=reason)
         documents = ()
     proxies += [row for document in documents for row in rows(document, "proxy-index")]
-    proxied = {
+    proxied_indexes = {
         str(row.get("proxy-for")).rstrip("/")
         for row in proxies
-        if _is_at(node_url, str(row.get("url")))
+        if _is_url_of_node(node_url, str(row.get("url")))
     }
-    named = [environ.get("UV_DEFAULT_INDEX"), environ.get("UV_INDEX_URL")]
-    for document in documents:
-        named += [row.get("url") for row in rows(document, "index") if row.get("default")]
-        named.append(document.get("index-url"))
-    default = next(map(str, filter(None, named)), None)
-    if default is None or default.rstrip("/") in proxied:
+    default_index = _default_index_of_uv(documents, environ)
+    if default_index is None or default_index.rstrip("/") in proxied_indexes:
         if program is not None and program.is_older_than(FIRST_UV):
             reason = f"{program.name}: {passing_uv(program).reason}"
-        elif proxied:
+        elif proxied_indexes:
             reason = ""
         elif script:
             reason = f"this shell lacks the variables of `dpip setup`: run `{script}`"
         else:
             reason = f"it is not set up: {SETUP}, or use `dpip run -- uv`"
         return PlainTool("uv", uses_node=not reason, reason=reason)
-    if _is_at(node_url, default):
+    if _is_url_of_node(node_url, default_index):
         reason = "its lock files will name the node: use `dpip run -- uv` instead"
         return PlainTool("uv", uses_node=True, reason=reason)
-    reason = f"it uses {without_credentials(default)}: use `dpip run -- uv`"
+    reason = f"it uses {without_credentials(default_index)}: use `dpip run -- uv`"
     return PlainTool("uv", uses_node=False, reason=reason)
+
+
+def _default_index_of_uv(
+    documents: Sequence[Mapping[str, Any]], environ: Mapping[str, str]
+) -> str | None:
+    """Return the URL that uv's settings name as its default index; None if they name none."""
+    urls = [environ.get("UV_DEFAULT_INDEX"), environ.get("UV_INDEX_URL")]
+    for document in documents:
+        urls += [row.get("url") for row in rows(document, "index") if row.get("default")]
+        urls.append(document.get("index-url"))
+    return next((str(url) for url in urls if url), None)
 
 
 def plain_poetry(document: Mapping[str, Any], node_url: str, *, has_plugin: bool) -> PlainTool:
     """Return whether poetry uses the node; `document` is its configuration file."""
     url = str(table(document, "plugins", "pypi_mirror").get("url"))
-    uses_node = has_plugin and _is_at(node_url, url)
+    uses_node = has_plugin and _is_url_of_node(node_url, url)
     return PlainTool("poetry", uses_node, "" if uses_node else "use `dpip run -- poetry`")
 
 
 def proxy_problem(environ: Mapping[str, str], node_url: str, pip: PipSettings | None = None) -> str:
-    """Return why a tool would ask a proxy for a node on this machine, and the remedy; else ""."""
+    """Return a reason and a remedy if a tool would send requests for a local node to an HTTP proxy.
+
+    The proxy cannot reach this machine's loopback address. Returns "" if there is no such problem.
+    """
     _, host, _ = origin_of(node_url)
     if host not in {"localhost", "::1"} and not host.startswith("127."):
         return ""
     if pip is not None and pip.get("proxy"):
         return "its setting proxy applies to the node, too: use the variable HTTPS_PROXY instead"
-    shared = from_environment({**environ, "PIP_PROXY": ""})
-    if shared.http_proxy and not shared.bypasses_proxy(node_url):
+    # Only the variables that all tools obey count here.
+    connection = from_environment({**environ, "PIP_PROXY": ""})
+    if connection.http_proxy and not connection.bypasses_proxy(node_url):
         return f"requests to the node would go to your proxy: add {host} to NO_PROXY"
     return ""
 
 
-def _is_at(node_url: str, url: str) -> bool:
+def _is_url_of_node(node_url: str, url: str) -> bool:
     return without_credentials(url).startswith(f"{node_url}/")

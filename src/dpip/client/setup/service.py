@@ -1,4 +1,13 @@
-"""The node as a service of the user, started at login."""
+"""Installs and controls the node (dpip's caching server) as a service that starts by itself.
+
+After `dpip setup`, pip and uv fail without the node, so a service manager such as systemd or
+launchd can be asked to keep it running. Each *home* (dpip's data directory) has its own service.
+This module decides the service's command, variables and writable folders. `base/system/services.py`
+writes them in the manager's format, and talks to the manager.
+
+Root may install a service for the home of another user. The service then runs as that user, and
+every step that opens the home does too (`_as_owner`).
+"""
 
 from __future__ import annotations
 
@@ -27,11 +36,14 @@ if TYPE_CHECKING:
     from dpip.ipc.admin import Admin
     from dpip.ipc.process import RunningNode
 
-_KEPT = re.compile(
+_INDEX_VARIABLES = re.compile(
     r"(?i).*_proxy|SSL_CERT_(FILE|DIR)|REQUESTS_CA_BUNDLE|NETRC|XDG_CONFIG_(HOME|DIRS)"
     r"|PIP_(\w*CERT|TRUSTED_HOST|INDEX_URL|CONFIG_FILE)"
 )
-"""Variables that say which index is pip's, and how to reach it. A service sees no shell."""
+"""Variables that say which index pip uses, and how to reach it.
+
+A service inherits nothing from the user's shell, so these are copied into its file.
+"""
 
 
 class NoServiceManager(DpipError):
@@ -47,23 +59,24 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
 
     A running node is restarted as the service. Raises NoServiceManager and OutputNotWritable.
     """
-    path = _file(home)
+    path = _service_file(home)
     with _manager_errors():
         services.require_manager(path)
-    # Machines that share a home share this file too.
-    shared = _shared(home)
-    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--home", str(shared.absolute())]
-    _as_owner(home, _create)
+    # Machines that share a home share the service's file too, so it must name the common path.
+    root = _shared_root(home)
+    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--home", str(root.absolute())]
+    _as_owner(home, _prepare_home)
     owner = users.other_owner(home)
     # The caches of root are not for a service that runs as another user.
     writable = _caches_to_sweep(home, environ) if owner is None else []
     variables = node_variables(environ)
-    text = services.describe(path, command, variables, shared.resolve(), writable, user=owner)
-    if path.is_file() and path.read_text("utf-8") == text and _as_owner(home, _current_node):
+    text = services.describe(path, command, variables, root.resolve(), writable, user=owner)
+    is_unchanged = path.is_file() and path.read_text("utf-8") == text
+    if is_unchanged and _as_owner(home, _url_of_up_to_date_node):
         return path
-    _as_owner(home, _stop)
+    _as_owner(home, _stop_node)
     path.parent.mkdir(parents=True, exist_ok=True)
-    # Proxies and the index may have passwords.
+    # The file is private, because the URLs of proxies and of the index may hold passwords.
     output.write(path, text.encode(), private=True)
     with _manager_errors():
         services.enable(path)
@@ -71,7 +84,11 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
 
 
 def _as_owner(home: Path, step: Callable[[Path], str]) -> str:
-    """Run a step that opens a home. Root leaves it to the owner of that home (decision 73)."""
+    """Run a step that opens a home, as the user who owns that home (decision 73).
+
+    For another user's home, root runs the step in a child process, which can hand back only text.
+    So each step returns a string, even if it has no result.
+    """
     if (owner := users.other_owner(home)) is None:
         return step(home)
     try:
@@ -84,45 +101,53 @@ def _as_owner(home: Path, step: Callable[[Path], str]) -> str:
         ) from None
 
 
-def _create(home: Path) -> str:
-    # The sandbox would not let the node create it.
+def _prepare_home(home: Path) -> str:
+    # The service's sandbox would not let the node create its home.
     if not home.is_dir():
         prepare(home)
-    saved(home)  # With invalid settings, the service would fail at each start.
+    # This raises if the settings are invalid, with which the service would fail at each start.
+    saved(home)
     return ""
 
 
-def _current_node(home: Path) -> str:
+def _url_of_up_to_date_node(home: Path) -> str:
     """Return the URL of the home's node; "" if none runs, or an outdated one."""
     node = read_record(home)
     return node.url if node and not control.is_outdated(node) else ""
 
 
-def _stop(home: Path) -> str:
+def _stop_node(home: Path) -> str:
     with contextlib.suppress(NotRunning):
         control.stop(home)
     return ""
 
 
-def _shared(home: Path) -> Path:
-    """Return a home as all machines know it. Root follows no link in another user's home."""
+def _shared_root(home: Path) -> Path:
+    """Return the path of a home that is the same on all machines that share it.
+
+    Finding it means following a link in the home, which root does not do in another user's home.
+    """
     return Home(home).shared.root if users.other_owner(home) is None else home
 
 
 def _caches_to_sweep(home: Path, environ: Mapping[str, str]) -> list[Path]:
     """Return the folders besides its home to which the node writes: the user's caches of uv."""
-    known = known_caches(home)
-    folders = [folder for folder in caches_of_user(environ) if folder in known]
-    # A sandbox opens only folders that exist at its start, and `uv cache clean` replaces uv's.
-    usual = default_cache(environ).parent.resolve()
-    return [usual if folder.parent == usual else folder for folder in folders]
+    recorded_caches = known_caches(home)
+    folders = [folder for folder in caches_of_user(environ) if folder in recorded_caches]
+    # The service's sandbox gives access only to folders that exist when it starts, and `uv cache
+    # clean` replaces uv's folder. So for a cache in the usual location, name its parent.
+    default_parent = default_cache(environ).parent.resolve()
+    return [default_parent if folder.parent == default_parent else folder for folder in folders]
 
 
 def node_variables(environ: Mapping[str, str]) -> dict[str, str]:
     """Return the variables with which a service has the same index as `dpip node run`."""
-    kept = {name: value for name, value in sorted(environ.items()) if _KEPT.fullmatch(name)}
+    kept = {
+        name: value for name, value in sorted(environ.items()) if _INDEX_VARIABLES.fullmatch(name)
+    }
     for name in ("VIRTUAL_ENV", "CONDA_PREFIX"):
-        # The service outlasts the environment, so it depends on it only if that configures pip.
+        # The service may outlast the active environment. So it is told of that environment only if
+        # pip has a configuration file there.
         if environ.get(name) and Path(environ[name], PIP_FILE).is_file():
             kept[name] = environ[name]
     return with_absolute_paths(kept)
@@ -130,7 +155,7 @@ def node_variables(environ: Mapping[str, str]) -> dict[str, str]:
 
 def is_installed(home: Path) -> bool:
     """Return whether a home has a service."""
-    return _file(home).is_file()
+    return _service_file(home).is_file()
 
 
 def start(home: Path) -> bool:
@@ -138,7 +163,7 @@ def start(home: Path) -> bool:
     if not is_installed(home):
         return False
     try:
-        services.start(_file(home))
+        services.start(_service_file(home))
     except OSError:
         return False
     return True
@@ -146,7 +171,7 @@ def start(home: Path) -> bool:
 
 def runs(home: Path, admin: Admin) -> bool:
     """Return whether a running node is the service of its home."""
-    return services.is_process_of(_file(home), admin.node.pid)
+    return services.is_process_of(_service_file(home), admin.node.pid)
 
 
 def stop_for_restart(
@@ -165,29 +190,30 @@ def stop_for_restart(
         return node
 
     with _manager_errors():
-        services.stop(_file(home))
+        services.stop(_service_file(home))
     return start_again
 
 
 def uninstall(home: Path) -> Path | None:
     """Stop and remove the service of a home; returns its former file, if there was one."""
-    path = _file(home)
+    path = _service_file(home)
     if not path.is_file():
         return None
     with _manager_errors():
         services.disable(path)
     path.unlink()
-    _as_owner(home, _stop)
+    _as_owner(home, _stop_node)
     return path
 
 
 def advice(home: Path) -> str:
-    """Return what the user may have to allow the service of a home; "" if nothing."""
+    """Return a note on a permission that the service may need, as on macOS; "" if none."""
     return services.network_advice() if is_installed(home) else ""
 
 
-def _file(home: Path) -> Path:
-    home = _shared(home)
+def _service_file(home: Path) -> Path:
+    """Return the file that defines the service of a home, whether or not it exists."""
+    home = _shared_root(home)
     digest = sha256(os.fsencode(home.resolve())).hexdigest()[:8]
     is_default = home.resolve() == default_home().resolve()
     return services.file_of("dpip" if is_default else f"dpip-{digest}")

@@ -1,17 +1,23 @@
-"""The configuration with which plain pip, uv and poetry use a node.
+"""Plans the configuration with which pip, uv and poetry use the node when run without dpip.
 
-pip gets another index URL. Lock files must not name a node: `pip lock` gets an index of its own for
-that, uv has proxy indexes, poetry a plugin. `config_lines.py` edits the files and restores them.
+The node is dpip's caching server. The functions here return the new text of each configuration file
+as a `ConfigChange`, and the command `dpip setup` (`cli/commands/setup.py`) writes the files. A tool
+that cannot be set up safely is left as it is, with a reason for the user: it still works, and uses
+the node under `dpip run`. A `scope` is "user" for the current user, or "global" for all users.
 
-uv can be told of a proxy index in two ways (decision 46). An older uv ignores the variables, which
-reach only what a shell starts. The keys in `uv.toml` reach every uv, and stop each older one.
+Lock files must not name the node, or they would not work on other machines. So:
 
-The functions here decide, and `cli/commands/setup.py` writes. A tool that cannot be set up safely
-is left as it is, with a reason for the user: it still works, and uses the node with `dpip run`.
+- pip gets the node as its `index-url`, and `pip lock` gets an index URL of its own.
+- poetry gets the node as a mirror, through a plugin.
+- uv gets the node as a *proxy index*: it fetches from the node, but locks the real index's URLs.
+
+uv can be told of a proxy index in two ways (`UvWay`, decision 46). Environment variables reach only
+the programs that a shell starts, but an older uv safely ignores them. Keys in `uv.toml` reach every
+uv, but an older uv stops with an error when it reads them.
 
 Two things need care throughout. The current folder may have come with a repository, so nothing in
-it is run. And `dpip setup` may have run before, so a file is judged by what the user has written,
-which `restore` returns.
+it is run. And `dpip setup` may have run before, so a file is judged by what the user has written:
+`restore` returns the text without dpip's lines (`base/config_lines.py`).
 """
 
 from __future__ import annotations
@@ -79,8 +85,8 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 FILE_STOPS = f"stops every uv older than {FIRST_UV_TEXT}, also one that a project pins"
-"""What the user agrees to with `UvWay.FILE`."""
-_NAME_IN_VARIABLES = "dpip"
+"""The drawback of `UvWay.FILE`, as part of a sentence for the user."""
+_PROXY_NAME_IN_VARIABLES = "dpip"
 _SITE_PACKAGES = ("lib/python*/site-packages", "Lib/site-packages")
 _NOTE_FOR_PIP = """\
 # pip gets its packages from dpip's node. If pip cannot connect, run `dpip doctor`.
@@ -100,7 +106,10 @@ class UvWay(enum.StrEnum):
 
 
 class ConfigChange(NamedTuple):
-    """The new text of a file for a tool. Without a path, the tool is not set up: `reason`."""
+    """The new text of a tool's configuration file.
+
+    If `path` is None, the tool cannot be set up, and `reason` tells the user why.
+    """
 
     tool: str
     path: Path | None = None
@@ -111,8 +120,8 @@ class ConfigChange(NamedTuple):
 def toml_change(tool: str, path: Path, text: str, otherwise: str) -> ConfigChange:
     """Return the change of a TOML file, or the reason `otherwise` if the new text is invalid.
 
-    TOML allows a key only once, and the user may have written one of ours in another form, as with
-    `[[index]]`.
+    TOML allows a key only once, and the user may have written one of dpip's keys in another form,
+    such as `[[index]]`.
     """
     try:
         toml.parse(text)
@@ -131,31 +140,32 @@ def changes(
     """
     if problem := proxy_problem(environ, url):
         raise UsageError(problem, hint="`dpip install` and `dpip run` work without this")
-    planned = [_for_pip(scope, environ, url)]
-    planned += _for_uv(scope, environ, url, indexes, way=uv_way)
+    planned = [_pip_change(scope, environ, url)]
+    planned += _uv_changes(scope, environ, url, indexes, way=uv_way)
     if scope == "user":
         # poetry is set up in the configuration of the user, so only for that scope.
-        planned += _for_poetry(environ, url)
+        planned += _poetry_changes(environ, url)
     yield from map(_if_regular_file, planned)
 
 
 def _if_regular_file(change: ConfigChange) -> ConfigChange:
-    # Such as /dev/null or a folder, which can be neither edited nor restored.
+    # The path may be /dev/null or a folder, which can be neither edited nor restored.
     if change.path is not None and change.path.exists() and not change.path.is_file():
         return ConfigChange(change.tool, reason=f"{change.path} is not a regular file")
     return change
 
 
-def _for_pip(scope: str, environ: Mapping[str, str], url: str) -> ConfigChange:
+def _pip_change(scope: str, environ: Mapping[str, str], url: str) -> ConfigChange:
     files = pip_files(environ)
     if scope not in files:
-        # The file that it names may be shared with others, who cannot reach this node.
+        # PIP_CONFIG_FILE has replaced the user's file. The file that it names is not edited: it may
+        # be shared with other people, who cannot reach this node.
         reason = "with PIP_CONFIG_FILE, it ignores your own file; use `dpip install`"
         return ConfigChange("pip", reason=reason)
     # pip has several files for a scope, of which the last takes precedence.
     path = files[scope][-1]
     try:
-        before = in_file(path, before_setup=True).get("global", {})
+        user_values = in_file(path, before_setup=True).get("global", {})
     except ValueError as error:
         return ConfigChange("pip", reason=f"{path} is invalid: {error}")
     # `changes` has checked the variables, but pip may also have a proxy in its configuration.
@@ -163,20 +173,20 @@ def _for_pip(scope: str, environ: Mapping[str, str], url: str) -> ConfigChange:
         return ConfigChange("pip", reason=problem)
     values = {"index-url": f"{url}/simple/"}
     if url.startswith("http:"):
-        # Otherwise pip refuses other machines, and caches nothing.
-        trusted = before.get("trusted-host", "").split()
-        values["trusted-host"] = " ".join(dict.fromkeys([*trusted, urlsplit(url).hostname or ""]))
-    # `pip lock` writes down the links of its index, and reads the section [lock]. The index there
-    # has upstream's links, so that the lock file works on other machines.
-    text = add_more(add(read(path), "global", values), "lock", {"index-url": url + INDEX_FOR_LOCKS})
+        # Over HTTP, pip refuses another machine and caches nothing, unless it trusts the host.
+        hosts = [*user_values.get("trusted-host", "").split(), urlsplit(url).hostname or ""]
+        values["trusted-host"] = " ".join(dict.fromkeys(hosts))
+    text = add(read(path), "global", values)
+    # `pip lock` reads the section [lock], and writes the links of its index into the lock file. At
+    # this URL, the node serves the real index's links, so the lock file works on other machines.
+    text = add_more(text, "lock", {"index-url": url + INDEX_FOR_LOCKS})
     return ConfigChange(tool="pip", path=path, text=prepend(text, _NOTE_FOR_PIP.splitlines()))
 
 
 def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None:
     """Return the environment of a project, if it has pip: `.venv`, else the active one."""
-    own = folder / ".venv"
     # Another user may have planted a `.venv`, as in /tmp.
-    candidates = [venv_in(folder)] if is_ours(own) else []
+    candidates = [venv_in(folder)] if is_ours(folder / ".venv") else []
     if active := environ.get("VIRTUAL_ENV"):
         candidates.append(active)
     for candidate in candidates:
@@ -189,20 +199,23 @@ def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None
 def current_uv_way(scope: str, environ: Mapping[str, str]) -> UvWay:
     """Return `FILE` if the user has agreed to it for this scope before, else `VARIABLES`."""
     text = read(uv_configuration(scope, environ))
+    # The key counts only if dpip has written it, and not the user.
     has_key = "\nproxy-index = " in text and "proxy-index" not in restore(text)
     return UvWay.FILE if has_key else UvWay.VARIABLES
 
 
-def _for_uv(
+def _uv_changes(
     scope: str, environ: Mapping[str, str], url: str, indexes: Mapping[str, str], *, way: UvWay
 ) -> Iterator[ConfigChange]:
-    if reason := _against_uv_way(scope, environ, way):
+    if reason := _why_uv_cannot_be_set_up(scope, environ, way):
         yield ConfigChange("uv", reason=reason)
         return
     path = uv_configuration(scope, environ)
     values = uv_values(url, scope, indexes)
-    # The variables need `index`, which an older uv can read.
-    text = add(read(path), "", values if way is UvWay.FILE else {"index": values["index"]})
+    if way is not UvWay.FILE:
+        # The variables cannot replace the key `index`, but an older uv can read that key.
+        values = {"index": values["index"]}
+    text = add(read(path), "", values)
     yield toml_change("uv", path, text, f"{path} names indexes itself; use `dpip run -- uv`")
 
 
@@ -226,7 +239,7 @@ def shell_changes(
         home=Home(settings.home.absolute()),
         python=sys.executable,
         module=Path(__file__),
-        # They may have passwords, and all users read the script of the scope "global".
+        # The variables may hold passwords, and all users read the script of the scope "global".
         variables=node_variables(environ) if scope == "user" else {},
         is_member=bool(settings.team),
         uv_toml=uv_configuration(scope, environ).resolve(),
@@ -236,23 +249,28 @@ def shell_changes(
         last_shell=script.with_name(shell_files.LAST_SHELL_NAME),
     )
     run_check = shell_files.check_line(check_path, has_variables=bool(variables))
-    added = {check_path: check.lines(), script: [*shell_files.script_lines(variables), run_check]}
-    added |= {path: [shell_files.startup_line(path, script)] for path in startup_files}
-    for path, lines in added.items():
+    lines_by_path = {
+        check_path: check.lines(),
+        script: [*shell_files.script_lines(variables), run_check],
+    }
+    for path in startup_files:
+        lines_by_path[path] = [shell_files.startup_line(path, script)]
+    for path, lines in lines_by_path.items():
         yield _if_regular_file(ConfigChange(SHELLS, path, add_line(read(path), *lines)))
 
 
-def _against_uv_way(scope: str, environ: Mapping[str, str], way: UvWay) -> str:
-    """Return why uv cannot be set up in a way, and what to do instead; "" if it can."""
+def _why_uv_cannot_be_set_up(scope: str, environ: Mapping[str, str], way: UvWay) -> str:
+    """Return why uv cannot be configured by `way`, and what to do instead; "" if it can."""
     # All uvs read the same file, and an old one stops at a key that it does not know ("unknown
     # field"). So one such uv is enough to leave the file alone, even with the user's consent.
-    needed = FIRST_UV if way is UvWay.FILE else FIRST_UV_WITH_INDEXES
+    minimum_version = FIRST_UV if way is UvWay.FILE else FIRST_UV_WITH_INDEXES
     for uv in (*uv_programs(environ), *project_uvs(Path.cwd())):
-        if uv.is_older_than(needed):
-            has_choice = way is UvWay.FILE and shell_files.startup_files(scope, environ)
+        if uv.is_older_than(minimum_version):
+            can_use_variables = way is UvWay.FILE and shell_files.startup_files(scope, environ)
+            alternative = "--uv variables" if can_use_variables else "dpip run -- uv"
             return (
                 f"{uv.name} could not read the settings: update it to {FIRST_UV_TEXT} or later, or"
-                f" use `{'--uv variables' if has_choice else 'dpip run -- uv'}`"
+                f" use `{alternative}`"
             )
     if way is UvWay.FILE:
         return ""
@@ -261,7 +279,8 @@ def _against_uv_way(scope: str, environ: Mapping[str, str], way: UvWay) -> str:
             f"here that takes a key in uv.toml, which {FILE_STOPS}. To write it, run"
             f" `dpip setup --{scope} --uv file`; otherwise use `dpip run -- uv`"
         )
-    if environ.get(PROXY_VARIABLE, "").partition("=")[0] not in {"", _NAME_IN_VARIABLES}:
+    proxy_name, _, _ = environ.get(PROXY_VARIABLE, "").partition("=")
+    if proxy_name not in {"", _PROXY_NAME_IN_VARIABLES}:
         return f"you have set {PROXY_VARIABLE} yourself; use `dpip run -- uv`"
     return ""
 
@@ -269,39 +288,42 @@ def _against_uv_way(scope: str, environ: Mapping[str, str], way: UvWay) -> str:
 def uv_values(url: str, scope: str, indexes: Mapping[str, str]) -> dict[str, str]:
     """Return the settings with which uv uses a node in place of the public index and `indexes`.
 
-    Those are `PublicHosts.indexes`: by the URL of each, the one below which it has its files.
+    `url` is that of the node. `indexes` maps the URL of each index to the base URL of its files, as
+    `PublicHosts.indexes` does. The result maps keys of uv.toml to their values, as TOML text.
     """
-    # uv joins the files of all scopes and the variables, and wants different names.
-    known, proxies = _uv_tables(url, f"dpip-{scope}", indexes)
+    # uv merges the proxies from the files of all scopes and from the variables, and their names
+    # must differ. So the name includes the scope.
+    index_tables, proxy_tables = _uv_tables(url, f"dpip-{scope}", indexes)
     return {
         "preview-features": '["proxy-index"]',
-        "proxy-index": _inline_tables(proxies),
-        "index": _inline_tables(known),
+        "proxy-index": _inline_tables(proxy_tables),
+        "index": _inline_tables(index_tables),
     }
 
 
 def uv_variables(url: str, indexes: Mapping[str, str]) -> dict[str, str]:
-    """Return the variables that do what `uv_values` do, together with their key `index`.
+    """Return the variables that replace `uv_values`, except for `index`, which stays in uv.toml.
 
     UV_PREVIEW_FEATURES is not among them, although uv prints a warning without it: uv 0.11 stops
     at a feature that it does not know.
     """
-    _, proxies = _uv_tables(url, _NAME_IN_VARIABLES, chosen_indexes(indexes))
-    variables = {PROXY_VARIABLE: " ".join(f"{each['name']}={each['url']}" for each in proxies)}
-    for each in proxies:
+    _, proxies = _uv_tables(url, _PROXY_NAME_IN_VARIABLES, chosen_indexes(indexes))
+    variables = {PROXY_VARIABLE: " ".join(f"{proxy['name']}={proxy['url']}" for proxy in proxies)}
+    for proxy in proxies:
         for key in ("proxy-for", "artifact-base-url"):
-            variables[proxy_variable(each["name"], key)] = each[key]
+            variables[proxy_variable(proxy["name"], key)] = proxy[key]
     return variables
 
 
 def chosen_indexes(indexes: Mapping[str, str]) -> dict[str, str]:
-    """Return those of `PublicHosts.indexes` that the user or the team has added to the default.
+    """Return the entries of `indexes` that the user or the team has added to dpip's defaults.
 
-    The variables name only these. With any of them, `uv --no-config` stops at a proxy for an index
-    that it does not know, which is too high a price for an index that nobody has asked for.
+    uv's variables name a proxy only for these. A proxy for any index besides the public one makes
+    `uv --no-config` stop, because uv does not know that index then. That is too high a price for an
+    index that nobody has asked for.
     """
-    default = PublicHosts(PUBLIC_HOSTS).indexes
-    return {root: files for root, files in indexes.items() if root not in default}
+    defaults = PublicHosts(PUBLIC_HOSTS).indexes
+    return {root: files_url for root, files_url in indexes.items() if root not in defaults}
 
 
 def _uv_tables(
@@ -309,38 +331,48 @@ def _uv_tables(
 ) -> tuple[list[dict[str, object]], list[dict[str, str]]]:
     """Return the tables of uv's settings `index` and `proxy-index`."""
     public = public_index()
-    index = public.url.rstrip("/")
-    page = urlsplit(index)
-    proxy = {
+    public_url = public.url.rstrip("/")
+    public_parts = urlsplit(public_url)
+    public_proxy = {
         "name": proxy_name,
-        "url": f"{url}/upstream/{page.netloc}{page.path}/",
-        "proxy-for": index,
+        "url": f"{url}/upstream/{public_parts.netloc}{public_parts.path}/",
+        "proxy-for": public_url,
         "artifact-base-url": f"{url}/upstream/{public.files}/packages/",
     }
-    # Where a project has another default index, uv would refuse a proxy for an unknown one.
-    known: list[dict[str, object]] = [{"name": PROXIED_INDEX, "url": index, "explicit": True}]
-    proxies = [proxy]
-    for root, files in indexes.items():
-        if root == index_root(index):
+    # uv refuses a proxy for an index that it does not know. So the public index is declared too,
+    # for projects that have another default index.
+    index_tables: list[dict[str, object]] = [
+        {"name": PROXIED_INDEX, "url": public_url, "explicit": True}
+    ]
+    proxy_tables = [public_proxy]
+    for root, files_url in indexes.items():
+        if root == index_root(public_url):
             continue
-        # Without the credentials: shells that are open must still fit after a new invitation.
-        word = hashlib.sha256(without_credentials(root).encode()).hexdigest()[:8]
-        name = f"{PROXIED_INDEX}-{word}"
-        known.append({"name": name, "url": root, "explicit": True, "artifact-base-url": files})
-        proxies.append({
-            "name": f"{proxy_name}-{word}",
+        # The name must not depend on the credentials. A new invitation to a team changes them, and
+        # the variables of shells that are already open must still match uv.toml.
+        digest = hashlib.sha256(without_credentials(root).encode()).hexdigest()[:8]
+        name = f"{PROXIED_INDEX}-{digest}"
+        index_table = {"name": name, "url": root, "explicit": True, "artifact-base-url": files_url}
+        proxy_table = {
+            "name": f"{proxy_name}-{digest}",
             "url": f"{url}/upstream/{location_of(without_credentials(root))}",
-            # By its URL, uv would take a project's own entry, and miss the `artifact-base-url`.
+            # Refer to the index by name. Given a URL, uv would take a project's own entry for that
+            # index, and miss the `artifact-base-url`.
             "proxy-for": name,
-            "artifact-base-url": f"{url}/upstream/{location_of(files)}",
-        })  # fmt: skip
-    return known, proxies
+            "artifact-base-url": f"{url}/upstream/{location_of(files_url)}",
+        }
+        index_tables.append(index_table)
+        proxy_tables.append(proxy_table)
+    return index_tables, proxy_tables
 
 
 def _inline_tables(tables: Iterable[Mapping[str, object]]) -> str:
     """Return an array of tables as one line of TOML."""
-    pairs = ((f"{key} = {json.dumps(value)}" for key, value in row.items()) for row in tables)
-    return "[" + ", ".join("{" + ", ".join(each) + "}" for each in pairs) + "]"
+    inline_tables = []
+    for table in tables:
+        pairs = [f"{key} = {json.dumps(value)}" for key, value in table.items()]
+        inline_tables.append("{" + ", ".join(pairs) + "}")
+    return "[" + ", ".join(inline_tables) + "]"
 
 
 def uv_programs(environ: Mapping[str, str]) -> list[UvProgram]:
@@ -356,9 +388,9 @@ def project_uvs(folder: Path) -> list[UvProgram]:
     locked = packages_in(LockText("uv.lock", read_text(folder / "uv.lock")))
     versions = (package.version for package in locked if package.name == "uv")
     sources = dict.fromkeys(map(_version_in, versions), "uv.lock")
-    for place in _SITE_PACKAGES:
-        for each in Path(venv_in(folder)).glob(f"{place}/uv-*.dist-info"):
-            sources[_version_in(each.name)] = ".venv"
+    for site_packages in _SITE_PACKAGES:
+        for dist_info in Path(venv_in(folder)).glob(f"{site_packages}/uv-*.dist-info"):
+            sources[_version_in(dist_info.name)] = ".venv"
     return [UvProgram(str(folder / name), version) for version, name in sources.items()]
 
 
@@ -367,7 +399,7 @@ def _version_in(text: str) -> tuple[int, ...] | None:
     return tuple(map(int, match.groups())) if match else None
 
 
-def _for_poetry(environ: Mapping[str, str], url: str) -> Iterator[ConfigChange]:
+def _poetry_changes(environ: Mapping[str, str], url: str) -> Iterator[ConfigChange]:
     program = find_program("poetry", path=environ.get("PATH"))
     if program is None:
         return
@@ -390,11 +422,12 @@ def has_mirror_plugin(program: Path) -> bool:
     """Return whether the environment of a poetry has the plugin for mirrors."""
     # pipx puts a link on PATH, which leads to `bin/poetry` in the environment.
     root = program.resolve().parent.parent
-    return any(any(root.glob(f"{place}/poetry_plugin_pypi_mirror*")) for place in _SITE_PACKAGES)
+    patterns = [f"{site_packages}/poetry_plugin_pypi_mirror*" for site_packages in _SITE_PACKAGES]
+    return any(any(root.glob(pattern)) for pattern in patterns)
 
 
 def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
-    """Yield for each installed tool whether it uses a node in a folder without dpip."""
+    """Yield for each installed tool whether it uses the node when run in `folder` without dpip."""
     pip = pip_settings(environ, environment=project_environment(folder, environ))
     # A tool that is set up still misses the node if it sends its requests to a proxy, to which
     # 127.0.0.1 is another machine.
@@ -417,16 +450,25 @@ def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Itera
     programs = [*on_path, *project_uvs(folder)]
     # An old uv that was installed after `dpip setup --uv file` stops at the settings. That is
     # reported first, even if the shell runs a newer one.
-    if broken := next(filter(None, (broken_uv(uv, documents) for uv in programs)), None):
-        yield broken
-        return
-    scripts = (shell_files.script_path(scope, environ) for scope in ("user", "global"))
-    with_variables = (path for path in scripts if PROXY_VARIABLE in read(path))
-    script = next(map(shell_files.command_for, with_variables), "")
-    plain = plain_uv(documents, environ, node_url, program=next(iter(on_path), None), script=script)
-    yield plain
-    if plain.uses_node:
+    for uv in programs:
+        if broken := broken_uv(uv, documents):
+            yield broken
+            return
+    shell_uv = on_path[0] if on_path else None
+    script = _command_for_variables(environ)
+    verdict = plain_uv(documents, environ, node_url, program=shell_uv, script=script)
+    yield verdict
+    if verdict.uses_node:
         yield from (passing_uv(uv) for uv in programs if uv.is_older_than(FIRST_UV))
+
+
+def _command_for_variables(environ: Mapping[str, str]) -> str:
+    """Return the shell command that sets uv's variables; "" if `dpip setup` has written none."""
+    for scope in ("user", "global"):
+        script = shell_files.script_path(scope, environ)
+        if PROXY_VARIABLE in read(script):
+            return shell_files.command_for(script)
+    return ""
 
 
 def read(path: Path) -> str:
@@ -435,5 +477,5 @@ def read(path: Path) -> str:
 
 
 def write(path: Path, text: str, *, private: bool = False) -> None:
-    """Write what `read` returns. Raises OutputNotWritable and DiskFull."""
+    """Write a text in the form that `read` returns. Raises OutputNotWritable and DiskFull."""
     output.write(path, text.encode("utf-8", "surrogateescape"), private=private)

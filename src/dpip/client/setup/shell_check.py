@@ -1,17 +1,22 @@
-"""The script with which each new shell checks that the node of `dpip setup` is there. Pure.
+"""Builds dpip-check.sh, with which each new shell checks that the node is running.
 
-After `dpip setup`, pip and uv fail without the node. The script has to work when dpip itself is
-gone, so it is written for sh, and `shell_files.py` has the line that runs it (decision 60).
+After `dpip setup`, pip and uv send their requests to the node (dpip's caching server), and fail
+without it. The script has to work even after dpip was uninstalled, so it is written for sh.
+`shell_files.py` has the line that runs it (decision 60). There are four cases:
 
-    the node runs                        no Python is started
-    it does not, or is suspended         it is started; the shell waits only a few seconds for that
-    dpip is gone, and had no rules       uv is released from the node, and a note says so
-    dpip is gone, and may have had some  the tools keep failing, and a note says how to undo that
+    the node runs                          nothing happens, and no Python is started
+    the node is missing or suspended       it is started; the shell waits only a few seconds
+    dpip is gone, and had no rules         uv stops using the node, and a message says so
+    dpip is gone, and may have had rules   the tools keep failing; a message says how to undo that
 
-Only the third case exits with 0. So a script that is missing or fails lets no tool bypass a rule.
+*Rules* are what the node enforces, such as blocked packages and private names. Only the third case
+exits with 0, which makes the calling shell clear uv's variable. So a script that is missing or
+fails lets no tool bypass a rule.
 
-The script also tells a person who has to sign in again. Plain pip and uv cannot: they just go on
-with the stored rules and packages.
+The script also tells a member of a team when they have to sign in again. pip and uv cannot tell
+them: they just go on with the stored rules and packages.
+
+This module only produces and edits the script's text. It opens no file.
 """
 
 from __future__ import annotations
@@ -157,15 +162,19 @@ exit $result
 
 
 class ShellCheck(NamedTuple):
-    """What the script knows about a set-up."""
+    """The facts about a `dpip setup` that are written at the top of the script, as variables."""
 
     home: Home
     python: str
     module: Path
     """A file of dpip, which is gone after an uninstall."""
     variables: Mapping[str, str]
-    """What the node needs to reach its index. Startup files set these only after the check."""
+    """The variables that the node needs to reach its index, such as HTTPS_PROXY.
+
+    The script has its own copy, because the user's startup files may set them only after the check.
+    """
     is_member: bool
+    """Whether the user has joined a team, whose rules then apply."""
     uv_toml: Path
     files: Sequence[Path]
     """The configuration files of the tools."""
@@ -194,14 +203,16 @@ class ShellCheck(NamedTuple):
             "scripts": " and ".join(map(str, [*self.scripts, self.last_shell])),
             "last_shell": self.last_shell,
             "seconds": self.seconds,
-            **{_EXPORT + name: text for name, text in self.variables.items() if _is_name(name)},
         }
+        for name, text in self.variables.items():
+            if _is_variable_name(name):
+                values[_EXPORT + name] = text
         head = "".join(f"{name}={shlex.quote(str(value))}\n" for name, value in values.items())
         return (head + _SCRIPT).removesuffix("\n").split("\n")
 
 
 def exported_in(lines: Sequence[str]) -> dict[str, str]:
-    """Return the variables that the lines of a script give the node."""
+    """Return the variables that the lines of a check script export for the node."""
     assignments = _ASSIGNMENT.findall("\n".join(lines) + "\n")
     return {name: "".join(shlex.split(quoted)) for name, quoted in assignments}
 
@@ -211,10 +222,11 @@ def with_network_variables(lines: Sequence[str], variables: Mapping[str, str]) -
     if network_variables(exported_in(lines)) == variables:
         return list(lines)
     script = "\n".join(lines) + "\n"
+    # Remove the old exports of those variables, and put the new exports first.
     rest = _ASSIGNMENT.sub(lambda match: "" if match[1] in NETWORK_VARIABLES else match[0], script)
     exports = [f"{_EXPORT}{name}={shlex.quote(value)}\n" for name, value in variables.items()]
     return "".join([*exports, rest]).removesuffix("\n").split("\n")
 
 
-def _is_name(text: str) -> bool:
+def _is_variable_name(text: str) -> bool:
     return text.isascii() and text.isidentifier()

@@ -1,7 +1,17 @@
-"""The files by which shells get the variables that send uv to a node, and check that node.
+"""The files through which each new shell points uv to the node, dpip's caching server.
 
-The variables are in one script beside uv's own settings. The startup files of shells get one line
-that runs it, and nothing else: they are often public, and the URL of a node may have a token.
+`dpip setup` configures uv with environment variables, because an older uv ignores those, but stops
+at an unknown key in uv.toml. Three kinds of file are involved, each of which runs the next:
+
+    ~/.profile, ~/.bashrc, ...    the *startup files*: each gets one line, which runs dpip.sh
+    ~/.config/uv/dpip.sh          the *script*: exports UV_PROXY_INDEX and related variables
+    ~/.config/uv/dpip-check.sh    the *check*: starts the node if necessary (`shell_check.py`)
+
+The variables are not written into the startup files themselves, because people often publish those
+files, and the URL of a node may hold a token.
+
+This module gives the paths and the lines, and `setup.py` plans the edits. A `scope` is "user" for
+the current user, or "global" for all users of the machine.
 """
 
 from __future__ import annotations
@@ -19,37 +29,46 @@ if TYPE_CHECKING:
 
 SCRIPT_NAME = "dpip.sh"
 CHECK_NAME = "dpip-check.sh"
-"""The script of `shell_check.py`, which is beside the other one."""
+"""The check script, which is in the same folder as dpip.sh."""
 LAST_SHELL_NAME = "dpip-check.last"
-"""A file that this check writes beside itself, but only when it shows a note."""
+"""The file in which the check records the last shell that got a message, so as not to repeat it."""
 
 
 def script_path(scope: str, environ: Mapping[str, str]) -> Path:
-    """Return where the script is for a user, or for all users ("global")."""
+    """Return the path of dpip.sh, which is beside the uv.toml of the scope."""
     return uv_configuration(scope, environ).with_name(SCRIPT_NAME)
 
 
 def script_lines(variables: Mapping[str, str]) -> list[str]:
-    """Return the lines that set variables. fish reads them too."""
+    """Return the lines of dpip.sh that export variables. They are valid in both sh and fish."""
     return [f"export {name}={shlex.quote(value)}" for name, value in variables.items()]
 
 
 def check_line(check: Path, *, has_variables: bool) -> str:
-    """Return the line that runs the check, and takes the variables back if that succeeds."""
+    """Return the last line of dpip.sh, which runs the check script at the path `check`.
+
+    The check exits with 0 in one case only: dpip was uninstalled, and had no rules that uv must
+    obey. The line then clears UV_PROXY_INDEX, so that uv works without the node. `has_variables`
+    says whether dpip.sh sets that variable at all.
+    """
     # sh and fish have no common way to unset a variable, but uv ignores an empty one.
-    release = f" && export {PROXY_VARIABLE}=" if has_variables else ""
-    return f"/bin/sh {shlex.quote(str(check))}{release} || true"
+    clear_variable = f" && export {PROXY_VARIABLE}=" if has_variables else ""
+    return f"/bin/sh {shlex.quote(str(check))}{clear_variable} || true"
 
 
 def startup_files(scope: str, environ: Mapping[str, str]) -> list[Path]:
-    """Return the startup files that can get the line; none where variables cannot serve a scope."""
+    """Return the startup files to which dpip can add its line. They need not exist yet.
+
+    The list is empty on Windows, for the scope "global" without /etc/profile.d, and if all the
+    files are read-only. uv cannot be configured with variables then.
+    """
     paths = shell_startup_files(environ, for_all_users=scope == "global")
     # Some programs that manage these files make them read-only.
     return [path for path in paths if not path.exists() or os.access(path, os.W_OK)]
 
 
 def startup_line(startup_file: Path, script: Path) -> str:
-    """Return the line that runs the script. It does no harm on a machine without the script."""
+    """Return the line with which a startup file runs dpip.sh, if that script exists."""
     quoted = shlex.quote(str(script))
     if startup_file.suffix == ".fish":
         return f"if test -f {quoted}; source {quoted}; end"
@@ -57,5 +76,5 @@ def startup_line(startup_file: Path, script: Path) -> str:
 
 
 def command_for(script: Path) -> str:
-    """Return what to type to run the script in a shell that is open."""
+    """Return the command with which the user runs dpip.sh in a shell that is already open."""
     return f". {shlex.quote(str(script))}"

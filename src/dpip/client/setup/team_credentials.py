@@ -1,13 +1,16 @@
-"""The credentials with which plain uv and poetry read the private packages of a member's team.
+"""Gives uv and poetry, when run without dpip, the credentials for a team's private packages.
 
-A project names the team server by its URL, so that its lock file works for everybody. A uv that
-uses the member's node never goes there (`proxied_index`). But poetry does, and so does any uv that
-cannot use a proxy index. They get the token of the invitation, which can only read.
+A member of a team has a node (dpip's caching server) on their own machine, and has joined the
+team's server with an invitation. A project names the team server by its URL, so that its lock file
+works for everybody. A uv that uses the member's node never contacts that server itself
+(`proxied_index`). But poetry does, and so does any uv that cannot use a proxy index. So `dpip
+setup` writes the invitation's token, which allows only reading, into their configuration files.
 
-All versions of uv send the credentials in the URL of any configured index to that host and port,
-and use an explicit index for nothing else. Other places do not serve: uv's store of credentials
-takes only HTTPS; `.netrc` is by host alone, so git and pip would send the token to other servers
-there; and `UV_INDEX_TEAM_PASSWORD` goes to whatever a cloned project calls "team".
+For uv, the token goes into the URL of an index with `explicit = true`. All versions of uv send the
+credentials in the URL of any configured index to that host and port, and use an explicit index for
+nothing else. The alternatives do not work: uv's store of credentials takes only HTTPS; `.netrc`
+matches by host alone, so git and pip would send the token to other servers on that host; and
+`UV_INDEX_TEAM_PASSWORD` goes to whatever index a cloned project calls "team".
 """
 
 from __future__ import annotations
@@ -23,9 +26,11 @@ from dpip.ipc.owner import with_token
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
+    from pathlib import Path
 
     from dpip.base.invitation import Invitation
 
+# The `ConfigChange.tool` of a change that adds only credentials, to a tool that is not set up.
 # These values appear in `--json` output, so they keep their wording.
 UV_CREDENTIALS = "uv's login"
 POETRY_CREDENTIALS = "poetry's login"
@@ -37,38 +42,52 @@ def credentials_url(team: Invitation) -> str:
 
 
 def proxied_index(team: Invitation) -> dict[str, str]:
-    """Return the team's index as one of the `indexes` of `setup.changes`."""
+    """Return the team's entry for the `indexes` of `setup.changes`: {index URL: files URL}."""
     return {credentials_url(team): f"{team.url}/files/"}
 
 
 def with_credentials(
     planned: Iterable[ConfigChange], team: Invitation, environ: Mapping[str, str]
 ) -> list[ConfigChange]:
-    """Return the changes for a user's account, with the credentials for its team."""
-    changes, path = list(planned), uv_configuration("user", environ)
-    if all(each.path != path for each in changes) and (path.is_file() or not path.exists()):
-        changes.append(ConfigChange(tool=UV_CREDENTIALS, path=path, text=restore(read(path))))
-    changes = [_for_uv(each, team) if each.path == path else each for each in changes]
+    """Return the planned changes for the scope "user", with the team's credentials added."""
+    changes = list(planned)
+
+    # A uv that cannot be set up for the node contacts the team server, and so needs the token.
+    uv_path = uv_configuration("user", environ)
+    is_uv_left_out = all(change.path != uv_path for change in changes)
+    if is_uv_left_out and _is_file_or_missing(uv_path):
+        changes.append(ConfigChange(UV_CREDENTIALS, uv_path, text=restore(read(uv_path))))
+    changes = [
+        _with_uv_token(change, team) if change.path == uv_path else change for change in changes
+    ]
+
     # A poetry without the plugin for mirrors cannot use the member's node, but needs the token too.
-    path = poetry_file(environ)
-    is_left_out = any(each.tool == "poetry" and each.path is None for each in changes)
-    if is_left_out and (path.is_file() or not path.exists()):
-        changes.append(ConfigChange(tool=POETRY_CREDENTIALS, path=path, text=restore(read(path))))
+    poetry_path = poetry_file(environ)
+    is_poetry_left_out = any(change.tool == "poetry" and change.path is None for change in changes)
+    if is_poetry_left_out and _is_file_or_missing(poetry_path):
+        text = restore(read(poetry_path))
+        changes.append(ConfigChange(POETRY_CREDENTIALS, poetry_path, text=text))
     return [
-        _for_poetry(each, team) if each.tool in {"poetry", POETRY_CREDENTIALS} else each
-        for each in changes
+        _with_poetry_token(change, team)
+        if change.tool in {"poetry", POETRY_CREDENTIALS}
+        else change
+        for change in changes
     ]
 
 
-def _for_uv(change: ConfigChange, team: Invitation) -> ConfigChange:
+def _is_file_or_missing(path: Path) -> bool:
+    return path.is_file() or not path.exists()
+
+
+def _with_uv_token(change: ConfigChange, team: Invitation) -> ConfigChange:
     if credentials_url(team) in change.text:
-        return change
+        return change  # The settings for the proxy index name the team's index already.
     row = {"name": f"{PROXIED_INDEX}-team", "url": credentials_url(team), "explicit": True}
     lines = ["[[index]]", *(f"{key} = {json.dumps(value)}" for key, value in row.items())]
-    return _if_valid(change, append(change.text, lines))
+    return _with_text_if_valid(change, append(change.text, lines))
 
 
-def _for_poetry(change: ConfigChange, team: Invitation) -> ConfigChange:
+def _with_poetry_token(change: ConfigChange, team: Invitation) -> ConfigChange:
     if change.path is None:
         return change
     # poetry takes the credentials of the first repository that has the same URL as a source.
@@ -78,10 +97,10 @@ def _for_poetry(change: ConfigChange, team: Invitation) -> ConfigChange:
         values[f"http-basic.{name}.username"] = "__token__"
         values[f"http-basic.{name}.password"] = team.token
     quoted = {key: json.dumps(value) for key, value in values.items()}
-    return _if_valid(change, add_more(change.text, "", quoted))
+    return _with_text_if_valid(change, add_more(change.text, "", quoted))
 
 
-def _if_valid(change: ConfigChange, text: str) -> ConfigChange:
+def _with_text_if_valid(change: ConfigChange, text: str) -> ConfigChange:
     assert change.path is not None
     reason = f"the team's credentials do not fit into {change.path}; use `dpip run`"
     return toml_change(change.tool, change.path, text, reason)

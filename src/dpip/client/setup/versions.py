@@ -1,4 +1,7 @@
-"""The versions of dpip, Python, the system and the package tools, for a report of a fault.
+"""The versions of dpip, Python, the system and the package tools, for a bug report.
+
+`dpip doctor` shows them. Where possible, a version is read from the name of a `.dist-info` folder,
+which is faster than running the tool.
 
 No program of the current folder is run: a cloned repository may have its own `.venv`.
 """
@@ -40,30 +43,30 @@ class Versions(NamedTuple):
     python: str | None
     """The Python that `dpip install` installs for, such as "3.12"."""
     tools: dict[str, str | None]
-    """By the name of each tool that is installed."""
+    """The version of each package tool that is installed, by its name."""
 
 
 def find_versions(python: Path | None, environ: Mapping[str, str]) -> Versions:
-    """Return the versions in a shell with these variables, whose installs go to `python`."""
+    """Return the versions. Tools are found on the PATH of `environ`; installs go to `python`."""
     search_path = absolute_search_path(environ)
     programs = {}
     for tool in TOOLS:
         if program := find_program(tool.name, search_path):
             programs[tool.name] = program
-    of_pip = _installed_version("pip", environment_of(python)) if python else None
-    if of_pip:
-        # That is the pip which `dpip install` uses, even if PATH has another one.
+    target_pip_version = _installed_version("pip", environment_of(python)) if python else None
+    if target_pip_version:
+        # `dpip install` uses the pip of the target environment, even if PATH has another one.
         programs.pop("pip", None)
     tasks = [partial(_tool_version, name, program) for name, program in programs.items()]
     tools = dict(in_parallel(tasks, len(TOOLS)))
-    if of_pip:
-        tools["pip"] = of_pip
-    numbers = version_from_files(python) if python else ()
+    if target_pip_version:
+        tools["pip"] = target_pip_version
+    python_version = version_from_files(python) if python else ()
     return Versions(
         dpip=__version__,
         dpip_python=f"{platform.python_implementation()} {platform.python_version()}",
         system=_system(),
-        python=".".join(map(str, numbers)) or None,
+        python=".".join(map(str, python_version)) or None,
         tools=dict(sorted(tools.items())),
     )
 
