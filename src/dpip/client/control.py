@@ -543,14 +543,8 @@ def start(
     default that of this process, so that it has the same index as with `dpip node run`.
     Raises the error that the node reported, or StartFailed.
     """
-    command = [
-        sys.executable,
-        *_RUN_ARGUMENTS,
-        "--background",
-        "--home",
-        str(settings.home),
-        *flags,
-    ]
+    options = ["--background", "--home", str(settings.home), *flags]
+    command = [sys.executable, *_RUN_ARGUMENTS, *options]
     with tempfile.TemporaryFile() as errors:
         child = subprocess.Popen(
             command,
