@@ -1,16 +1,14 @@
 """Start, find and stop the node, dpip's caching server, from the process of a command.
 
-Each *home* (dpip's data directory) has at most one node. Commands such as `dpip install` call
-`ensure_running`, which starts the node in the background if necessary. The node outlives the
-command, and that is the difficulty: what a later command installs must not depend on which command
-happened to start the node. There are two kinds of node.
+Each *home* (dpip's data directory) has at most one node, which commands such as `dpip install`
+start with `ensure_running`. The node outlives the command, but what a later command installs must
+not depend on which command happened to start the node. There are two kinds of node.
 
 An *automatic* node was started by a command that needed one. It inherits neither variables such as
 PIP_INDEX_URL nor the active virtual environment: it reads the user's configuration files. It does
 inherit the variables for `DPIP_*` settings, proxies, certificates and the location of those files,
 and records a digest of each. A command with other values restarts the node, unless another command
-is using it. For example, `DPIP_OFFLINE=1 dpip install` restarts the node offline, and the next
-plain `dpip install` restarts it online.
+is using it. For example, `DPIP_OFFLINE=1 dpip install` restarts the node offline.
 
 A *shared* node keeps its settings, because others rely on them: the user has started it, plain pip
 and uv use it after `dpip setup`, or it serves other machines. A command whose `DPIP_*` variables
@@ -23,10 +21,8 @@ use: it imports some modules only when it needs them, so any request may fail.
 
 Commands agree on all this through three kinds of file in the home:
 
-- `node.json` is the *record* of the running node (`RunningNode`). Its `variables` are the digests,
-  or None if the node is shared.
-- Each command that uses the node has a file named after its process ID. Nobody needs to remove the
-  file: it counts only while that process lives.
+- `node.json` is the node's *record*. Its `variables` are the digests, or None for a shared node.
+- Each command that uses the node has a file named after its process ID, valid while it runs.
 - A lock beside those files lets one command at a time decide to start or restart the node.
 """
 
@@ -125,24 +121,14 @@ _START_ERRORS_BY_SLUG: dict[str, type[DpipError]] = {
         UsageError,
     )
 }
-"""The errors that `start` raises again when a starting node reports them."""
 SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
 HEALTH_TIMEOUT = 20.0
 """Seconds until a node counts as unresponsive: on a busy machine, it may stall for several."""
 _RUN_ARGUMENTS = ["-P", "-m", "dpip", "node", "run", "--json"]
 """Python's first arguments for a node. They also identify a node that an older dpip has started."""
-_HARMLESS_SETTINGS = frozenset(
-    {"home", "port", "name", "log_level", "cache_extra_indexes", *OF_COMMANDS}
-)
+_HARMLESS = frozenset({"home", "port", "name", "log_level", "cache_extra_indexes", *OF_COMMANDS})
 """Settings that do not change what the node serves, and to whom."""
-_CONFIG_LOCATION_VARIABLES = (
-    "HOME",
-    "APPDATA",
-    "XDG_CONFIG_HOME",
-    "XDG_CONFIG_DIRS",
-    "PIP_CONFIG_FILE",
-    "NETRC",
-)
+_LOCATIONS = ("HOME", "APPDATA", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS", "PIP_CONFIG_FILE", "NETRC")
 """Variables that say where the user's own configuration files are."""
 
 
@@ -204,9 +190,8 @@ def ensure_running(settings: Settings) -> RunningNode:
     """Return a node that has the settings of this command, starting it if necessary.
 
     If the configured port is taken, for example by another user's node, a free port is used. But
-    after `dpip setup`, pip and uv would still send their requests to the configured port, so
-    PortTaken is raised. Also raises NodeInUse, SettingsDiffer, and the errors of `start` and
-    `stop`.
+    after `dpip setup`, pip and uv would still ask the configured port, so PortTaken is raised. Also
+    raises NodeInUse, SettingsDiffer, and the errors of `start` and `stop`.
     """
     home, variables = settings.home, _variable_digests(os.environ)
     with _register_and_lock(home) as has_other_users:
@@ -252,37 +237,29 @@ def _usable_node(home: Path) -> RunningNode | None:
 
 
 def _wait_until_caught_up(home: Path, node: RunningNode, *, with_pages: bool) -> RunningNode | None:
-    """Return the node once it has applied other machines' changes to the rules and settings.
-
-    This is for a home that several machines use. The node may restart for the changes, and None is
-    returned if it ends instead. `with_pages` lets it also restart to copy newer index pages.
-    """
+    """Return the node once it has applied the changes of other machines that use the same home."""
     record_path = str(Home(home).node_record)
     old_fingerprint = state(record_path)
     # A node that does not answer may have begun to restart by itself.
     with contextlib.suppress(NotRunning):
-        is_restarting = Admin(home, node).post(CATCH_UP, with_pages=with_pages)
-        if not is_restarting:
-            return node
+        if not Admin(home, node).post(CATCH_UP, with_pages=with_pages):
+            return node  # It needs no restart for the changes.
     # A node that restarts itself keeps its process and its lock, but writes a new record.
     timeouts = Timeouts.from_environment()
     for _ in attempts(timeouts.node_stop + timeouts.node_start, 0.02):
-        has_new_record = state(record_path) not in {old_fingerprint, ""}
-        if has_new_record or not is_locked(home):
+        if state(record_path) not in {old_fingerprint, ""} or not is_locked(home):
             break
     return _wait_for_answer_or_exit(home)
 
 
 def _in_use_error(node: RunningNode, variables: Mapping[str, str]) -> DpipError:
     """Return the error for a node that has other variables, and cannot be restarted now."""
-    differing_items = (node.variables or {}).items() ^ variables.items()
-    differing = sorted({name for name, _ in differing_items})
-    dpip_variables = [name for name in differing if name.startswith(ENVIRONMENT_PREFIX)]
-    listed_names = ", ".join(dpip_variables or differing)
-    message = f"another command is using the node with another {listed_names}"
+    differing = sorted({name for name, _ in (node.variables or {}).items() ^ variables.items()})
+    dpip_names = [name for name in differing if name.startswith(ENVIRONMENT_PREFIX)]
+    message = f"another command is using the node with another {', '.join(dpip_names or differing)}"
     # The class of the error decides whether pip may run without the node. pip obeys HTTPS_PROXY by
     # itself, but would ignore a variable such as DPIP_OFFLINE.
-    if dpip_variables:
+    if dpip_names:
         return SettingsDiffer(message, hint=NodeInUse.default_hint)
     return NodeInUse(message)
 
@@ -291,7 +268,7 @@ def _restart_if_possible(home: Path, node: RunningNode) -> RunningNode:
     """Restart a node and return the new node, or the old node if dpip cannot restart it."""
     with contextlib.suppress(NotRestartable):
         start_again = stop_for_restart(home, Admin(home, node))
-        node = start_again()
+        return start_again()
     return node
 
 
@@ -339,7 +316,7 @@ def _require_same_settings(settings: Settings, node: RunningNode | None) -> None
     """
     # Only variables count. A shared node may well differ from the file, as after `dpip node start
     # --offline`: the user has started it that way.
-    set_by_variables = from_environment(os.environ).keys() - _HARMLESS_SETTINGS
+    set_by_variables = from_environment(os.environ).keys() - _HARMLESS
     if not set_by_variables:
         return  # the usual case, which needs no request to the node
     command_values = comparable(settings)
@@ -352,17 +329,13 @@ def _require_same_settings(settings: Settings, node: RunningNode | None) -> None
 
 
 def _variable_digests(environ: Mapping[str, str]) -> dict[str, str]:
-    """Return, by name, a digest of each variable that changes what a node serves.
-
-    The values themselves are not recorded, because they may hold secrets.
-    """
-    setting_names = [name for name in names() if name not in _HARMLESS_SETTINGS]
-    dpip_variables = [ENVIRONMENT_PREFIX + name.upper() for name in setting_names]
+    """Return digests of the variables that change what a node serves; values may hold secrets."""
+    dpip_names = [ENVIRONMENT_PREFIX + name.upper() for name in names() if name not in _HARMLESS]
     # SSL_CERT_FILE=ca.pem names another file in another folder, and must have another digest.
     environ = with_absolute_paths(user_environment(environ))
     return {
         name: sha256(os.fsencode(environ[name])).hexdigest()
-        for name in (*dpip_variables, *NETWORK_VARIABLES, *_CONFIG_LOCATION_VARIABLES)
+        for name in (*dpip_names, *NETWORK_VARIABLES, *_LOCATIONS)
         if environ.get(name)
     }
 
@@ -371,8 +344,7 @@ def _variable_digests(environ: Mapping[str, str]) -> dict[str, str]:
 def _register_and_lock(home: Path) -> Iterator[bool]:
     """Register this process as a user of the node; yield whether other processes use it too.
 
-    The block holds a lock, so only one process at a time is inside it. The registration lasts
-    beyond the block: see `using`.
+    The block holds a lock, so only one process at a time is inside it.
     """
     folder, own_filename = Home(home).node_users, f"{os.getpid()}.pid"
     timeouts = Timeouts.from_environment()
@@ -382,8 +354,7 @@ def _register_and_lock(home: Path) -> Iterator[bool]:
         has_others = True
         # A running node goes on serving from a home that has become full or read-only.
         with contextlib.suppress(OSError, HomeNotWritable):
-            # Checking the home's format would import SQLite, which is slow. A node that runs the
-            # same code as this command has made that check already.
+            # A node with our code has checked the home's format, which spares us importing SQLite.
             node = read_record(home)
             prepare(home, checks_format=not (node and node.has_our_code()))
             folder.mkdir(exist_ok=True)
@@ -392,8 +363,7 @@ def _register_and_lock(home: Path) -> Iterator[bool]:
             with announcing_slow_start():
                 stack.callback(wait_for_lock(folder / "users.lock", seconds))
             for path in folder.glob("*.pid"):
-                # Remove the files of commands that have ended. Each file holds a start time, which
-                # tells the command from a later process with the same ID.
+                # The saved start time tells an ended command from a later process with its ID.
                 if path.read_text() != start_time(int(path.stem)):
                     path.unlink()
             has_others = any(path.name != own_filename for path in folder.glob("*.pid"))
@@ -410,9 +380,8 @@ _open_blocks_lock = threading.Lock()
 def using(home: Path, *, stop_node: bool = False) -> Iterator[None]:
     """Limit this process's use of the node to a block, for a process that lives on afterwards.
 
-    `ensure_running` registers a process as a user of the node until that process ends, which keeps
-    other commands from restarting the node. The end of this block removes the registration. With
-    `stop_node`, it also calls `stop_if_unused`.
+    `ensure_running` registers a process as a user, which keeps others from restarting the node. The
+    end of this block removes that registration and, with `stop_node`, calls `stop_if_unused`.
     """
     with _open_blocks_lock:
         _open_blocks[home] += 1
@@ -457,7 +426,6 @@ def node_with_pips_index(settings: Settings) -> Iterator[RunningNode]:
 
 
 def _start_on_any_port(settings: Settings, environ: Mapping[str, str]) -> RunningNode:
-    """Start an automatic node, on a free port if its own is taken and no tool relies on that."""
     # The node copies the digests into its record, which marks it as not shared.
     environ = {**environ, STARTED_WITH: json.dumps(_variable_digests(os.environ))}
     try:
@@ -475,15 +443,11 @@ def _start_on_any_port(settings: Settings, environ: Mapping[str, str]) -> Runnin
 
 
 def _is_port_used_by_same_home(settings: Settings) -> bool:
-    """Return whether the port is taken by another node of this home, such as another job's.
-
-    That can happen only in a home that several machines use.
-    """
+    """Return whether the port is taken by another node of this home, such as another job's."""
     if not Home(settings.home).has_secondaries():
         return False
     seconds = settings.timeouts.port_owner
     try:
-        # This fails unless the server proves that it knows the token of the home's owner.
         connect(settings.url, Owner(settings.home).token(), timeout=seconds).close()
     except OSError:
         return False
@@ -499,10 +463,7 @@ def needs_port(home: Path) -> bool:
 
 
 def prepare_to_serve(settings: Settings) -> None:
-    """Give an automatic node this command's variables, before other machines are let in.
-
-    Call it before creating an invitation or a trust rule. Raises the errors of `ensure_running`.
-    """
+    """Call before creating an invitation or a trust rule. Raises the errors of `ensure_running`."""
     node = read_record(settings.home)
     if node is not None and node.variables is not None:
         # An install has started the node. Its variables must not become the team's settings, and
@@ -561,8 +522,7 @@ def start(
         with announcing_slow_start():
             line = _first_line(child, Timeouts.from_environment().node_start)
         if line is None:
-            # The node is not killed: plain pip and uv may need it, and a second attempt would be no
-            # faster.
+            # The node is not killed: plain pip and uv may need it, and a new one is no faster.
             child.returncode = 0  # keeps Popen from warning, as below
             raise StartFailed(
                 f"the node (process {child.pid}) is still starting",
@@ -621,9 +581,8 @@ def stop_for_restart(
 ) -> Callable[[], RunningNode]:
     """Stop a node, and return a function that starts it again with its flags and variables.
 
-    `network` replaces the node's `NETWORK_VARIABLES` (proxies and certificates). Raises
-    NotRestartable, or UsageError if the settings are invalid; in both cases the node keeps running.
-    Also raises the errors of `stop`.
+    `network` replaces the node's `NETWORK_VARIABLES`. Raises the errors of `stop`. Before stopping
+    the node, it may raise NotRestartable, or UsageError if the settings are invalid.
     """
     if (launch := _flags_and_environ_of(home, admin)) is None:
         raise NotRestartable(
@@ -633,8 +592,7 @@ def stop_for_restart(
     if network is not None:
         kept = {name: value for name, value in environ.items() if name not in NETWORK_VARIABLES}
         environ = {**kept, **network}
-        # The digests of an automatic node must match its new variables.
-        if STARTED_WITH in kept:
+        if STARTED_WITH in kept:  # an automatic node, whose digests must match its variables
             environ = {**environ, STARTED_WITH: json.dumps(_variable_digests(environ))}
     stop(home)
     return partial(start, Settings(home=home), flags, environ)
@@ -649,8 +607,7 @@ def _flags_and_environ_of(home: Path, admin: Admin) -> tuple[list[str], Mapping[
         # A node that was free to choose its port keeps it, because running commands use that port.
         port = {"port": urlsplit(node.url).port} if launch["any_port"] else {}
         return as_arguments(launch["flags"] | port), launch["environ"]
-    # A node that hangs, or is too old for the query, needs a restart most of all. So ask the
-    # operating system for its command line and environment.
+    # A node that hangs, or is too old for the query, needs a restart most of all: ask the system.
     process = launch_of(node.pid) if may_signal(home, node) else None
     if process is None:
         raise NotRestartable(
@@ -674,11 +631,9 @@ def stop(home: Path) -> RunningNode:
         resume_if_suspended(home, node)
         request_stop(node.pid)
     else:
-        # The recorded process ID may belong to another process, so send a request instead of a
-        # signal. On a connection, the node proves its identity.
+        # The recorded ID may belong to another process. On a connection, the node proves who it is.
         Admin(home, node).post(STOP)
-    # A stopping node gives running downloads `stop_timeout` seconds. `node_stop` allows for the
-    # default of that setting, so wait longer for a node that has a higher value.
+    # `node_stop` allows for the default `stop_timeout`, the time that downloads get to finish.
     extra_time = max(0.0, (node.stop_timeout or 0.0) - Settings(home).stop_timeout)
     if _ends_within(timeouts.node_stop + extra_time, home, node):
         return node
@@ -746,10 +701,7 @@ def indexes(home: Path, url: str) -> NodeIndexes:
 
 
 def proxy_plan(home: Path, url: str, headers: Mapping[str, str]) -> ProxyPlan:
-    """Return the JSON of `/upstream/` with the details that dpip's proxy needs for a command.
-
-    `headers` ask for those details, and come from `relay_protocol.plan_headers`.
-    """
+    """Return the JSON of `/upstream/` for dpip's proxy. `headers` come from `plan_headers`."""
     answer: ProxyPlan = _get_json(url, "/upstream/", 30.0, home, headers)
     _require_key(answer, "has_rules")
     return answer
@@ -771,10 +723,7 @@ def _get_json(
     home: Path | None,
     headers: Mapping[str, str] | None = None,
 ) -> Any:
-    """Request a path from a node, with the token of the owner of `home`. Raises NotRunning.
-
-    The request is anonymous if `home` is None, or if the server cannot prove to be its node.
-    """
+    """Ask a node as the owner of `home`; anonymously if that is None, or is not the node's home."""
     connection, credentials = None, {}
     try:
         if home is not None:
