@@ -1,10 +1,16 @@
-"""Changes of `state.db` by commands. The node makes them if it is running, else the command.
+"""Makes a command's change to `state.db`, the database in dpip's data directory (the *home*).
 
-Each is a function of the databases and of arguments that JSON can carry, and returns such a value.
-The node must know it by its name: see `StateChanges` in `node/admin/operations.py`.
+If the node, dpip's caching server, is running, it makes the change, so that it applies at once.
+Otherwise the command opens the database itself. Callers need not know which:
 
-Leave it to the function to find that there is nothing to do. On a team with several servers, that
-answer too must hold on all of them, and `change` waits until it does (`State.command`).
+    change(home, function, name="lamp")  # runs function(databases, name="lamp") here or in the node
+
+The function's arguments and its result must be JSON values, and the node must know the function by
+its name: see `StateChanges` in `node/admin/operations.py`.
+
+Do not check beforehand whether there is anything to do: leave that to the function. On a team with
+several servers, the answer "nothing to do" must also hold on all of them, and `change` waits until
+it does (`State.command`).
 """
 
 from __future__ import annotations
@@ -33,17 +39,20 @@ def change(home: Path, function: Callable[..., T], /, **arguments: object) -> T:
 
     Raises the errors of the function, of `Admin` and of `Databases`.
     """
-    # Older code may not know this change, or may not enforce it as this code promises.
+    # A node of an older version may not know this change, or may not enforce it as promised.
     restart_if_outdated(home)
     role = role_of(home)
-    result = _make(home, role, function, arguments)
+    result = _make_change(home, role, function, arguments)
     if role is Role.SERVER:
         warn_of_missed_servers(home)
     return result
 
 
-def _make(home: Path, role: Role, function: Callable[..., T], arguments: dict[str, object]) -> T:
-    # In a home that machines share, the nodes of the others have to find the change there.
+def _make_change(
+    home: Path, role: Role, function: Callable[..., T], arguments: dict[str, object]
+) -> T:
+    # Several machines may share a home: one is its primary, and the others are secondaries. The
+    # command then writes the change into the home itself, where the nodes of all machines find it.
     is_shared = role in {Role.PRIMARY, Role.SECONDARY}
     if not is_shared and (admin := Admin.find(home)) is not None:
         return admin.post(AdminCommand[T](function.__name__), **arguments)
@@ -52,11 +61,12 @@ def _make(home: Path, role: Role, function: Callable[..., T], arguments: dict[st
         databases.state.passing_on() if role is Role.SECONDARY else nullcontext(),
     ):
         result = databases.state.run_command(lambda: function(databases, **arguments))
+    # A running node has to be told of a change that it has not made itself.
     if (admin := Admin.find(home)) is not None:
         if is_shared:
             admin.post(CATCH_UP, with_pages=False)
         else:
-            admin.post(RELOAD)  # it has started meanwhile
+            admin.post(RELOAD)  # The node has started while the change was being made.
     return result
 
 

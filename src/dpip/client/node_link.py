@@ -1,4 +1,8 @@
-"""The connections of a command to its node, which may end while the command runs."""
+"""Opens a command's connections to the node, dpip's caching server, and restarts a node that ends.
+
+A node may be stopped or killed while a long command runs. The proxy and dpip's own HTTP client get
+all their connections from a `NodeLink`, which then starts a new node, so that the command goes on.
+"""
 
 from __future__ import annotations
 
@@ -22,10 +26,10 @@ if TYPE_CHECKING:
 
 
 class NodeLink:
-    """Connects to `node`, which has the settings of this command, and restarts it if it ends.
+    """Connects to a running `node`, and starts a new one with `settings` if that one ends.
 
-    `may_go_without` returns whether tools may ask their hosts themselves if that fails with an
-    error. Raises the errors of `Admin`.
+    If the restart fails, `may_go_without` is called with the error. It returns whether tools may
+    connect to their indexes directly from then on. Raises the errors of `Admin`.
     """
 
     def __init__(
@@ -36,14 +40,18 @@ class NodeLink:
         self.node = node
         self.token = Owner(settings.home).token()
         self.on_restart: Callable[[], None] = lambda: None
-        """Tells a new node what the former one was told."""
-        self._own_settings: list[str] = []
-        """The settings, such as `offline`, that a shared node has and a restart would lose."""
+        """Called after a restart, so that the caller can repeat what it told the former node."""
+        self._unsaved_settings: list[str] = []
+        """The settings, such as `offline`, that the node has and a restarted one would lack."""
         if node.variables is None:
-            ours = comparable(settings)
-            theirs = Admin(settings.home, node).get(NODE_SETTINGS)
-            self._own_settings = [key for key in SELECT_PACKAGES if theirs.get(key) != ours[key]]
-        self._is_given_up = False
+            # No command has started this node for itself, so it may have options of its own, as
+            # after `dpip node start --offline`.
+            of_command = comparable(settings)
+            of_node = Admin(settings.home, node).get(NODE_SETTINGS)
+            self._unsaved_settings = [
+                key for key in SELECT_PACKAGES if of_node.get(key) != of_command[key]
+            ]
+        self._has_given_up = False
         self._restarting = threading.Lock()
 
     def connect(self) -> socket.socket | None:
@@ -52,13 +60,14 @@ class NodeLink:
         Raises OSError and DpipError.
         """
         node = self.node
-        if not self._is_given_up:
+        if not self._has_given_up:
             with contextlib.suppress(OSError):
                 return self._connect(node)
         with self._restarting:
-            if self.node is node and not self._is_given_up:
+            # Another thread may have restarted the node, or given up, while this one waited.
+            if self.node is node and not self._has_given_up:
                 self._restart()
-        return None if self._is_given_up else self._connect(self.node)
+        return None if self._has_given_up else self._connect(self.node)
 
     def _connect(self, node: RunningNode) -> socket.socket:
         # Another command may have started a node with other settings on the same port.
@@ -66,9 +75,12 @@ class NodeLink:
 
     def _restart(self) -> None:
         running = read_record(self._settings.home)
-        if self._own_settings and (running is None or running.variables is not None):
+        is_started_by_user = running is not None and running.variables is None
+        if self._unsaved_settings and not is_started_by_user:
+            # A node without those settings could offer other packages in the middle of a command.
+            names = ", ".join(self._unsaved_settings)
             raise NotRunning(
-                f"the node has ended, and a new one would lack its {', '.join(self._own_settings)}",
+                f"the node has ended, and a new one would lack its {names}",
                 hint="start it as before",
             )
         try:
@@ -76,6 +88,6 @@ class NodeLink:
         except DpipError as error:
             if not self._may_go_without(error):
                 raise
-            self._is_given_up = True
+            self._has_given_up = True
         else:
             self.on_restart()

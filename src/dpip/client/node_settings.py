@@ -1,4 +1,8 @@
-"""The settings that a running node has from its command line, and that are in no file."""
+"""Finds settings that the node, dpip's caching server, was given on its command line.
+
+After `dpip node start --offline`, no configuration file says that the node is offline. A command
+that has to know must ask the running node.
+"""
 
 from __future__ import annotations
 
@@ -11,15 +15,15 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 
-def index_url_and_offline(loaded: Settings) -> tuple[str, bool]:
-    """Return the settings `index_url` and `offline`, also as in `dpip node start --offline`.
+def index_url_and_offline(settings: Settings) -> tuple[str, bool]:
+    """Return the settings `index_url` and `offline`, from `settings` or else from the running node.
 
-    Raises DpipError if such a node does not answer.
+    Raises DpipError if a node has to be asked and does not answer.
     """
-    index_url, is_offline = loaded.index_url or "", loaded.offline
-    node = read_record(loaded.home)
-    # A node that has started by itself has only the saved settings.
+    index_url, is_offline = settings.index_url or "", settings.offline
+    node = read_record(settings.home)
+    # A node with `variables` was started automatically by a command, and has only saved settings.
     if node is None or node.variables is not None:
         return index_url, is_offline
-    of_node = Admin(loaded.home, node).get(NODE_UPSTREAM)
-    return index_url or of_node["index_url"] or "", is_offline or of_node["offline"]
+    node_settings = Admin(settings.home, node).get(NODE_UPSTREAM)
+    return index_url or node_settings["index_url"] or "", is_offline or node_settings["offline"]

@@ -1,4 +1,8 @@
-"""The known problems of a home, for `dpip status` and `dpip doctor`."""
+"""Finds the known problems of a home (dpip's data directory) for `dpip status` and `dpip doctor`.
+
+If the node, dpip's caching server, is running, it is asked. Otherwise the home's databases are read
+directly. A *lost upload* is a private package that the databases list, but whose file is gone.
+"""
 
 from __future__ import annotations
 
@@ -25,30 +29,32 @@ if TYPE_CHECKING:
 def known_problems(home: Path, node_url: str | None) -> HomeProblems:
     """Make a quick check of a home; return its `status`, `problems` and `lost_uploads` as JSON.
 
-    With `node_url`, the node does that. It knows more, and may have settings and credentials for a
-    bucket that this command lacks. Raises NotRunning and the errors of `State`.
+    With `node_url`, the running node makes the check. It knows more, and may have settings and
+    credentials for a storage bucket that this command lacks. Raises NotRunning and the errors of
+    `State`.
     """
     if node_url is None:
-        return _without_node(home)
-    lost = []
+        return _check_without_node(home)
+    lost_uploads = []
     # An outdated node may not know this query.
     with contextlib.suppress(DpipError):
-        lost = control.admin(home).get(LOSSES)["uploads"]
-    return {"lost_uploads": lost, **control.readiness(home, node_url)}
+        lost_uploads = control.admin(home).get(LOSSES)["uploads"]
+    return {"lost_uploads": lost_uploads, **control.readiness(home, node_url)}
 
 
-def _without_node(home: Path) -> HomeProblems:
+def _check_without_node(home: Path) -> HomeProblems:
     if not Home(home).has_state():
         return {"status": "ok", "lost_uploads": []}
     with Databases(home) as databases:
         state = databases.state
         losses = current_losses(state, open_uploads(home))
         if not losses.state and findings.recorded(state):
+            # Damage that an earlier check has recorded may have been repaired since.
             with contextlib.suppress(DpipError, OSError), opened(home) as archives:
                 damage.forget_mended(databases, archives)
         problems = problems_of_home(databases.home, state, losses.state)
     return {
         "status": status_of(problems),
         "problems": [problem.as_dict(detailed=True) for problem in problems],
-        "lost_uploads": [lost.as_dict() for lost in losses.uploads],
+        "lost_uploads": [upload.as_dict() for upload in losses.uploads],
     }

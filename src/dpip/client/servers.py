@@ -1,4 +1,11 @@
-"""What a command says if its effect is not the same on all servers and members of a team."""
+"""Warnings and notes for a command whose effect does not reach all machines of a team.
+
+A team has one or more *servers*, and *members*: machines that get their packages from those
+servers. Several servers share the team's state in PostgreSQL, and each keeps a local copy of it.
+So a change may not have reached every server yet, may belong to one server alone, or may have been
+made on a member, where it does nothing for the team. Administrative commands call these functions
+to say so. A *home* is dpip's data directory on one machine.
+"""
 
 from __future__ import annotations
 
@@ -45,12 +52,13 @@ def warn_of_missed_servers(home: Path) -> None:
     except DpipError as error:
         sys.stderr.write(f"warning: cannot tell if all servers have this change: {error.message}\n")
         return
+    # A command may make several changes, but warns only once of each server.
     missed = [server for server in missed if is_first(f"missed by {server.id}")]
     for server in missed:
-        why = f"its rules are {server.age} old"
+        reason = f"its rules are {server.age} old"
         if server.is_ahead and server.is_answering:
-            why = "it keeps its rules from before the restore until you run `dpip team resume`"
-        sys.stderr.write(f"warning: the server {server.name} has missed this change; {why}\n")
+            reason = "it keeps its rules from before the restore until you run `dpip team resume`"
+        sys.stderr.write(f"warning: the server {server.name} has missed this change; {reason}\n")
     if silent := [server for server in missed if server.is_silent]:
         sys.stderr.write(
             "hint: if it is running, reconnect it to the database or stop it. If it is gone, run"
@@ -59,7 +67,7 @@ def warn_of_missed_servers(home: Path) -> None:
 
 
 def note_only_here(home: Path, what: str) -> None:
-    """Say that something, such as "a mirror", stays with this one of several servers."""
+    """On a team server, say that `what`, such as "a mirror", is not shared with the others."""
     if role_of(home) is Role.SERVER:
         sys.stderr.write(
             f"note: {what} belongs to this server alone, and is lost with its data directory\n"
@@ -67,16 +75,17 @@ def note_only_here(home: Path, what: str) -> None:
 
 
 def warn_if_mirror_seems_to_bind(home: Path) -> None:
-    """Say that a mirror does not bind members, if a home has both.
+    """Warn that a mirror's rules do not restrict team members, if a home has a mirror and members.
 
-    It is said once for each version of the rules, and not at every invitation or hourly sync.
+    An administrator could take the mirror's allow list for a policy. The warning is printed once
+    for each version of the rules, and not at every invitation or hourly sync.
     """
     try:
         rules = toml.parse(Home(home).mirror_config.read_text("utf-8")).get("mirror")
     except (OSError, ValueError):
         return  # There is no mirror, or its own commands report the error.
     if not isinstance(rules, dict) or not rules.keys() - {"publish"}:
-        return
+        return  # The mirror has no rule that selects packages.
     version = hashlib.sha256(repr(rules).encode()).hexdigest()
     # A database that is full or damaged is for the command itself to report.
     with contextlib.suppress(DpipError), Databases(home) as databases:
@@ -93,12 +102,14 @@ def warn_if_mirror_seems_to_bind(home: Path) -> None:
         databases.catalog.set_mark(_WARNED_OF_RULES, version).result()
 
 
-def on_the_server(member: Settings) -> str:
+def on_the_server(settings: Settings) -> str:
     """Return the hint for a command that does nothing for the team when a member runs it."""
-    return f"for the team, run this command on its server, {Invitation.parse(member.team).url}"
+    return f"for the team, run this command on its server, {Invitation.parse(settings.team).url}"
 
 
-def note_on_member(loaded: Settings) -> None:
-    """On a member, say that a command of administrators was about this machine alone."""
-    if loaded.team:
-        sys.stderr.write(f"note: this is only about this machine's node; {on_the_server(loaded)}\n")
+def note_on_member(settings: Settings) -> None:
+    """On a member, say that an administrative command has applied only to this machine."""
+    if settings.team:
+        sys.stderr.write(
+            f"note: this is only about this machine's node; {on_the_server(settings)}\n"
+        )

@@ -1,1 +1,1 @@
-"""What the command of a package tool names: its files, hashes, indexes, settings and caches."""
+"""Finds the files, hashes, indexes, settings and caches that a package tool's command uses."""

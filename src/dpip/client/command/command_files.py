@@ -1,4 +1,9 @@
-"""A command of pip, uv or another tool, and the files it names: requirements, scripts, locks."""
+"""Reads the files that a command of pip, uv or another tool names: requirements, scripts, locks.
+
+Before dpip starts a tool, it has to know which indexes, URLs and hashes the tool will use, and many
+of those are in files. `ToolCommand` is the command line together with these files. The command is
+not fully parsed, since it may be any program: every argument that looks like such a file is tried.
+"""
 
 from __future__ import annotations
 
@@ -29,14 +34,20 @@ if TYPE_CHECKING:
     from dpip.resolver import UserRequirement
 
 MAX_FILES = 64
+# The options whose value is a file, such as `--requirement`, `--constraint` or `-Ur`.
 _LONG_OPTION = r"--(?:(?:with-)?requirem[\w-]*|(?:build-)?constr\w*|overrides?|script)"
 _SHORT_OPTION = r"-[UIqv]*[rcb]"
 _OPTION = re.compile(f"{_LONG_OPTION}|{_SHORT_OPTION}")
 _OPTION_WITH_VALUE = re.compile(f"(?:{_LONG_OPTION}=|{_SHORT_OPTION}=?)(.+)")
-_VARIABLES = (
-    *("PIP_REQUIREMENT", "PIP_CONSTRAINT", "PIP_BUILD_CONSTRAINT"),
-    *("UV_CONSTRAINT", "UV_BUILD_CONSTRAINT", "UV_OVERRIDE"),
+_FILE_VARIABLES = (
+    "PIP_REQUIREMENT",
+    "PIP_CONSTRAINT",
+    "PIP_BUILD_CONSTRAINT",
+    "UV_CONSTRAINT",
+    "UV_BUILD_CONSTRAINT",
+    "UV_OVERRIDE",
 )
+_FILE_SUFFIXES = (".txt", ".in", ".toml", ".lock", ".py")
 
 
 class CommandFiles:
@@ -49,7 +60,7 @@ class CommandFiles:
         """The requirements and constraints in those files."""
         self.locks: list[LockText] = []
         self.index_urls: list[str] = []
-        """The indexes in requirements files, which are asked for all names."""
+        """The values of `--index-url` and `--extra-index-url` in requirements files."""
         self.find_links: list[str] = []
         self.trusted_hosts: list[str] = []
         self.scripts: list[Path] = []
@@ -73,11 +84,11 @@ class ToolCommand(CommandLine):
 
     @cached_property
     def files(self) -> CommandFiles:
-        """Its files, as they were when this was first used."""
+        """The contents of the command's files, which are read at the first use."""
         return read_files(self.argv, self.folder, self.environ)
 
     def scripts(self) -> dict[Path, TomlDocument]:
-        """Return the inline metadata of its scripts, as far as that is valid."""
+        """Return the inline metadata (PEP 723) of the command's scripts, where it is valid."""
         documents = {}
         for path in self.files.scripts:
             with suppress(UsageError):
@@ -89,11 +100,11 @@ class ToolCommand(CommandLine):
         return [summary_of(lock, self._lock_cache) for lock in locks if lock.text]
 
     def uv_lock(self) -> LockText:
-        """Return the uv.lock of its project or workspace; the text is empty if there is none."""
+        """Return the uv.lock of the project or workspace; the text is empty if there is none."""
         return LockText(UV.lock_name, self.project_text(UV.lock_name))
 
     def project_text(self, name: str) -> str:
-        """Return the text of the nearest file of a name in or above its project, or ""."""
+        """Return the text of the nearest file called `name` in or above the project, or ""."""
         return read_text(path) if (path := nearest(name, self.project)) else ""
 
 
@@ -106,12 +117,14 @@ def read_text(path: Path) -> str:
 
 def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> CommandFiles:
     """Read the files of a command. The tool reports those that are invalid, so this does not."""
-    contents, line = CommandFiles(), command_line(command, folder, environ)
-    folders = dict.fromkeys((folder, line.project))
-    paths = dict.fromkeys(each / name for name in _names(line) for each in folders)
+    contents = CommandFiles()
+    parsed = command_line(command, folder, environ)
+    # A relative path is tried in both the working directory and the project's folder.
+    folders = dict.fromkeys((folder, parsed.project))
+    paths = dict.fromkeys(base / name for name in _possible_file_names(parsed) for base in folders)
     # Whatever is read from a pipe or from standard input would be missing for the tool.
     regular = [path for path in paths if os.path.isfile(path) and not is_stream(path)]  # noqa: PTH113
-    pdm_locks = {Path(name).name for name in named_locks(line)}
+    pdm_locks = {Path(name).name for name in named_locks(parsed)}
     for path in regular[:MAX_FILES]:
         files = ProjectFiles()
         with suppress(UsageError):
@@ -126,20 +139,18 @@ def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str])
     return contents
 
 
-def _names(command: CommandLine) -> Iterator[str]:
+def _possible_file_names(command: CommandLine) -> Iterator[str]:
     """Yield the arguments that may be files. An argument may be a command too, for `sh -c`."""
     for argv in (command.argv, " ".join(command.argv).split()):
-        for before, arg in pairwise(("", *argv)):
-            if attached := _OPTION_WITH_VALUE.fullmatch(arg):
-                yield attached[1]
-            elif _OPTION.fullmatch(before) or arg.endswith(
-                (".txt", ".in", ".toml", ".lock", ".py")
-            ):
+        for previous, arg in pairwise(("", *argv)):
+            if option_with_value := _OPTION_WITH_VALUE.fullmatch(arg):
+                yield option_with_value[1]
+            elif _OPTION.fullmatch(previous) or arg.endswith(_FILE_SUFFIXES):
                 yield arg
     for tool in TOOLS:
         if tool.always_reads_lock and command.begins_with(*tool.programs):
             yield tool.lock_name
-    for variable in _VARIABLES:
+    for variable in _FILE_VARIABLES:
         yield from command.environ.get(variable, "").split()
 
 

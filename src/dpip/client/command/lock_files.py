@@ -1,7 +1,8 @@
-"""What the proxy needs to know from the lock files of a command: indexes, URLs and hashes.
+"""Summarizes a lock file, such as uv.lock: its indexes, URLs and hashes.
 
-This is needed before the tool starts, and parsing a large lock file takes much longer than a
-`uv sync` that has nothing to do. So the result is cached in the home, by the SHA-256 of the text.
+dpip needs these before it starts a tool, to set up the proxy through which the tool downloads. But
+parsing a large lock file takes much longer than a `uv sync` that has nothing to do. So the summary
+is cached in dpip's data directory, by the SHA-256 of the file's text.
 
 A lock file that is invalid or too large counts as empty: reporting it is the job of its tool.
 """
@@ -64,7 +65,10 @@ def packages_in(lock: LockText) -> list[LockedPackage]:
 
 @lru_cache(maxsize=8)
 def summary_of(lock: LockText, cache_folder: Path | None) -> LockSummary:
-    """Return the summary of a lock file, which must not be changed. The cache is optional."""
+    """Return the summary of a lock file. The result is shared, so callers must not change it.
+
+    With `cache_folder=None`, nothing is cached on disk.
+    """
     if cache_folder is None:
         return _summarize(packages_in(lock))
     cache = RecordCache(str(cache_folder), MAX_CACHED_LOCKS)
@@ -79,11 +83,13 @@ def summary_of(lock: LockText, cache_folder: Path | None) -> LockSummary:
 
 def repositories_of(packages: Iterable[LockedPackage]) -> list[tuple[str, str]]:
     """Return the URL, with any credentials, and the commit of each package that comes from git."""
-    return [(each.repository.url, each.repository.commit) for each in packages if each.repository]
+    repositories = (package.repository for package in packages)
+    return [(repository.url, repository.commit) for repository in repositories if repository]
 
 
 def _summarize(packages: list[LockedPackage]) -> LockSummary:
     repositories = repositories_of(packages)
+    # The summary is written to disk, so it must not have credentials.
     has_secrets = any(GitSource(url, commit).plain_url != url for url, commit in repositories)
     summary = LockSummary(
         hashes={},
@@ -106,7 +112,8 @@ def _summarize(packages: list[LockedPackage]) -> LockSummary:
         summary.files.extend((url, sha256) for url, sha256 in files if sha256)
         if files and (index := _without_secrets(package.index)):
             first_url = files[0][0]
-            summary.indexes.append((index, "/".join(first_url.split("/")[:3])))
+            file_origin = "/".join(first_url.split("/")[:3])  # such as "https://files.example"
+            summary.indexes.append((index, file_origin))
     return summary._replace(indexes=list(dict.fromkeys(summary.indexes)))
 
 

@@ -1,9 +1,11 @@
-"""The hashes that a command allows for each project, in its lock files or with `--hash`.
+"""Collects the hashes that a command allows for each project, in lock files or with `--hash`.
 
-pip looks such a file up on the page of its project. The proxy adds the hashes to that request, so
-that the node can put the file back if the index has deleted it (`node/index/deleted_files.py`).
+pip looks for a locked file on its project's page on the index, and fails if the index has deleted
+the file. So dpip's proxy adds the allowed hashes to the request for that page. The node, dpip's
+caching server, can then list the file again (`node/index/deleted_files.py`).
 
-The hashes are collected at the first request, because a tool with nothing to do makes none.
+A *pin* here is a project's name with its allowed hashes. The pins are read at the first request,
+because a tool with nothing to do makes none.
 """
 
 from __future__ import annotations
@@ -26,10 +28,10 @@ if TYPE_CHECKING:
 
 
 class LockedHashes:
-    """The hashes that `read` returns, by project. Thread-safe.
+    """The allowed hashes by project. `read` is called once, at the first use. Thread-safe.
 
-    `are_public`: besides upstream, the command uses only indexes and links on public hosts. If not,
-    any of the hashes may be that of a company's file, and peers must not be asked for it.
+    `are_public` means that all extra indexes and `--find-links` of the command are on public hosts.
+    If not, a hash may be that of a company's file, and the node must not ask its peers for it.
     """
 
     def __init__(self, read: Callable[[], Pins] = tuple, *, are_public: bool = False) -> None:
@@ -50,43 +52,44 @@ class LockedHashes:
 
 def pins_of_command(command: ToolCommand, indexes: Sequence[str] = ()) -> Pins:
     """Yield the pins in the requirements and the lock files of a command that uses `indexes`."""
-    # Not `command.files`: the command is running, and a script may have written them meanwhile.
+    # The files are read again, because the running command may have written them meanwhile.
     files = read_files(command.argv, command.folder, command.environ)
-    # `are_public` says nothing of the hashes in a lock file whose indexes are not known.
     locks = lock_texts(command, files)
+    # If dpip does not know a lock file's indexes, it cannot tell whether its hashes are public.
     locks = [lock for lock in locks if tool_of_lock(lock.filename).are_lock_indexes_known]
     for summary in command.summaries(locks):
-        foreign: set[str] = set()
+        foreign_hashes: set[str] = set()
         if not summary.indexes:
-            # `pip lock` names no index. The node would take a file of an unknown one for a file
-            # that the nearest index has deleted: it would warn of that, and share the file.
-            foreign = _in_other_repositories(summary.files, indexes)
+            # A file from `pip lock` names no index. The node would mistake a file of an unknown
+            # index for one that a known index on the same host has deleted. It would then warn of
+            # that, and share the file.
+            foreign_hashes = _hashes_of_other_indexes(summary.files, indexes)
         for name, hashes in summary.index_hashes.items():
-            yield name, [each for each in hashes if each not in foreign]
-    for given in files.requirements:
-        if given.requirement.specifier.startswith("=="):
-            yield given.requirement.name, given.sha256_hashes
+            yield name, [sha256 for sha256 in hashes if sha256 not in foreign_hashes]
+    for entry in files.requirements:
+        if entry.requirement.specifier.startswith("=="):
+            yield entry.requirement.name, entry.sha256_hashes
 
 
-def _in_other_repositories(files: Iterable[tuple[str, str]], indexes: Sequence[str]) -> set[str]:
-    """Return the hashes of the files that are on the host of an index, but belong to none of them.
+def _hashes_of_other_indexes(files: Iterable[tuple[str, str]], indexes: Sequence[str]) -> set[str]:
+    """Return the hashes of files that share a host with one of `indexes`, but belong to none.
 
     The index at https://host/main/simple/ is taken to have its files below https://host/main/.
     """
     roots = list(filter(None, map(index_root, indexes)))
     hosts = tuple(decoded_location(urljoin(root, "/")) for root in roots)
     repositories = tuple(decoded_location(urljoin(root, "..")) for root in roots)
-    found = set()
+    hashes = set()
     for url, sha256 in files:
         location = decoded_location(url)
         if location.startswith(hosts) and not location.startswith(repositories):
-            found.add(sha256)
-    return found
+            hashes.add(sha256)
+    return hashes
 
 
 def hashes_in_files(command: ToolCommand) -> set[str]:
     """Return every SHA-256 in the requirements files and lock files that a command names."""
-    hashes = {each for given in command.files.requirements for each in given.sha256_hashes}
+    hashes = {sha256 for entry in command.files.requirements for sha256 in entry.sha256_hashes}
     for summary in command.summaries(command.files.locks):
         hashes.update(*summary.hashes.values())
     return hashes

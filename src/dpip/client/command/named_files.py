@@ -1,16 +1,17 @@
-"""The files that a command names by their URL, each with its SHA-256 if the command says it.
+"""Finds the files that a command names by their URL, and the SHA-256 that it expects of each.
 
-A tool does not send the hash that it expects: neither that of its lock file, nor the fragment of a
-URL. The proxy adds it to the tool's request, so that the node can find the file by its hash and
-need not read the page of its project (`node/relay/files/`). It also says which URLs are *direct*:
-they are requirements themselves, and no index speaks for them.
+When pip or uv downloads a file, its request does not say which hash it expects: neither the one in
+its lock file, nor the one in the URL's fragment. So dpip collects the hashes beforehand, and its
+proxy adds the hash to the request. The node, dpip's caching server, can then find the file by its
+hash, and need not read the project's page on the index (`node/relay/files/`).
 
-Lock files and requirements files are parsed. Arguments, projects and scripts are only searched for
-URLs, because these can be anywhere in them, as in `sh -c "pip install URL"`. A file that is missed
-there is merely found by its page, or left to its host.
+The proxy also tells the node whether a URL is *direct*: a requirement in itself, as in
+`lamp @ https://files.example/lamp-1.0.tar.gz`. No index page says what such a URL must contain.
 
-Those texts may be a stranger's. A pattern that reads far ahead therefore matches even if it finds
-nothing there, with an empty group: otherwise it would read the same text again from the next start.
+Lock files and requirements files are parsed. Arguments, project files and scripts are only searched
+with regular expressions, because a URL can be anywhere in them, as in `sh -c "pip install URL"`.
+Missing one does no harm: the node then finds the file by its page, or the tool gets it from its
+host.
 """
 
 from __future__ import annotations
@@ -33,6 +34,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
 MAX_LINK_PAGES = 32
+
+# The searched texts may be hostile, so a search must not take quadratic time. `_ARCHIVE_IN_TEXT`
+# and `_SCRIPT_METADATA` read far ahead. If that fails, their second alternative consumes the text
+# and leaves the group empty, so that it is not read again from the next position.
 _PLAIN_URL = r"""https?://[^\s"'#?;]+"""
 _ARCHIVE_URL = rf"""{_PLAIN_URL}{ARCHIVE_PATTERN}(?:[?#][^\s"']*)?(?![\w./-])"""
 _ARCHIVE_IN_TEXT = f"({_ARCHIVE_URL})|{_PLAIN_URL}"
@@ -45,6 +50,7 @@ _RENEWS_LOCK = frozenset(
     {"lock", "update", "-U", "-P", "--upgrade", "--upgrade-package"}
     | {"--refresh", "--refresh-package"}
 )
+"""The subcommands and options with which a tool updates its lock file."""
 
 
 class NamedFile(NamedTuple):
@@ -54,12 +60,12 @@ class NamedFile(NamedTuple):
     is_direct: bool
 
 
-def _split(url: str) -> tuple[str, str]:
-    """Return a URL up to its path but without credentials, and its unquoted path.
+def _split_url(url: str) -> tuple[str, str]:
+    """Return a URL's base, such as "https://files.example", and its unquoted path.
 
-    Tools quote a path differently, and send credentials in a header. The query is left out because
-    it may be a signature that has been renewed. `urlsplit` would take too long for a large lock
-    file.
+    The result must be the same for a URL as it is written and as a tool requests it. Tools quote
+    paths differently, and send credentials in a header. The query is left out because it may be a
+    signature that has been renewed. `urlsplit` would take too long for a large lock file.
     """
     scheme, _, rest = url.partition("#")[0].partition("?")[0].partition("://")
     host, _, path = rest.partition("/")
@@ -67,9 +73,9 @@ def _split(url: str) -> tuple[str, str]:
 
 
 @lru_cache(maxsize=64)
-def _origin(host: str) -> Origin | None:
-    """Return scheme, host and port; None if invalid. A lock file has thousands of URLs on one."""
-    return origin_of(host) if index_root(host) else None
+def _parse_origin(base_url: str) -> Origin | None:
+    """Parse a URL without a path; None if invalid. Cached, as lock files repeat the same host."""
+    return origin_of(base_url) if index_root(base_url) else None
 
 
 class NamedFiles:
@@ -77,7 +83,7 @@ class NamedFiles:
 
     def __init__(self) -> None:
         self._files: dict[tuple[Origin, str], NamedFile] = {}
-        self._locked: list[tuple[str, str]] = []
+        self._pending: list[tuple[str, str]] = []
         """URLs and hashes from lock files that are not in `_files` yet."""
         self._added: list[tuple[str, str]] = []
         """The URLs and hashes that are in `_files`, as they were written."""
@@ -85,97 +91,116 @@ class NamedFiles:
         self.origins: set[str] = set()
         """Where the files and pages are, such as "https://files.example"."""
         self.link_pages: tuple[str, ...] = ()
+        """The URLs of the `--find-links` pages."""
 
     def add(self, url: str, sha256: str, *, is_direct: bool = False) -> None:
         """Add a file. If it is named twice with different hashes, neither counts."""
-        host, path = _split(url)
-        if (place := _origin(host)) is None:
-            return  # the tool reports an invalid URL
+        base_url, path = _split_url(url)
+        origin = _parse_origin(base_url)
+        if origin is None:
+            return  # The tool reports an invalid URL.
         self._added.append((url, sha256))
-        key, file = (place, path), NamedFile(sha256, is_direct or not sha256)
-        if (known := self._files.setdefault(key, file)) != file:
-            self._files[key] = NamedFile(sha256 if known.sha256 == sha256 else "", is_direct=True)
-        self.origins.add(host)
+        file = NamedFile(sha256, is_direct or not sha256)
+        earlier = self._files.setdefault((origin, path), file)
+        if earlier != file:
+            # The command names this URL twice, in different ways.
+            agreed_hash = sha256 if earlier.sha256 == sha256 else ""
+            self._files[origin, path] = NamedFile(agreed_hash, is_direct=True)
+        self.origins.add(base_url)
 
     def add_locked(self, files: list[tuple[str, str]]) -> None:
-        """Add URLs with their hashes. They may be thousands, and are read at the first `get`."""
-        self._locked += files
-        # A tool with nothing to do makes no request, but the proxy has to know the hosts.
-        for start in {url[: url.find("/", len("https://")) + 1] or url for url, _ in files}:
-            if _origin(host := _split(start)[0]) is not None:
-                self.origins.add(host)
+        """Add the URLs and hashes of a lock file.
+
+        There may be thousands, and a tool with nothing to do requests none of them. So they are
+        parsed only at the first `get`.
+        """
+        self._pending += files
+        # The proxy has to know the hosts at once. Cutting each URL after the slash that ends its
+        # host is quick, and leaves only a few different prefixes to parse.
+        prefixes = {url[: url.find("/", len("https://")) + 1] or url for url, _ in files}
+        for prefix in prefixes:
+            base_url, _ = _split_url(prefix)
+            if _parse_origin(base_url) is not None:
+                self.origins.add(base_url)
 
     def add_direct(self, url: str, sha256: str = "") -> None:
-        """Add the URL of a requirement. The hash in its fragment comes before `sha256`.
+        """Add the URL of a requirement. A hash in its fragment takes precedence over `sha256`.
 
         A path or a repository is ignored.
         """
         in_fragment = re.search(_IN_FRAGMENT, url)
         self.add(url, (in_fragment[1] if in_fragment else sha256).lower(), is_direct=True)
 
-    def add_link_pages(self, places: Iterable[str]) -> None:
-        """Add the values of `--find-links`, as far as they are URLs."""
-        for place in filter(index_root, places):
-            if re.fullmatch(_ARCHIVE_URL, place):
-                self.add_direct(place)
-            # A query may be a secret, and a stored page has its URL.
-            elif "?" not in place and len(self.link_pages) < MAX_LINK_PAGES:
-                self.link_pages = tuple(dict.fromkeys((*self.link_pages, as_requested(place))))
-                self.origins.add(_split(place)[0])
+    def add_link_pages(self, find_links: Iterable[str]) -> None:
+        """Add the values of `--find-links`. Those that are not HTTP URLs are ignored."""
+        for url in filter(index_root, find_links):
+            if re.fullmatch(_ARCHIVE_URL, url):
+                self.add_direct(url)
+            elif "?" in url:
+                continue  # A query may be a secret, and the node stores a page with its URL.
+            elif len(self.link_pages) < MAX_LINK_PAGES:
+                self.link_pages = tuple(dict.fromkeys((*self.link_pages, as_requested(url))))
+                base_url, _ = _split_url(url)
+                self.origins.add(base_url)
 
     def get(self, url: str) -> NamedFile | None:
         """Return what the command says about a valid URL; None if it does not name it."""
-        self._read_locked()
-        host, path = _split(url)
-        return self._files.get((place, path)) if (place := _origin(host)) else None
+        self._add_pending()
+        base_url, path = _split_url(url)
+        origin = _parse_origin(base_url)
+        return self._files.get((origin, path)) if origin else None
 
     def urls_and_hashes(self) -> list[tuple[str, str]]:
         """Return each valid URL with its SHA-256, which may be empty."""
-        self._read_locked()
+        self._add_pending()
         return self._added
 
-    def _read_locked(self) -> None:
+    def _add_pending(self) -> None:
         with self._reading:
-            while self._locked:
-                self.add(*self._locked.pop())
+            while self._pending:
+                self.add(*self._pending.pop())
 
 
 def as_requested(url: str) -> str:
     """Return the valid URL of a page as the node gets it: without credentials or default port."""
-    host, _, path = without_credentials(url).partition("#")[0].partition("://")[2].partition("/")
-    return f"{index_root(url.partition('://')[0] + '://' + host)}{path}"
+    scheme = url.partition("://")[0]
+    address = without_credentials(url).partition("#")[0].partition("://")[2]
+    host, _, path = address.partition("/")
+    root = index_root(f"{scheme}://{host}")
+    return f"{root}{path}"
 
 
 def named_files(command: ToolCommand) -> NamedFiles:
     """Return the files in a command's arguments, requirements, scripts, project and lock files."""
-    named = NamedFiles()
+    result = NamedFiles()
     files = command.files
-    # A command that renews its lock file wants to see what is at a URL now.
-    if _RENEWS_LOCK.isdisjoint(arg.partition("=")[0] for arg in command.argv):
+    # A command that updates its lock file wants what is at a URL now, and not the locked file.
+    renews_lock = any(arg.partition("=")[0] in _RENEWS_LOCK for arg in command.argv)
+    if not renews_lock:
         for lock in command.summaries(lock_texts(command, files)):
-            named.add_locked(lock.files)
+            result.add_locked(lock.files)
             for url, hashes in lock.archives:
-                _add_direct(named, [url], set(hashes))
-    scripts = (
-        each for path in files.scripts for each in re.findall(_SCRIPT_METADATA, read_text(path))
-    )
-    for text in (*project_texts(command), *scripts):
-        for url in _urls_in(text):
-            # The lock file has the hashes that its project leaves out.
-            if named.get(url) is None:
-                named.add_direct(url)
+                _add_direct_urls(result, [url], set(hashes))
+    texts = list(project_texts(command))
+    for script in files.scripts:
+        texts += re.findall(_SCRIPT_METADATA, read_text(script))
+    for text in texts:
+        for url in _archive_urls_in(text):
+            # A project names a URL without a hash. Keep the lock file's entry, which has one.
+            if result.get(url) is None:
+                result.add_direct(url)
     for argument in command.argv:
-        _add_argument(named, argument, command.environ)
-    for given in files.requirements:
-        if given.requirement.url:
-            _add_direct(named, [given.requirement.url], set(given.sha256_hashes))
-    return named
+        _add_urls_in_argument(result, argument, command.environ)
+    for entry in files.requirements:
+        if entry.requirement.url:
+            _add_direct_urls(result, [entry.requirement.url], set(entry.sha256_hashes))
+    return result
 
 
 def lock_texts(command: ToolCommand, files: CommandFiles) -> list[LockText]:
     """Return the lock files of a command: those it names, and those of its scripts and project."""
-    of_scripts = [Path(f"{script}.lock") for script in files.scripts]
-    locks = [*files.locks, *(LockText(path.name, read_text(path)) for path in of_scripts)]
+    script_locks = [Path(f"{script}.lock") for script in files.scripts]
+    locks = [*files.locks, *(LockText(path.name, read_text(path)) for path in script_locks)]
     # The lock file of a stranger's repository must not choose the files for `uv pip install`.
     if command.uses_project and (command.tool.reads_uv_settings or not command.tool.is_known):
         locks.append(command.uv_lock())
@@ -194,23 +219,27 @@ def project_texts(command: ToolCommand) -> Iterator[str]:
             yield read_text(command.folder / arg.partition("[")[0] / "pyproject.toml")
 
 
-def _add_argument(named: NamedFiles, text: str, environ: Mapping[str, str]) -> None:
-    for written in text.replace("\\\n", " ").splitlines() if "://" in text else ():
-        line = VARIABLE.sub(lambda name: environ.get(name[1], name[0]), written)
-        _add_direct(named, _urls_in(line), set(re.findall(_HASH_OPTION, line)))
+def _add_urls_in_argument(files: NamedFiles, argument: str, environ: Mapping[str, str]) -> None:
+    """Add the archive URLs in a command-line argument, which may be a whole shell script."""
+    if "://" not in argument:
+        return
+    for raw_line in argument.replace("\\\n", " ").splitlines():
+        # Expand the environment variables that are set, and leave the others as they are.
+        line = VARIABLE.sub(lambda match: environ.get(match[1], match[0]), raw_line)
+        _add_direct_urls(files, _archive_urls_in(line), set(re.findall(_HASH_OPTION, line)))
 
 
-def _add_direct(named: NamedFiles, urls: Iterable[str], hashes: set[str]) -> None:
-    # If several hashes are allowed, only the host of a file knows which it has.
+def _add_direct_urls(files: NamedFiles, urls: Iterable[str], hashes: set[str]) -> None:
+    # If several hashes are allowed, there is no telling which one the file at a URL has.
     sha256 = next(iter(hashes)) if len(hashes) == 1 else ""
     for url in urls:
-        named.add_direct(url, sha256)
+        files.add_direct(url, sha256)
 
 
-def _urls_in(text: str) -> list[str]:
+def _archive_urls_in(text: str) -> list[str]:
     """Return the URLs of the archives in a string, with their fragments."""
     if "://" not in text or not any(mark in text for mark in ("@", *ARCHIVE_SUFFIXES)):
-        return []  # as for most projects and for the URL of an index, which need neither pattern
-    # uv allows the semicolon of a marker directly after a URL.
+        return []  # A shortcut for most project files and index URLs: neither pattern can match.
     urls = *re.findall(_ARCHIVE_IN_TEXT, text), *re.findall(_AFTER_NAME, text)
+    # uv allows the semicolon of a marker directly after a URL.
     return [url.rstrip(";") for url in urls if url]

@@ -1,13 +1,17 @@
-"""Whether the options of pip may take it past the proxy, and so past the node and its rules.
+"""Finds options that may make pip bypass dpip's proxy, such as `--proxy`.
 
-pip gains options, so those are listed that are known to be safe. They count wherever pip reads
-them: on its command line, in variables, in its configuration and in requirements files.
+dpip gives pip a proxy in its environment variables. The proxy leads to the node, dpip's caching
+server, which enforces the user's rules, such as blocked releases. Without the proxy, none apply.
+
+New versions of pip add options, so this module lists the options that are known to be safe, and
+reports all others. It looks wherever pip reads options: on its command line, in variables, in its
+configuration and in requirements files.
 
 pip is not always the command itself. It may be a part of it, as in `uv run pip install six` or
 `sh -c 'pip install six'`, or be started by a program that dpip cannot see into, such as `make`.
 Arguments are checked for each pip that can be found, and settings for any command that may run one.
 
-This is no parser of pip's command line: it does not know which options take a value. So where a
+This is no parser of pip's command line: it does not know which options take a value. So where an
 argument can be read in two ways, it takes the one that reports an option. The caller decides what
 follows (`without_node.py`).
 """
@@ -64,28 +68,32 @@ BYPASSES = {
     "proxy": "use the variable HTTPS_PROXY instead",
     "no-proxy-env": "use the variable NO_PROXY instead",
 }
-"""The others, with their hints."""
+"""The options that are known to bypass the proxy, each with a hint for the user."""
 _SAFE_LETTERS = re.compile(r"-[hIlqUuVv]*(?:[Ccdefiortw].*)?", re.DOTALL)
 """Short options such as `-qUr FILE`: flags, then perhaps one that takes the rest as its value."""
-_FOR_BUILDS = frozenset(
+_BUILD_OPTIONS = frozenset(
     {"-C", "--config-settings", "--build-option", "--global-option", "--install-option"}
 )
 """Options whose values look like options."""
-_FOR_PIP = frozenset({"--pip-args", "--extra-pip-args"})
-"""Options of pip-tools, pipx and pipenv."""
+_PIP_ARGS_OPTIONS = frozenset({"--pip-args", "--extra-pip-args"})
+"""Options of pip-tools, pipx and pipenv whose value is passed on to pip."""
 _COMMANDS = frozenset({"download", "index", "install", "list", "lock", "search", "wheel"})
+"""The commands of pip that may ask an index."""
 _LOCAL_COMMANDS = frozenset(
     {"cache", "check", "completion", "config", "freeze", "hash", "inspect", "show", "uninstall"}
 )
-"""These ask no index, whatever their options are."""
+"""The commands of pip that ask no index, whatever their options are."""
 _SUBSTITUTION = r"\$\(([^()]*)\)|`([^`]*)`"
-_HANDLED = frozenset({"PIP_PROXY", "PIP_CONFIG_FILE"})
-"""dpip replaces the first, and reads the file of the second."""
+_HANDLED_VARIABLES = frozenset({"PIP_PROXY", "PIP_CONFIG_FILE"})
+"""Variables that are no bypass: dpip replaces PIP_PROXY, and checks the configuration file."""
 _FALSE = frozenset({"0", "n", "no", "f", "false", "off"})
 
 
 class PipOption(NamedTuple):
-    """An option by its long name without dashes, and how to tell the user where it is."""
+    """An option of pip. `name` is its long name without dashes.
+
+    `shown` tells the user where it is set, as in "--proxy" or "proxy in /etc/pip.conf".
+    """
 
     name: str
     shown: str
@@ -96,17 +104,17 @@ def unsafe_options(command: ToolCommand) -> list[PipOption]:
     """Return the options that a pip of this command would get, except those known to be safe."""
     pips = list(_pip_commands(command.argv))
     if command.tool.reads_uv_settings and not command.may_start(PIP) and not pips:
-        # uv reads nothing of this.
+        # The command is uv and starts no pip, and uv does not read pip's settings.
         return []
     options = [
         option
         for arguments in pips
         if not _is_local(arguments)
-        for option in _in_arguments(arguments)
+        for option in _options_in_arguments(arguments)
     ]
-    options += _in_settings(pips, command)
-    # These files include those that others name with -r. Options are on lines that begin with a
-    # dash, up to any comment.
+    options += _options_in_settings(pips, command)
+    # In requirements files, including those named with -r in others, options are on lines that
+    # begin with a dash, up to any comment.
     for text in command.files.texts if pips else ():
         for line in re.findall(r"(?m)^[ \t]*(-[^#\n]*)", text):
             names = re.findall(r"(?<!\S)--([\w-]+)", line)
@@ -115,12 +123,13 @@ def unsafe_options(command: ToolCommand) -> list[PipOption]:
 
 
 def first_unknown(options: Sequence[PipOption], command: ToolCommand) -> PipOption | None:
-    """Return the first of these options that pip may obey. Raises PipMissing."""
+    """Return the first of these unknown options that pip may really have. Raises PipMissing."""
     # An argument is certainly meant for pip.
     if argument := next((option for option in options if option.is_argument), None):
         return argument
     # Other programs have variables such as PIP_VERSION, so only pip can tell which are its own.
-    pips, environ = _pip_commands(command.argv), command.environ
+    pips = _pip_commands(command.argv)
+    environ = command.environ
     pythons = (python for arguments in pips for python in _pythons(arguments, environ))
     python = next(filter(Path.is_file, pythons), None) or environment_python(environ)
     names = option_names(python, environ)
@@ -134,26 +143,29 @@ def _pip_commands(command: Sequence[str]) -> Iterator[Sequence[str]]:
         return
     # An argument with spaces may be a script, as in `sh -c 'cd app && pip install six'`.
     scripts = [arg for arg in command if len(arg.split()) > 1]
-    for arguments in (command, *(each for script in scripts for each in _shell_commands(script))):
-        if pip := _pip_among(arguments):
+    in_scripts = [arguments for script in scripts for arguments in _shell_commands(script)]
+    for arguments in (command, *in_scripts):
+        if pip := _trailing_pip_command(arguments):
             yield pip
         for before, arg in pairwise(("", *arguments)):
             name, _, value = arg.partition("=")
-            if before in _FOR_PIP:
+            if before in _PIP_ARGS_OPTIONS:
                 # pip-compile --pip-args '--retries 1'
                 yield ["pip", *arg.split()]
-            elif name in _FOR_PIP:
+            elif name in _PIP_ARGS_OPTIONS:
                 # pipenv sync --extra-pip-args=--pre
                 yield ["pip", *value.split()]
 
 
-def _pip_among(arguments: Sequence[str]) -> Sequence[str]:
+def _trailing_pip_command(arguments: Sequence[str]) -> Sequence[str]:
     """Return the command of pip at the end of another, as in `timeout 60 pip install six`."""
-    starts = (at for at in range(len(arguments)) if package_tool(arguments[at:]).takes_pip_options)
-    # In `uv run --with pip pip install six`, the first `pip` is a package.
-    start = next(
-        (at for at in starts if arguments[at - 1] not in {"--with", "--from"}), len(arguments)
-    )
+    for start in range(len(arguments)):
+        is_pip = package_tool(arguments[start:]).takes_pip_options
+        # In `uv run --with pip pip install six`, the first `pip` is a package.
+        if is_pip and arguments[start - 1] not in {"--with", "--from"}:
+            break
+    else:
+        start = len(arguments)
     before, pip = arguments[:start], arguments[start:]
     if mentions_uv(before) and not mentions_uv_run(before):
         return ()  # `uv pip install` is a command of uv, with options of its own
@@ -163,7 +175,7 @@ def _pip_among(arguments: Sequence[str]) -> Sequence[str]:
 
 
 def _shell_commands(text: str) -> list[list[str]]:
-    """Return the commands that an argument has for a shell."""
+    """Split a shell script into its commands, each as a list of arguments."""
     if inner := re.search(_SUBSTITUTION, text):
         # In `pip install $(find . -name x) --upgrade`, pip gets the last option but not the first.
         outer = f"{text[: inner.start()]}VALUE{text[inner.end() :]}"
@@ -188,35 +200,36 @@ def _is_local(arguments: Sequence[str]) -> bool:
     return _COMMANDS.isdisjoint(arguments) and not _LOCAL_COMMANDS.isdisjoint(arguments)
 
 
-def _in_arguments(arguments: Sequence[str]) -> Iterator[PipOption]:
+def _options_in_arguments(arguments: Sequence[str]) -> Iterator[PipOption]:
     # The options before the argument that names pip are Python's.
-    start = next(
-        (at for at in range(len(arguments)) if package_tool(arguments[: at + 1]).takes_pip_options),
-        0,
-    )
-    for before, arg in pairwise(arguments[start:]):
+    start = 0
+    for position in range(len(arguments)):
+        if package_tool(arguments[: position + 1]).takes_pip_options:
+            start = position
+            break
+    for previous, arg in pairwise(arguments[start:]):
         if not arg.startswith("-") or _SAFE_LETTERS.fullmatch(arg):
             continue
-        # In `-C --build-option=x`, the second argument is for the build backend. But `before` may
+        # In `-C --build-option=x`, the second argument is for the build backend. But `previous` may
         # be a value itself, as in `--log -C --proxy=URL`, so what looks like a bypass counts.
         looks_like_bypass = arg.startswith(("--pro", "--no-pro"))
-        if before in _FOR_BUILDS and not looks_like_bypass:
+        if previous in _BUILD_OPTIONS and not looks_like_bypass:
             continue
         shown = arg.partition("=")[0]
         name = shown.removeprefix("--")
         if name and name not in SAFE:
-            # pip takes the beginning of a name. `--pro` is a bypass for some of its commands.
-            name = next((each for each in (*BYPASSES, *SAFE) if each.startswith(name)), name)
+            # pip accepts abbreviations. Bypasses are tried first, as `--pro` may mean `--proxy`.
+            name = next((full for full in (*BYPASSES, *SAFE) if full.startswith(name)), name)
             yield PipOption(name, shown, is_argument=True)
 
 
-def _in_settings(pips: Sequence[Sequence[str]], command: ToolCommand) -> list[PipOption]:
+def _options_in_settings(pips: Sequence[Sequence[str]], command: ToolCommand) -> list[PipOption]:
     """Return the options in pip's configuration files and variables."""
     environ = command.environ
     pythons = [python for arguments in pips for python in _pythons(arguments, environ)]
     # Any other command may start the pip of the project.
     environments = [*map(environment_of, pythons)] or [Path(venv_in(command.folder))]
-    own_files = [environment / PIP_FILE for environment in environments]
+    environment_files = [environment / PIP_FILE for environment in environments]
     # With this option pip ignores its variables, including the PIP_PROXY that dpip sets.
     is_isolated = any("--isolated" in arguments for arguments in pips)
 
@@ -226,19 +239,20 @@ def _in_settings(pips: Sequence[Sequence[str]], command: ToolCommand) -> list[Pi
             return False
         # dpip sets PIP_PROXY only if it has found a proxy in pip's settings. It may miss that of
         # an environment which is not active, as with `pip --python env install six`.
-        return path not in own_files or _has_proxy(environ)
+        return path not in environment_files or _has_proxy(environ)
 
+    # For each option's name: its value, and where it is set.
     configured: dict[str, tuple[str, str]] = {}
     if environ.get("PIP_CONFIG_FILE") != os.devnull:  # that turns all files off
-        for path in (*configuration(None, environ), *own_files):
-            for name, value in _in_file(path):
+        for path in (*configuration(None, environ), *environment_files):
+            for name, value in _options_in_file(path):
                 if name == "proxy" and is_proxy_replaced(path):
                     continue
                 configured.setdefault(name, (value, f"{name} in {path}"))
     if not is_isolated:
         # Variables override files: PIP_NO_PROXY_ENV=0 turns off what pip.conf has turned on.
         for variable, value in environ.items():
-            if variable.startswith("PIP_") and value and variable not in _HANDLED:
+            if variable.startswith("PIP_") and value and variable not in _HANDLED_VARIABLES:
                 configured[option_of(variable.removeprefix("PIP_"))] = value, variable
     return [
         PipOption(name, shown) for name, (value, shown) in configured.items() if _is_on(name, value)
@@ -249,7 +263,7 @@ def _has_proxy(environ: Mapping[str, str]) -> bool:
     return bool(environ.get("PIP_PROXY") or settings_on(["proxy"], environ).get("proxy"))
 
 
-def _in_file(path: Path) -> Iterator[tuple[str, str]]:
+def _options_in_file(path: Path) -> Iterator[tuple[str, str]]:
     # pip reports invalid files itself.
     with suppress(ValueError):
         for section in in_file(path).values():
@@ -257,7 +271,10 @@ def _in_file(path: Path) -> Iterator[tuple[str, str]]:
 
 
 def _is_on(name: str, value: str) -> bool:
-    """For an option that dpip does not know, "false" may be just what turns the proxy off."""
+    """Return whether a setting counts. Only `no-proxy-env` is known to be harmless if false.
+
+    For an option that dpip does not know, "false" may be just what turns the proxy off.
+    """
     return name != "no-proxy-env" or value.lower() not in _FALSE
 
 
@@ -265,7 +282,7 @@ def _pythons(arguments: Sequence[str], environ: Mapping[str, str]) -> Iterator[P
     """Yield the Python that a command of pip starts with, and the one that it is told to use."""
     if program := find_program(arguments[0]):
         yield environment_program(environment_of(Path(program).absolute()))
-    for named in filter(None, (*option_values(arguments, "--python"), environ.get("PIP_PYTHON"))):
-        path = Path(named).absolute()
+    for value in filter(None, (*option_values(arguments, "--python"), environ.get("PIP_PYTHON"))):
+        path = Path(value).absolute()
         # `--python` takes the folder of an environment as well as a program.
         yield environment_program(path) if path.is_dir() else path

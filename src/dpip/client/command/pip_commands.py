@@ -15,14 +15,15 @@ LOCAL = frozenset(
     {"cache", "check", "completion", "config", "debug", "freeze", "hash", "help", "inspect"}
     | {"show", "uninstall"}
 )
-"""Commands of pip that use no index: no node is started for them."""
+"""Commands of pip that use no index: dpip's caching server is not started for them."""
 REMOTE = frozenset({"download", "index", "install", "list", "lock", "search", "wheel"})
+"""Commands of pip that may use an index."""
 INSTALLS = frozenset({"download", "install"})
-"""Commands of pip for which the index is asked for each page only once, also by their builds."""
+"""Commands during which dpip asks the index for each page only once, even if builds ask again."""
 
 
 def is_command(argv: Sequence[str]) -> bool:
-    """Return whether the environment's pip has the command of these arguments."""
+    """Return whether pip's arguments name a command that the environment's pip has, or none."""
     name = command_name(argv)
     if not name or name in LOCAL | REMOTE:
         return True

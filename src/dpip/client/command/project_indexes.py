@@ -1,4 +1,11 @@
-"""The indexes that package tools are configured with: in files, variables and arguments."""
+"""Finds the indexes that package tools are configured with: in files, variables and arguments.
+
+dpip's proxy can cache an index only if it knows the index's host before the tool starts
+(`run/tool_environment.py`). The command may start any tool, so the settings of all are searched.
+
+Each result is a `NamedIndex`. Its `for_all_names` says that the tool asks the index for every
+project, as with `--extra-index-url`, and not only for certain packages or for one command.
+"""
 
 from __future__ import annotations
 
@@ -32,10 +39,10 @@ if TYPE_CHECKING:
 MAX_INDEXES = 32
 PROXIED_INDEX = "dpip-public"
 """How the names of the indexes begin that `dpip setup` writes into uv's settings."""
-_WITH_INDEXES = tuple(dict.fromkeys(name for tool in TOOLS for name, _ in tool.index_tables))
+_FILES_WITH_INDEXES = tuple(dict.fromkeys(name for tool in TOOLS for name, _ in tool.index_tables))
 _PIP_OPTIONS = ("index-url", "extra-index-url")
 _URL = re.compile(r"https?://[^\s\"']+", re.IGNORECASE)
-_OPTION = re.compile(r"(?<!\S)(--(?:extra-i|default-index|index)[\w-]*|-[UIqv]*i)[=\s]*(\S+)")
+_INDEX_OPTION = re.compile(r"(?<!\S)(--(?:extra-i|default-index|index)[\w-]*|-[UIqv]*i)[=\s]*(\S+)")
 
 
 def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
@@ -44,14 +51,15 @@ def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
     Finding too many does no harm: an index is asked only when the tool asks it.
     """
     indexes: dict[NamedIndex, NamedIndex] = {}
-    for index in _configured(command):
+    for index in _all_indexes(command):
         if index.name.startswith(PROXIED_INDEX):
-            # The user has not chosen it, so it is no reason to ask it for a private name.
+            # `dpip setup` has added this index. As the user has not chosen it, it must not count
+            # as a source that may be asked for a private name.
             continue
         if root := index_root(index.url):
-            named = index._replace(url=root, file_origin=index_root(index.file_origin) or "")
-            # It is the same index under another name, or in another file.
-            indexes.setdefault(named._replace(name="", read_by=""), named)
+            normalized = index._replace(url=root, file_origin=index_root(index.file_origin) or "")
+            # The same index under another name, or in another file, is listed only once.
+            indexes.setdefault(normalized._replace(name="", read_by=""), normalized)
     return list(indexes.values())[:MAX_INDEXES]
 
 
@@ -61,9 +69,10 @@ def find_links(command: ToolCommand) -> list[str]:
     strings = [environ.get(name, "") for name in ("PIP_FIND_LINKS", "UV_FIND_LINKS")]
     strings += command.values("-f", "--find-links") + command.files.find_links
     sections: list[Mapping[str, Any]] = [*settings_on(["find-links"], environ).values.values()]
-    of_uv = possible_settings(command.argv, command.folder, environ)
-    sections += [each for file in of_uv.files.values() for each in (file, table(file, "pip"))]
-    strings += [str(row.get("url")) for row in of_uv.indexes if row.get("format") == "flat"]
+    uv_settings = possible_settings(command.argv, command.folder, environ)
+    for document in uv_settings.files.values():
+        sections += [document, table(document, "pip")]
+    strings += [str(row.get("url")) for row in uv_settings.indexes if row.get("format") == "flat"]
     strings += [str(section.get("find-links")) for section in sections]
     return [url for url in _URL.findall(" ".join(strings)) if index_root(url)]
 
@@ -71,7 +80,7 @@ def find_links(command: ToolCommand) -> list[str]:
 def user_indexes(folder: Path, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
     """Yield the indexes in variables and in the configuration of pip and uv, with credentials."""
     yield from uv_indexes(settings_of_uv((), folder, environ), environ)
-    yield from _of_other_tools(environ)
+    yield from _non_uv_indexes(environ)
 
 
 def uv_indexes(settings: UvSettings, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
@@ -83,21 +92,21 @@ def uv_indexes(settings: UvSettings, environ: Mapping[str, str]) -> Iterator[Nam
     for document in settings.files.values():
         for reader, section in ((UV.name, document), ("uv pip", table(document, "pip"))):
             strings += [(reader, str(section.get(key))) for key in _PIP_OPTIONS]
-    yield from _in_strings(strings)
+    yield from _indexes_in_strings(strings)
 
 
-def _of_other_tools(environ: Mapping[str, str]) -> Iterator[NamedIndex]:
+def _non_uv_indexes(environ: Mapping[str, str]) -> Iterator[NamedIndex]:
     tools = (tool for tool in TOOLS if not tool.reads_uv_settings)
     strings = [
         (tool.name, environ.get(name, "")) for tool in tools for name in tool.index_variables
     ]
     for section in settings_on(_PIP_OPTIONS, environ).values.values():
         strings += [(PIP.name, str(section.get(key))) for key in _PIP_OPTIONS]
-    return _in_strings(strings)
+    return _indexes_in_strings(strings)
 
 
-def _in_strings(strings: Iterable[tuple[str, str]]) -> Iterator[NamedIndex]:
-    """Yield the URLs in settings, each of which comes with the tool that reads it."""
+def _indexes_in_strings(strings: Iterable[tuple[str, str]]) -> Iterator[NamedIndex]:
+    """Yield the indexes in pairs of a tool's name and the value of one of its settings."""
     for tool, text in strings:
         for url in _URL.findall(text):
             if not url.endswith(INDEX_FOR_LOCKS):
@@ -108,10 +117,13 @@ def credentials_in_variables(
     folder: Path, environ: Mapping[str, str]
 ) -> dict[str, tuple[str, str]]:
     """Return by index the user name and password that uv or poetry would use in a folder."""
-    named = f"{environ.get('UV_INDEX', '')} {environ.get('UV_DEFAULT_INDEX', '')}"
-    # The last one counts: a project must not get the password of an index that the user has named.
+    # These variables may name their indexes, as in UV_INDEX="acme=https://index.example/simple".
+    uv_variables = f"{environ.get('UV_INDEX', '')} {environ.get('UV_DEFAULT_INDEX', '')}"
+    # Passwords are set by an index's name, and the last URL with a name gets the password. The
+    # project comes first, so that it cannot get the password of an index that the user has named.
     indexes = (*project_indexes(folder), *user_indexes(folder, environ))
-    pairs = [(index.name, index.url) for index in indexes] + re.findall(r"(\S+?)=(\S+)", named)
+    pairs = [(index.name, index.url) for index in indexes]
+    pairs += re.findall(r"(\S+?)=(\S+)", uv_variables)
     # `Acme` and `acme` have the same variables, so they count as one name.
     urls = {name_in_variables(name): url for name, url in pairs}
     by_index = {}
@@ -121,50 +133,53 @@ def credentials_in_variables(
     return by_index
 
 
-def _configured(command: ToolCommand) -> Iterator[NamedIndex]:
-    of_uv = possible_settings(command.argv, command.folder, command.environ)
-    yield from uv_indexes(of_uv, command.environ)
-    yield from _of_other_tools(command.environ)
+def _all_indexes(command: ToolCommand) -> Iterator[NamedIndex]:
+    """Yield every index that is configured for a command, with duplicates."""
+    uv_settings = possible_settings(command.argv, command.folder, command.environ)
+    yield from uv_indexes(uv_settings, command.environ)
+    yield from _non_uv_indexes(command.environ)
     yield from project_indexes(command.project)
     for tool in TOOLS:
         yield from tool.indexes(command)
-    for option, value in _OPTION.findall(" ".join(command.argv)):
+    for option, value in _INDEX_OPTION.findall(" ".join(command.argv)):
         for url in _URL.findall(value):
             yield NamedIndex(url, for_all_names=option == "--index" or "extra" in option)
     yield from (NamedIndex(url, for_all_names=True) for url in command.files.index_urls)
     for script in command.scripts().values():
-        yield from _in_script(script)
+        yield from _indexes_in_script(script)
     for lock in command.summaries([*command.files.locks, command.uv_lock()]):
         yield from (NamedIndex(url, file_origin=origin) for url, origin in lock.indexes)
 
 
-def _in_script(document: TomlDocument) -> Iterator[NamedIndex]:
+def _indexes_in_script(document: TomlDocument) -> Iterator[NamedIndex]:
     with suppress(UsageError):
-        yield from _declared(document, PROJECT_FILE)
+        yield from _indexes_in_document(document, PROJECT_FILE)
         settings = " ".join(str(document.find("tool", "uv", key)) for key in _PIP_OPTIONS)
         yield from (NamedIndex(url, UV.name, for_all_names=True) for url in _URL.findall(settings))
 
 
-def _declared(document: TomlDocument, kind: str) -> Iterator[NamedIndex]:
-    for index in declared_indexes(document, kind):
-        is_for_some = index.is_explicit or index.row.get("include_packages")
+def _indexes_in_document(document: TomlDocument, filename: str) -> Iterator[NamedIndex]:
+    for index in declared_indexes(document, filename):
+        is_restricted = index.is_explicit or index.row.get("include_packages")
         if index.url:
-            yield NamedIndex(index.url, index.tool.name, not is_for_some, name=index.name)
+            yield NamedIndex(index.url, index.tool.name, not is_restricted, name=index.name)
 
 
 def project_indexes(folder: Path) -> Iterator[NamedIndex]:
     """Yield the indexes for a folder, from the nearest project above it and from its workspace."""
-    is_member = False
+    has_found_project = False
     for parent in (folder, *folder.parents):
         indexes: list[NamedIndex] = []
-        is_root = "workspace" in table(read_toml(parent / PROJECT_FILE), "tool", "uv")
-        for name in _WITH_INDEXES:
+        is_workspace_root = "workspace" in table(read_toml(parent / PROJECT_FILE), "tool", "uv")
+        for name in _FILES_WITH_INDEXES:
             if data := read_toml(parent / name):
                 # The tools report invalid files themselves.
                 with suppress(UsageError):
-                    indexes += _declared(TomlDocument.of(data), name)
-        if is_root or not is_member:
+                    indexes += _indexes_in_document(TomlDocument.of(data), name)
+        if is_workspace_root or not has_found_project:
             yield from indexes
-        if is_root:
+        if is_workspace_root:
             return
-        is_member = is_member or bool(indexes) or os.path.isfile(parent / PROJECT_FILE)  # noqa: PTH113
+        if not has_found_project:
+            # Above the nearest project, only the root of a uv workspace still counts.
+            has_found_project = bool(indexes) or os.path.isfile(parent / PROJECT_FILE)  # noqa: PTH113

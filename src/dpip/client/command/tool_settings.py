@@ -1,7 +1,8 @@
-"""How the tools of a command connect to hosts without dpip, so that the node can do the same.
+"""Finds the proxy, certificates and trusted hosts with which each tool would connect without dpip.
 
-Each tool has settings of its own. That pip trusts a host without a certificate must not make uv
-trust it. So the proxy chooses the settings for each request, by its User-Agent.
+The node, dpip's caching server, connects to an index in place of a tool, and has to use the same
+settings. Each tool has its own: a `--trusted-host` of pip must not turn off verification for uv. So
+dpip's proxy chooses the settings for each request by its User-Agent.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _LOOPBACK = "localhost,127.0.0.1,::1"
 
 
 class ToolSettings(NamedTuple):
-    """The connection settings of all tools, and those of each one that dpip knows.
+    """The connection settings for each tool that dpip knows, and `common` ones for other programs.
 
     `timeout` is the longest time in seconds that the user has told a tool to wait for data.
     """
@@ -51,15 +52,19 @@ class ToolSettings(NamedTuple):
 
 def tool_settings(command: ToolCommand) -> ToolSettings:
     """Return the settings in a command's options and files, in variables and in configuration."""
-    of_pip = connection_settings(command.environ)
-    of_pip = of_pip._replace(no_proxy=f"{of_pip.no_proxy},{_LOOPBACK}")
-    common = of_pip._replace(client_certificate="", trusted_hosts=())
+    pip_settings = connection_settings(command.environ)
+    pip_settings = pip_settings._replace(no_proxy=f"{pip_settings.no_proxy},{_LOOPBACK}")
+    # pip's client certificate and trusted hosts are only for tools that read pip's settings.
+    common = pip_settings._replace(client_certificate="", trusted_hosts=())
     by_tool = {}
     for tool in TOOLS:
-        own = of_pip.trusting(command.files.trusted_hosts) if tool.reads_pip_settings else common
-        certificate = _path(command.folder, tool.client_certificate(command))
-        own = own._replace(client_certificate=certificate or own.client_certificate)
-        by_tool[tool] = own.trusting(tool.trusted_hosts(command))
+        if tool.reads_pip_settings:
+            settings = pip_settings.trusting(command.files.trusted_hosts)
+        else:
+            settings = common
+        certificate = _absolute_path(command.folder, tool.client_certificate(command))
+        settings = settings._replace(client_certificate=certificate or settings.client_certificate)
+        by_tool[tool] = settings.trusting(tool.trusted_hosts(command))
     return ToolSettings(common, by_tool, max(_timeouts(command), default=0))
 
 
@@ -69,11 +74,11 @@ def has_own_certificates(command: ToolCommand) -> bool:
 
 
 def own_proxy(command: ToolCommand) -> tuple[str, Path | str] | None:
-    """Return a tool that a command may start, and what gives it a proxy that overrides dpip's."""
-    scripts = {path: each.data for path, each in command.scripts().items()}
+    """Return the name of a tool whose own proxy setting overrides dpip's, and where it is set."""
+    scripts = {path: metadata.data for path, metadata in command.scripts().items()}
     for tool in TOOLS:
-        if place := tool.own_proxy(command, scripts):
-            return tool.name, place
+        if source := tool.own_proxy(command, scripts):
+            return tool.name, source
     return None
 
 
@@ -93,7 +98,7 @@ def unknown_settings(command: ToolCommand) -> str:
     return ""
 
 
-def _path(folder: Path, path: str) -> str:
+def _absolute_path(folder: Path, path: str) -> str:
     # The node has another working directory.
     return path and str(folder / Path(path).expanduser())
 

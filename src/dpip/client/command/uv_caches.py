@@ -1,7 +1,12 @@
-"""Where uv has its caches, and which of them a home knows.
+"""Finds uv's cache folders, and records them for the node, dpip's caching server.
 
-uv installs from its cache without asking anybody, so the node has to remove what its rules forbid.
-It sees no shell and no project. Commands do, and tell it: `dpip setup`, `dpip doctor`, `dpip run`.
+uv installs from its cache without any request, so the node has to delete from that cache what the
+user's rules forbid, such as a blocked release. But the node does not see the user's shell variables
+or projects. So `dpip setup`, `dpip doctor` and `dpip run` find the caches, and record them in the
+*home*, dpip's data directory.
+
+Because the node deletes files there, a cloned repository must not be able to choose just any
+folder. A cache is *trusted* if the user has chosen it, or if it is in the project that names it.
 
 The folders are found as uv's manual describes, and not by running `uv cache dir`: uv may not be
 installed yet, and each `dpip run` would wait for it.
@@ -30,48 +35,53 @@ VARIABLE = "UV_CACHE_DIR"
 
 
 def caches_of_command(command: ToolCommand) -> list[Path]:
-    """Return the caches that a uv may use which this command starts. They may not exist.
-
-    Without those of `caches_outside_project`.
-    """
-    return list(dict.fromkeys(cache for cache, is_trusted in _caches(command) if is_trusted))
+    """Return the trusted caches of any uv that the command may start. They need not exist."""
+    return list(
+        dict.fromkeys(cache for cache, is_trusted in _caches_with_trust(command) if is_trusted)
+    )
 
 
 def caches_outside_project(command: ToolCommand) -> list[Path]:
-    """Return the existing caches outside of a project that only its files or links have chosen.
+    """Return the existing caches that are not trusted: outside the project that chose them.
 
-    Nothing may be deleted there. A clone can name a folder with the user's own work, and uv then
-    marks that as a cache.
+    Nothing may be deleted there. A cloned repository can name a folder with the user's own work,
+    and uv then marks that as a cache.
     """
     trusted = caches_of_command(command)
-    others = (cache for cache, _ in _caches(command) if cache not in trusted)
+    others = (cache for cache, _ in _caches_with_trust(command) if cache not in trusted)
     return [cache for cache in dict.fromkeys(others) if os.path.isdir(cache)]  # noqa: PTH112
 
 
-def _caches(command: ToolCommand) -> Iterator[tuple[Path, bool]]:
+def _caches_with_trust(command: ToolCommand) -> Iterator[tuple[Path, bool]]:
     """Yield the caches of a command, each with whether dpip may delete in it."""
     if not command.may_start(UV):
         return
     bases = possible_folders(command.argv, command.folder, command.environ)
-    for name, file in _names_of_caches(command):
-        written = Path(os.path.expanduser(name))  # noqa: PTH111
+    for name, settings_file in _cache_settings(command):
+        path = Path(os.path.expanduser(name))  # noqa: PTH111
         for base in _real_paths(bases):
-            cache = Path(os.path.realpath(base / written))
-            if file is not None and cache.is_relative_to(os.path.realpath(file.parent)):
+            cache = Path(os.path.realpath(base / path))
+            if settings_file is not None and cache.is_relative_to(
+                os.path.realpath(settings_file.parent)
+            ):
+                # The cache is inside the folder of the file that names it.
                 yield cache, True
-            elif not written.is_absolute() and _leaves_by_link(cache, base, written):
-                # With `UV_CACHE_DIR=.uv-cache`, a clone can have a link of that name.
+            elif not path.is_absolute() and _escapes_by_symlink(cache, base, path):
+                # With `UV_CACHE_DIR=.uv-cache`, a repository can have a symlink of that name.
                 yield cache, False
+            elif settings_file is None:
+                # The cache is from an argument or a variable, or is uv's default.
+                yield cache, True
             else:
-                yield cache, file is None or _is_chosen_by_user(cache, file, command)
+                yield cache, _is_chosen_by_user(cache, settings_file, command)
 
 
-def _leaves_by_link(cache: Path, base: Path, written: Path) -> bool:
-    return not cache.is_relative_to(base) and cache != Path(os.path.normpath(base / written))
+def _escapes_by_symlink(cache: Path, base: Path, path: Path) -> bool:
+    return not cache.is_relative_to(base) and cache != Path(os.path.normpath(base / path))
 
 
-def _names_of_caches(command: ToolCommand) -> Iterator[tuple[str, Path | None]]:
-    """Yield the names of caches as they are written, each with its file, if it is from one."""
+def _cache_settings(command: ToolCommand) -> Iterator[tuple[str, Path | None]]:
+    """Yield each cache folder as it is written, with the file that sets it, or else None."""
     argv, folder, environ = command.argv, command.folder, command.environ
     # The variable may be an argument too, as in `env UV_CACHE_DIR=cache uv sync`.
     for name in command.values("--cache-dir", VARIABLE):
@@ -89,20 +99,20 @@ def _names_of_caches(command: ToolCommand) -> Iterator[tuple[str, Path | None]]:
         return
     for settings in readings(argv, folder, environ):
         files = (path for path, values in settings.files.items() if values.get("cache-dir"))
-        yield _configured(settings, environ), next(files, None)
+        yield _configured_cache(settings, environ), next(files, None)
 
 
 def _is_chosen_by_user(cache: Path, file: Path, command: ToolCommand) -> bool:
     """Return whether the user's own settings have a cache, or the command line names its file."""
-    named = _real_paths(command.folder / name for name in command.values("--config-file"))
-    of_user = (*caches_of_user(command.environ), *_real_paths([default_cache(command.environ)]))
-    return cache in of_user or Path(os.path.realpath(file)) in named
+    config_files = _real_paths(command.folder / name for name in command.values("--config-file"))
+    user_caches = (*caches_of_user(command.environ), *_real_paths([default_cache(command.environ)]))
+    return cache in user_caches or Path(os.path.realpath(file)) in config_files
 
 
 def caches_of_user(environ: Mapping[str, str]) -> list[Path]:
     """Return the caches that uv uses outside of any project, in this shell and in others."""
     settings = settings_of_uv((), Path(Path.cwd().anchor), environ)
-    names = (environ.get(VARIABLE), _configured(settings, environ))
+    names = (environ.get(VARIABLE), _configured_cache(settings, environ))
     return _real_paths(Path(os.path.expanduser(name)) for name in names if name)  # noqa: PTH111
 
 
@@ -113,16 +123,17 @@ def default_cache(environ: Mapping[str, str]) -> Path:
     return Path(environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "uv")  # noqa: PTH111
 
 
-def _configured(settings: UvSettings, environ: Mapping[str, str]) -> str:
+def _configured_cache(settings: UvSettings, environ: Mapping[str, str]) -> str:
     return str(settings.value("cache-dir") or default_cache(environ))
 
 
 def _real_paths(folders: Iterable[Path]) -> list[Path]:
-    return [Path(each) for each in dict.fromkeys(map(os.path.realpath, folders))]
+    return [Path(path) for path in dict.fromkeys(map(os.path.realpath, folders))]
 
 
 def remember_caches(home: Path, caches: Iterable[Path]) -> None:
     """Record caches for the node. Errors are ignored: the command matters more."""
+    # Each record is a file with the cache's path and a NUL byte, named after the path's hash.
     records = Home(home).uv_caches
     for cache in caches:
         record = records / blake2b(bytes(cache), digest_size=12).hexdigest()
@@ -134,12 +145,12 @@ def remember_caches(home: Path, caches: Iterable[Path]) -> None:
 
 
 def known_caches(home: Path) -> list[Path]:
-    """Return the caches that commands have recorded; on a secondary, also those of the primary."""
-    records = {path.name: path for folder in _records(home) for path in folder.glob("*")}
+    """Return the recorded caches. If machines share the home, also those of the primary one."""
+    records = {path.name: path for folder in _record_folders(home) for path in folder.glob("*")}
     caches = []
     for _, record in sorted(records.items()):
-        # A record without its separator was cut off by a full disk. In older records, the path of
-        # a uv follows it, which is no longer used.
+        # A record without its NUL byte was cut off by a full disk. In older records, the path of
+        # a uv follows that byte, which is no longer used.
         with contextlib.suppress(OSError, ValueError):
             folder, _ = os.fsdecode(record.read_bytes()).split("\0")
             # Only real paths are recorded. A `git pull` may have put a link there since.
@@ -150,10 +161,10 @@ def known_caches(home: Path) -> list[Path]:
 
 def forget_caches(home: Path) -> None:
     """Make the node leave all caches alone."""
-    for folder in _records(home):
+    for folder in _record_folders(home):
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def _records(home: Path) -> tuple[Path, Path]:
+def _record_folders(home: Path) -> tuple[Path, Path]:
     # `dpip setup` runs on one machine of a shared home, and plain uv then on all of them.
     return Home(home).shared.uv_caches, Home(home).uv_caches

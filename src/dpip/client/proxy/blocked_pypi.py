@@ -1,11 +1,12 @@
-"""The advice for a command that needs PyPI's own URLs where only a company's mirror can be reached.
+"""Advises the user to configure a mirror, if a command has failed because PyPI cannot be reached.
 
-A lock file such as uv.lock has the URLs of the index that it was made with. The node could get the
-same files from its upstream, but it puts that in the place of PyPI only after the user has named it
-in the setting `index_url` (`DefaultIndexes.replaces`). An index in pip.conf is not enough.
+A lock file such as uv.lock may have PyPI's own URLs, while a company's network allows only its
+mirror. The node, dpip's caching server, could get the same files from the mirror. But it does so
+only after the user has named the mirror in the setting `index_url` (`DefaultIndexes.replaces`). An
+index in pip.conf is not enough.
 
-A network can block PyPI in many ways, and some never lead to an answer. So the advice does not go
-by the kind of an error, but by the requests that have got no useful response.
+A network can block PyPI in many ways, and some never lead to an answer. So the advice does not
+depend on the type of an error, but on whether requests to PyPI have got no useful response.
 """
 
 from __future__ import annotations
@@ -14,12 +15,12 @@ import os
 import shlex
 from typing import TYPE_CHECKING
 
-from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import pip_index, public_index
 from dpip.base.http.urls import index_root, origin_of, without_credentials
 from dpip.client import control
 from dpip.ipc.admin import NODE_UPSTREAM, Admin
+from dpip.settings import load as load_settings
 
 if TYPE_CHECKING:
     from dpip.client.proxy.report import ProxyReport
@@ -31,17 +32,17 @@ def mirror_hint(report: ProxyReport) -> str:
     Call it only after the command of the `report` has failed.
     """
     try:
-        mirror = _mirror() if _has_failed_at_pypi(report) else ""
+        mirror = _possible_mirror() if _has_failed_at_pypi(report) else ""
     except DpipError:
         return ""  # A failed search for advice must not replace the command's own error.
     if not mirror:
         return ""
-    shown = without_credentials(mirror)
+    safe_url = without_credentials(mirror)
     hint = (
         "PyPI could not be reached; if your own index is a mirror of it, run"
-        f" `dpip config set index_url {shlex.quote(shown)}` to get PyPI's packages from there"
+        f" `dpip config set index_url {shlex.quote(safe_url)}` to get PyPI's packages from there"
     )
-    if shown != mirror:
+    if safe_url != mirror:
         hint += " (add the user name and password that pip has in that URL)"
     return hint
 
@@ -55,15 +56,15 @@ def _has_failed_at_pypi(report: ProxyReport) -> bool:
     return any(origin_of(url) in hosts for url in unanswered)
 
 
-def _mirror() -> str:
+def _possible_mirror() -> str:
     """Return the user's index, unless that is PyPI or replaces it already. Raises DpipError."""
-    loaded = settings.load()
-    node = control.running(loaded.home)
-    upstream = Admin(loaded.home, node).get(NODE_UPSTREAM)
-    if upstream["index_url"] or upstream["offline"] or loaded.team:
+    settings = load_settings()
+    node = control.running(settings.home)
+    upstream = Admin(settings.home, node).get(NODE_UPSTREAM)
+    if upstream["index_url"] or upstream["offline"] or settings.team:
         return ""
-    # A node that has started by itself does not know this command's PIP_INDEX_URL.
-    for url in (upstream["url"], pip_index(loaded.url, os.environ)):
+    # A node that was started automatically does not know this command's PIP_INDEX_URL.
+    for url in (upstream["url"], pip_index(settings.url, os.environ)):
         if url and index_root(url) != index_root(public_index().url):
             return url
     return ""

@@ -1,4 +1,13 @@
-"""What the proxy does with a connection, once `server.py` has chosen its way.
+"""Serves a client's connection to dpip's proxy, after `server.py` has admitted it.
+
+The proxy stands between a package tool and its indexes. It sends requests for an index to the node,
+dpip's caching server, and all others to their hosts. There are three kinds of connections:
+
+- `serve_index`: a CONNECT to an index. The proxy ends TLS itself, and reads the requests.
+- `serve_tunnel`: any other CONNECT. The proxy only copies bytes.
+- `serve_plain`: plain HTTP requests, each with a whole URL.
+
+The node may decline a request with the status `PASS_THROUGH`, and the host then gets it.
 
 Each connection has a thread that waits in system calls, so that a large file costs little Python.
 Bodies of responses are not parsed: a client sends nothing before it has the whole response, so data
@@ -53,9 +62,9 @@ def is_tool(proxy: Proxy, client: socket.socket, request: ProxiedRequest) -> boo
     if user_agent(agent.decode("latin-1")).tool.is_known:
         return True
     if request.is_from_git:
-        # Not by its process: poetry has a git client of its own.
+        # The process must not decide here: poetry has a built-in git client.
         return False
-    # Python's HTTP clients send no User-Agent with a CONNECT.
+    # Python's HTTP clients send no User-Agent with a CONNECT, so look at the client's process.
     if commands := list(client_commands(client.getpeername(), client.getsockname(), proxy.url)):
         return any(package_tool(command).is_known for command in commands)
     # The process cannot be found, as on a system without a list of processes. A client that has
@@ -95,7 +104,7 @@ def serve_tunnel(
 ) -> None:
     """Copy the bytes between a client and a host, in both directions."""
     try:
-        route = _route(proxy.routing.settings.common, origin)
+        route = _describe_route(proxy.routing.settings.common, origin)
         with debug_log.TimedRequest("CONNECT", origin.url, route) as logged:
             host = _through_tunnel(proxy.routing.settings.common, origin)
             logged.status = "connected"
@@ -104,11 +113,10 @@ def serve_tunnel(
         client.sendall(own_response(502, f"cannot connect to {origin.host}: {error}"))
         return
     with host:
-        (
-            proxy.routing.report.repositories
-            if request.is_from_git
-            else proxy.routing.report.unseen
-        ).add(origin.host)
+        if request.is_from_git:
+            proxy.routing.report.repositories.add(origin.host)
+        else:
+            proxy.routing.report.unseen.add(origin.host)
         client.sendall(CONNECTED)
         # A thread for each direction, because both sides may send at the same time.
         threading.Thread(target=_copy, args=(host, client), daemon=True).start()
@@ -125,12 +133,12 @@ class _Requests:
         self._proxy = proxy
         self._client = client
         self._origin = origin
-        # With a `origin`, TLS has ended here, which it does only for package tools.
+        # With an `origin`, the proxy has ended TLS, which it does only for package tools.
         self._is_tool = True if origin else None
-        """None until it matters, because it takes a search of all processes."""
+        """Whether the client is a package tool. None until needed: it takes a process search."""
         self._server: socket.socket | None = None
         self._server_host: tuple[Origin, ConnectionSettings] | None = None
-        """Where `_server` leads, and how; None is the node."""
+        """The host that `_server` is connected to, with the settings used; None for the node."""
 
     def serve(self, request: ProxiedRequest | None) -> None:
         """Answer requests until the client or a server ends the connection."""
@@ -148,7 +156,7 @@ class _Requests:
         if self._origin:
             origin, path = self._origin, request.target
         else:
-            origin, path = _split(request.target)
+            origin, path = _split_target(request.target)
         # pip and uv can have different proxies and certificates, even within one command.
         agent = request.header(b"user-agent").decode("latin-1")
         settings = proxy.routing.settings.of(agent)
@@ -158,10 +166,11 @@ class _Requests:
         # The node only reads. An upload, as by `uv publish`, goes to the host itself.
         if is_for_node and request.only_reads:
             with debug_log.TimedRequest(request.method, url, debug_log.THROUGH_NODE) as logged:
-                response = self._ask(None, _for_node(proxy, origin, path, request, settings))
+                response = self._ask(None, _node_request(proxy, origin, path, request, settings))
                 if not (response.status or response.data):
                     # The node was killed before it could answer. Connecting again starts a new one.
-                    response = self._ask(None, _for_node(proxy, origin, path, request, settings))
+                    repeated = _node_request(proxy, origin, path, request, settings)
+                    response = self._ask(None, repeated)
                 logged.status = response.status
                 logged.note = describe_source(response.status, response.headers)
             if response.status != PASS_THROUGH:
@@ -172,10 +181,11 @@ class _Requests:
             # The rest of the node's response is not read, so the connection cannot be used again.
             self._close()
 
-        sent = _for_host(origin, path, request, settings)
+        outgoing = _host_request(origin, path, request, settings)
         try:
-            with debug_log.TimedRequest(request.method, url, _route(settings, origin)) as logged:
-                response = self._ask((origin, settings), sent, only_reads=request.only_reads)
+            route = _describe_route(settings, origin)
+            with debug_log.TimedRequest(request.method, url, route) as logged:
+                response = self._ask((origin, settings), outgoing, only_reads=request.only_reads)
                 # The response to an upload is passed on without being read.
                 logged.status = response.status if request.only_reads else "passed on"
         except ssl.SSLCertVerificationError:
@@ -263,10 +273,10 @@ class _Requests:
                 return False
             client.sendall(piece)
             while True:
-                if server in _wait(client, server):
+                if server in _wait_readable(client, server):
                     # During an upload the proxy must not wait for the server, which waits for
                     # the rest of the body. With TLS 1.3, it sends session tickets meanwhile.
-                    received = server.recv(PIECE) if request.is_complete else _available(server)
+                    received = server.recv(PIECE) if request.is_complete else _receive_now(server)
                     if received == b"":
                         return False
                     send_together(client, received or b"")
@@ -288,7 +298,7 @@ class _Requests:
             self._server = None
 
 
-def _split(target: str) -> tuple[Origin, str]:
+def _split_target(target: str) -> tuple[Origin, str]:
     """Return the origin and the path of a request's target."""
     url = urlsplit(target)
     if url.scheme != "http" or not url.hostname:
@@ -296,7 +306,7 @@ def _split(target: str) -> tuple[Origin, str]:
     return origin_of(target), url._replace(scheme="", netloc="").geturl() or "/"
 
 
-def _for_node(
+def _node_request(
     proxy: Proxy,
     origin: Origin,
     path: str,
@@ -314,7 +324,7 @@ def _for_node(
     )
 
 
-def _for_host(
+def _host_request(
     origin: Origin, path: str, request: ProxiedRequest, settings: ConnectionSettings
 ) -> bytes:
     """Return a request as its host gets it, or the user's proxy if there is one."""
@@ -325,9 +335,9 @@ def _for_host(
     return request.encode(target, lambda name: name.startswith(b"proxy-"), added.items())
 
 
-def _route(settings: ConnectionSettings, origin: Origin) -> str:
+def _describe_route(settings: ConnectionSettings, origin: Origin) -> str:
     """Return how a host is reached, for the debug log."""
-    # To find the proxy may mean asking the system, so it is not done in vain.
+    # Finding the user's proxy may need a query to the system, so skip it if nothing is logged.
     if not debug_log.is_on():
         return ""
     return debug_log.route_by(settings.proxy_for(origin.url)[0])
@@ -338,10 +348,10 @@ def _connect(origin: Origin, settings: ConnectionSettings) -> socket.socket:
         tunnel = _through_tunnel(settings, origin)
         return settings.tls_context(origin.url).wrap_socket(tunnel, server_hostname=origin.host)
     proxy, _ = settings.proxy_for(origin.url)
-    return _open(origin_of(proxy) if proxy else origin)
+    return _open_socket(origin_of(proxy) if proxy else origin)
 
 
-def _open(origin: Origin) -> socket.socket:
+def _open_socket(origin: Origin) -> socket.socket:
     sock = socket.create_connection((origin.host, origin.port), timeout=CONNECT_TIMEOUT)
     # Once connected, the tool decides how long to wait, as it would without the proxy.
     sock.settimeout(None)
@@ -353,7 +363,7 @@ def _through_tunnel(settings: ConnectionSettings, origin: Origin) -> socket.sock
     """Connect to a host, by way of the user's proxy if there is one. Raises OSError."""
     proxy, headers = settings.proxy_for(origin.url)
     if not proxy:
-        return _open(origin)
+        return _open_socket(origin)
     user_proxy = origin_of(proxy)
     tunnel = http.client.HTTPConnection(user_proxy.host, user_proxy.port, timeout=CONNECT_TIMEOUT)
     tunnel.set_tunnel(origin.host, origin.port, headers)
@@ -367,19 +377,19 @@ def _through_tunnel(settings: ConnectionSettings, origin: Origin) -> socket.sock
     return sock
 
 
-def _wait(*sockets: socket.socket) -> list[Any]:
+def _wait_readable(*sockets: socket.socket) -> list[Any]:
     """Wait until one of the sockets has data, and return those that have."""
     # TLS may have decrypted more than was read, which the system knows nothing of.
-    ready = [each for each in sockets if isinstance(each, ssl.SSLSocket) and each.pending()]
+    ready = [sock for sock in sockets if isinstance(sock, ssl.SSLSocket) and sock.pending()]
     if ready:
         return ready
     with _Selector() as selector:
-        for each in sockets:
-            selector.register(each, selectors.EVENT_READ)
+        for sock in sockets:
+            selector.register(sock, selectors.EVENT_READ)
         return [key.fileobj for key, _ in selector.select()]
 
 
-def _available(server: socket.socket) -> bytes | None:
+def _receive_now(server: socket.socket) -> bytes | None:
     """Receive without waiting; None if TLS has only had a message of its own, such as a ticket."""
     server.setblocking(False)
     try:

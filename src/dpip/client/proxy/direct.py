@@ -1,8 +1,8 @@
-"""The way from dpip's own HTTP client to the node, without the proxy in between.
+"""Sends the requests of dpip's own HTTP client to the node (dpip's caching server) without a proxy.
 
-A tool can only be led to the node by a proxy, with a certificate and TLS. dpip's own commands need
-none of that: they send the node the request that the proxy would have made (`node_requests.py`).
-The command's `Routing` decides which requests these are, as it does for the proxy.
+A tool such as pip can only be led to the node by a proxy, with a certificate and TLS. dpip's own
+commands need none of that: they send the node the request that the proxy would have made
+(`node_requests.py`). The command's `Routing` decides which requests these are, as for the proxy.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 class NodeRelay:
-    """The node as the `HttpRelay` of a `Transport`."""
+    """Implements `HttpRelay`, by which dpip's HTTP client (`Transport`) diverts its requests."""
 
     def __init__(self, routing: Routing) -> None:
         self._routing = routing
@@ -41,15 +41,15 @@ class NodeRelay:
     def request_for(
         self, url: str, target: str, headers: Mapping[str, str]
     ) -> tuple[str, list[tuple[str, str]]] | None:
-        """Return the request that the proxy would send the node; None if it would send none."""
+        """Return the path and headers for the node; None if the request goes to its host."""
         routing, origin = self._routing, origin_of(url)
         if not self._is_for_node(url):
             return None
-        kept = dict(headers)
-        credentials = kept.pop("Authorization", "")
+        other_headers = dict(headers)
+        credentials = other_headers.pop("Authorization", "")
         settings = routing.settings.of(headers["User-Agent"])
-        path, added = request_for_node(routing, origin, target, credentials, settings)
-        return path, [*kept.items(), *added]
+        path, node_headers = request_for_node(routing, origin, target, credentials, settings)
+        return path, [*other_headers.items(), *node_headers]
 
     def connect(self) -> socket.socket:
         """Return a connection on which the node has proved who it is."""
@@ -62,7 +62,7 @@ class NodeRelay:
         return connection
 
     def accepts(self, method: str, headers: Mapping[str, str], response: Response) -> bool:
-        """Return whether the node has answered, and note what the user must be told."""
+        """Return False if the node leaves the request to its host. Note what to tell the user."""
         if response.status == PASS_THROUGH:
             self._note_status(response)
             return False
@@ -76,7 +76,7 @@ class NodeRelay:
         return describe_source(response.status, response.headers)
 
     def note_answer_of_host(self, method: str, response: Response) -> None:
-        """Note that a host has answered itself, and content that is not cached."""
+        """Note a response that came from the host itself, and so is not cached."""
         self._note_status(response)
         if is_content(method, response.status):
             was_for_node = self._is_for_node(response.url)

@@ -1,7 +1,7 @@
-"""Run package tools in an environment in which they reach their indexes through the node.
+"""Starts dpip's proxy, and builds the environment variables with which package tools use it.
 
-Tools keep their index and find a proxy in their environment (`proxy.py`), with the certificates to
-trust it. The user's own proxy and certificates apply behind it.
+Tools keep their index URLs. The proxy (`proxy.py`) sends their requests to the node, dpip's caching
+server. The user's own proxy and certificates still apply to the connections behind it.
 
 To answer for `https://index.example`, the proxy must show a certificate for that host. dpip makes
 one, and only this command trusts it: each variable that names trusted certificates, such as
@@ -43,10 +43,10 @@ if TYPE_CHECKING:
     from dpip.tools import NamedIndex
 
 OUTSIDE = "DPIP_OUTSIDE"
-"""Variable with the values of those that were changed, for dpip itself (`cli/main.py`)."""
+"""The variable with the former values of all changed variables, as JSON (see `cli/main.py`)."""
 _IN_USE = "in-use.lock"
-_PROXIES = ("HTTPS_PROXY", "https_proxy")
-_PLAIN_PROXIES = ("HTTP_PROXY", "http_proxy")
+_HTTPS_VARIABLES = ("HTTPS_PROXY", "https_proxy")
+_HTTP_VARIABLES = ("HTTP_PROXY", "http_proxy")
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 
@@ -76,25 +76,25 @@ def running_proxy(
 ) -> Iterator[dict[str, str]]:
     """Run a proxy, and yield a copy of `environ` in which tools use it.
 
-    `directory` keeps the certificate. For `at_end` and `may_fork` see `serving`.
+    `directory` is where certificates are stored. For `at_end` and `may_fork` see `serving`.
     """
-    pip = settings_on(("proxy", "cert"), environ)
-    bundles = _ca_bundles(environ, pip.get("cert"))
-    # Variables that name the same file, as most do, share a copy. It is named after the first.
-    copies = {own: name for name, own in reversed(bundles.items())}
+    pip_config = settings_on(("proxy", "cert"), environ)
+    bundles = _ca_bundles(environ, pip_config.get("cert"))
+    # Variables that name the same CA bundle, as most do, share one copy, named after the first.
+    copy_names = {bundle: name for name, bundle in reversed(bundles.items())}
     # With `proxy` in pip.conf, pip ignores HTTPS_PROXY. Only PIP_PROXY overrides that setting.
-    is_in_pip_config = any(section.get("proxy") for section in pip.values.values())
+    is_in_pip_config = any(section.get("proxy") for section in pip_config.values.values())
     has_pip_proxy = bool(environ.get("PIP_PROXY")) or is_in_pip_config
 
     def prepare(folder: Path) -> ProxyCertificates:
         hosts = {index.host for index in routing.index_origins}
-        # A kept certificate saves time at the start, but cannot be renewed.
+        # A cached certificate saves time at the start, but cannot be renewed.
         cache = None if routing.takes_all_hosts or options.may_run_long else directory
         certificates = ProxyCertificates(
             hosts, folder, cache, for_all_hosts=routing.takes_all_hosts
         )
-        for own, name in copies.items():
-            (folder / f"{name}.pem").write_bytes(_trusted(name, own, certificates.path))
+        for bundle, name in copy_names.items():
+            (folder / f"{name}.pem").write_bytes(_extended_bundle(name, bundle, certificates.path))
         return certificates
 
     folder, certificates, remove = _in_new_folder(directory, prepare)
@@ -108,31 +108,34 @@ def running_proxy(
         changed = proxy_variables(
             proxy.url, [*routing.index_origins, *map(origin_of, options.other_urls)], environ
         )
-        changed |= {name: str(folder / f"{copies[own]}.pem") for name, own in bundles.items()}
+        for name, bundle in bundles.items():
+            changed[name] = str(folder / f"{copy_names[bundle]}.pem")
         if routing.takes_all_hosts:
             # An index that dpip has not found may well have an http:// URL.
-            changed |= dict.fromkeys(_PLAIN_PROXIES, proxy.url)
+            changed |= dict.fromkeys(_HTTP_VARIABLES, proxy.url)
         if has_pip_proxy:
             changed["PIP_PROXY"] = proxy.url
         if routing.has_rules:
-            # pip's cache may have a page from a run without dpip: with a blocked release, or the
-            # public one of a private name.
+            # pip's cache may have a page from a run without dpip: one with a blocked release, or
+            # the public page of a private name.
             changed |= REFRESH_ALL
         # The command may run dpip again, as in `dpip run -- make`. That one restores the variables,
         # so that a node which it starts does not depend on this proxy.
-        before = {name: environ.get(name) for name in changed}
-        yield {**environ, **changed, OUTSIDE: json.dumps(before)}
+        former_values = {name: environ.get(name) for name in changed}
+        yield {**environ, **changed, OUTSIDE: json.dumps(former_values)}
 
 
 def _in_new_folder(
     parent: Path, prepare: Callable[[Path], ProxyCertificates]
 ) -> tuple[Path, ProxyCertificates, Callable[[], None]]:
-    """Return a folder in `parent` or else /tmp, what `prepare` has put there, and what removes it.
+    """Create a private folder in `parent`, or else in /tmp, and call `prepare` with it.
 
-    Raises DiskFull, HomeNotWritable and the errors of `prepare`.
+    Returns the folder, the result of `prepare`, and a function that removes the folder. Raises
+    DiskFull, HomeNotWritable and the errors of `prepare`.
     """
     try:
-        # In /tmp, another user could put their own certificates where ours have been.
+        # `parent` is preferred: in /tmp, another user could put their own certificates where
+        # ours have been.
         return _in_folder_below(parent, prepare)
     except (DiskFull, HomeNotWritable):
         # A full or read-only home still has packages to serve.
@@ -151,7 +154,8 @@ def _in_folder_below(
         else:
             parent.mkdir(0o700, parents=True, exist_ok=True)
             _remove_abandoned(parent)
-        (folder := parent / f"dpip-{os.urandom(8).hex()}").mkdir(0o700)
+        folder = parent / f"dpip-{os.urandom(8).hex()}"
+        folder.mkdir(0o700)
         stack.callback(shutil.rmtree, folder, ignore_errors=True)
         # The lock shows `_remove_abandoned` of other commands that this proxy still runs.
         stack.callback(try_lock(folder / _IN_USE))
@@ -163,7 +167,7 @@ def _remove_abandoned(parent: Path) -> None:
     """Remove the folders of proxies that were killed."""
     for folder in parent.glob("dpip-*"):
         with contextlib.suppress(OSError):
-            # A new one is not locked yet.
+            # Only old folders are tried, because a new one may not be locked yet.
             if folder.stat().st_mtime < time.time() - DAY:
                 # Lock and release it. If its proxy still runs, that raises, and it stays.
                 try_lock(folder / _IN_USE)()
@@ -172,32 +176,39 @@ def _remove_abandoned(parent: Path) -> None:
 
 def check_certificates(environ: Mapping[str, str]) -> None:
     """Raise UsageError if trusted certificates are missing, as starting the proxy would."""
-    for variable, own in _ca_bundles(environ, settings_on(["cert"], environ).get("cert")).items():
-        if own:
-            with _reading_certificates(variable, own):
-                Path(own).expanduser().stat()
+    pip_cert = settings_on(["cert"], environ).get("cert")
+    for variable, bundle in _ca_bundles(environ, pip_cert).items():
+        if bundle:
+            with _reading_certificates(variable, bundle):
+                Path(bundle).expanduser().stat()
 
 
-def _trusted(variable: str, own: str, certificate: Path) -> bytes:
-    with _reading_certificates(variable, own):
-        return trusted(own, certificate)
+def _extended_bundle(variable: str, bundle: str, certificate: Path) -> bytes:
+    """Return the contents of a CA bundle with the proxy's certificate added."""
+    with _reading_certificates(variable, bundle):
+        return trusted(bundle, certificate)
 
 
 @contextlib.contextmanager
-def _reading_certificates(variable: str, own: str) -> Iterator[None]:
+def _reading_certificates(variable: str, bundle: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        message = f"cannot read the certificates in {own}: {error.strerror}"
+        message = f"cannot read the certificates in {bundle}: {error.strerror}"
         raise UsageError(message, hint=f"correct or unset {variable}") from None
 
 
 def with_file_hosts(
     indexes: Sequence[NamedIndex], origins: Mapping[str, Sequence[str]]
 ) -> list[NamedIndex]:
-    """Add where indexes have their files. The proxy's certificate must name these hosts."""
-    more = (each._replace(file_origin=at) for each in indexes for at in origins.get(each.url, ()))
-    return [*indexes, *more]
+    """Return `indexes` with a further entry for each origin on which one has its files.
+
+    `origins` has those by index URL. The proxy's certificate must name these hosts too.
+    """
+    result = list(indexes)
+    for index in indexes:
+        result += [index._replace(file_origin=origin) for origin in origins.get(index.url, ())]
+    return result
 
 
 def _ca_bundles(environ: Mapping[str, str], pip_cert: str | None) -> dict[str, str]:
@@ -205,12 +216,17 @@ def _ca_bundles(environ: Mapping[str, str], pip_cert: str | None) -> dict[str, s
 
     `pip_cert` is the file in pip's configuration.
     """
-    own = {name: environ.get(name, "") for name in ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE")}
-    # requests falls back to curl's variable. Once dpip sets the first, it would no longer do so.
-    own["REQUESTS_CA_BUNDLE"] = own["REQUESTS_CA_BUNDLE"] or environ.get("CURL_CA_BUNDLE", "")
-    # pip prefers its own setting to the others.
-    preferred = environ.get("PIP_CERT") or pip_cert
-    return own | ({"PIP_CERT": preferred} if preferred else {})
+    bundles = {
+        "SSL_CERT_FILE": environ.get("SSL_CERT_FILE", ""),
+        "REQUESTS_CA_BUNDLE": environ.get("REQUESTS_CA_BUNDLE", ""),
+    }
+    if not bundles["REQUESTS_CA_BUNDLE"]:
+        # requests falls back to curl's variable, but no longer once dpip has set its own.
+        bundles["REQUESTS_CA_BUNDLE"] = environ.get("CURL_CA_BUNDLE", "")
+    # pip prefers its own setting to the other variables.
+    if pip_bundle := environ.get("PIP_CERT") or pip_cert:
+        bundles["PIP_CERT"] = pip_bundle
+    return bundles
 
 
 def proxy_variables(
@@ -218,18 +234,18 @@ def proxy_variables(
 ) -> dict[str, str]:
     """Return the variables with which tools use the proxy at `url`.
 
-    `indexes` are the origins that must be reached through it. It follows the user's own `NO_PROXY`
-    for all hosts, so that only loopback is left in there.
+    `indexes` are the origins that must be reached through it. The proxy itself obeys the user's
+    `NO_PROXY`, so the tools' `NO_PROXY` names at most loopback.
     """
-    changed = dict.fromkeys(_PROXIES, url)
+    changed = dict.fromkeys(_HTTPS_VARIABLES, url)
     is_plain = any(index.scheme == "http" for index in indexes)
     has_own_plain_proxy = any(
-        environ.get(name) for name in (*_PLAIN_PROXIES, "ALL_PROXY", "all_proxy")
+        environ.get(name) for name in (*_HTTP_VARIABLES, "ALL_PROXY", "all_proxy")
     )
     # Plain HTTP is left alone unless an index uses it, or the user has a proxy for it. NO_PROXY is
     # replaced below, so only dpip's proxy still knows which hosts are exempt from the user's.
     if is_plain or has_own_plain_proxy:
-        changed |= dict.fromkeys(_PLAIN_PROXIES, url)
+        changed |= dict.fromkeys(_HTTP_VARIABLES, url)
     # Programs reach local servers directly, as in `dpip run -- pytest`. But if an index is on this
     # machine, such as a devpi at localhost:3141, that would take tools past the node.
     has_local_index = any(index.host in _LOOPBACK for index in indexes)
@@ -238,9 +254,10 @@ def proxy_variables(
 
 
 def as_activated(program: str, environ: Mapping[str, str]) -> Mapping[str, str]:
-    """Return `environ` with a program's environment active, if that configures pip.
+    """Return `environ` as if the environment of `program` were active, if that has a pip.conf.
 
-    pip reads this configuration in any case, but `pip_config.py` only that of an active one.
+    pip always reads the pip.conf of its own environment. dpip's `pip_config.py` reads only that of
+    the active environment, and would otherwise miss it.
     """
     path = Path(find_program(program) or program).absolute()
     folder = environment_of(path)
@@ -259,11 +276,11 @@ def without_setup(node_url: str, upstream: str, environ: Mapping[str, str]) -> d
 
     pipenv and pip-compile copy settings into their files, even those that a variable overrides.
     """
-    pip = settings_on(["index-url"], environ)
-    if index_root(pip.get("index-url") or "") not in own_index_urls(node_url):
+    pip_config = settings_on(["index-url"], environ)
+    if index_root(pip_config.get("index-url") or "") not in own_index_urls(node_url):
         return {}
     # pip's files are turned off altogether, so their other settings become variables.
-    values = {**pip.values.get("global", {}), **pip.values.get("install", {})}
+    values = {**pip_config.values.get("global", {}), **pip_config.values.get("install", {})}
     # `dpip setup` has added the node's host to those that the user trusts.
     hosts = values.get("trusted-host", "").split()
     values["trusted-host"] = " ".join(host for host in hosts if host != origin_of(node_url).host)

@@ -1,4 +1,7 @@
-"""HTTP messages in the proxy: h11 parses their heads, and their bodies stay as they are."""
+"""Reads and writes HTTP messages for dpip's proxy.
+
+h11 parses the *head* of a message: its first line and its headers. Bodies are passed on unchanged.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ CONNECTED = b"HTTP/1.1 200 Connection established\r\n\r\n"
 
 
 class ProxiedRequest:
-    """The head of a request, and `body`: what has come of its body together with the head."""
+    """A client's request. `body` is only the part of the body that arrived with the head."""
 
     def __init__(self, head: h11.Request, parser: h11.Connection) -> None:
         self.method, self.target = head.method.decode(), head.target.decode()
@@ -63,7 +66,10 @@ class ProxiedRequest:
         self._parse_body()
 
     def encode(self, target: str, drops: Callable[[bytes], bool], added: Iterable[Header]) -> bytes:
-        """Return the request with another target and other headers. `drops` gets lower case."""
+        """Return the request's bytes with another target, and with the headers in `added`.
+
+        A header is left out if `drops` returns true for its name in lower case.
+        """
         head = self._head
         kept = [field for field in head.headers.raw_items() if not drops(field[0].lower())]
         lines = [b"%b %b HTTP/%b" % (head.method, target.encode(), head.http_version)]
@@ -76,7 +82,7 @@ class ProxiedRequest:
             pass
         self.is_complete = isinstance(event, h11.EndOfMessage)
         if self.is_complete and self._parser.trailing_data[0]:
-            # It would reach the server of this request unchecked.
+            # A pipelined request would be passed on to this request's server without any check.
             raise ValueError("a request was sent before the last one had a response")
 
 

@@ -1,8 +1,12 @@
-"""How a request for an index becomes a request to the node, and what its answer tells the user.
+"""Rewrites a request for an index into a request to the node, and takes notes on the response.
+
+The node is dpip's caching server. `GET https://index.example/simple/lamp/` reaches it as
+`GET /upstream/index.example/simple/lamp/`, with headers that say how to connect to the index.
+Headers of its response say what the user must be told, for example that a page is out of date.
+That goes into the command's `ProxyReport`.
 
 Tools reach the node through the proxy (`connections.py`), and dpip's own commands without it
-(`direct.py`). Both use these functions, so the node cannot tell the two ways apart, and its rules,
-credentials and warnings are the same for both.
+(`direct.py`). Both use these functions, so rules, credentials and warnings are the same for both.
 """
 
 from __future__ import annotations
@@ -38,11 +42,11 @@ if TYPE_CHECKING:
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.http.urls import Origin
-    from dpip.client.proxy.routing import Routing
     from dpip.client.proxy.report import ProxyReport
+    from dpip.client.proxy.routing import Routing
 
 HASHES_IN_HEADER = 100
-"""The node refuses a much longer header."""
+"""The most hashes in one header. The node refuses a much longer header."""
 _STALE = "x-dpip-stale"
 
 
@@ -61,7 +65,7 @@ def request_for_node(
 ) -> tuple[str, list[tuple[str, str]]]:
     """Return the path at the node for a URL of an index or of the node, and the headers to add.
 
-    They replace Host and Authorization. `credentials` is the value that the latter had, or empty.
+    The headers replace Host and Authorization. `credentials` is the original Authorization, or "".
     """
     node = routing.node
     # The node has another name and other passwords than the index.
@@ -69,22 +73,23 @@ def request_for_node(
     if node.is_at(origin):
         return path, headers
 
-    # Until `note_status` hears better. After a time-out, the tool has left without any response.
+    # The URL counts as unanswered until `note_status` is called, which a time-out prevents.
     routing.report.awaited_urls.setdefault(_without_query(origin, path), time.monotonic())
     # What the node needs to ask the host as the tool would have done travels in headers.
-    read_from, named = routing.expected(origin.url + path)
-    urls = routing.extra.get(origin, {})
+    read_from, named_file = routing.expected(origin.url + path)
+    extra_indexes = routing.extra.get(origin, {})
+    explicit_indexes = [url for url, for_all_names in extra_indexes.items() if not for_all_names]
     context = RelayContext(
         scheme=origin.scheme,
         connection=settings,
-        indexes=tuple(urls),
-        explicit=tuple(url for url, for_all_names in urls.items() if not for_all_names),
+        indexes=tuple(extra_indexes),
+        explicit=tuple(explicit_indexes),
         started=node.started,
         timeout=routing.settings.timeout,
         read_from=read_from,
         is_own_command=node.is_own_command,
-        sha256=named.sha256,
-        is_direct=named.is_direct,
+        sha256=named_file.sha256,
+        is_direct=named_file.is_direct,
         link_pages=routing.named_files.link_pages,
         are_hashes_public=routing.locked.are_public,
         extra_indexes=routing.indexes_for_all_names(),
@@ -94,7 +99,7 @@ def request_for_node(
         headers.append((ASKED_SERVERS, "1"))
     if credentials:
         headers.append((INDEX_AUTHORIZATION, credentials))
-    locked = routing.locked_for(path, named.sha256)
+    locked = routing.locked_for(path, named_file.sha256)
     for start in range(0, len(locked), HASHES_IN_HEADER):
         hashes = locked[start : start + HASHES_IN_HEADER]
         headers.append((LOCKED_HASHES, " ".join(hashes)))
@@ -107,12 +112,12 @@ def note_answer_of_node(routing: Routing, origin: Origin, path: str, answer: Nod
     report, url = routing.report, origin.url + path
     _note_warnings(report, OWN_NODE if routing.node.is_at(origin) else origin.host, answer.headers)
     note_status(routing, origin, path, answer.status, is_own_error=OWN_ERROR in answer.headers)
-    name = unquote(path.partition("?")[0].rpartition("/")[2])
-    if (answer.method, answer.status) == ("GET", 200) and name.endswith(ARCHIVE_SUFFIXES):
-        report.archives.add(name)
+    filename = unquote(path.partition("?")[0].rpartition("/")[2])
+    if (answer.method, answer.status) == ("GET", 200) and filename.endswith(ARCHIVE_SUFFIXES):
+        report.archives.add(filename)
         if report.is_recording:
             report.archive_urls.add(url)
-    elif not name and answer.status in {200, 304}:
+    elif not filename and answer.status in {200, 304}:
         # The path ends with a slash, as that of a project's page does.
         project = routing.note_page(url)
         if user_agent(answer.agent).has_pip_cache and _STALE not in answer.headers:
@@ -127,7 +132,8 @@ def note_status(
     """Note whether a response of the node or of a host may mean that the host is blocked."""
     report, url = routing.report, _without_query(origin, path)
     report.awaited_urls.pop(url, None)
-    # A firewall says 403, and so does the node for a blocked release.
+    # A 403 may be from a firewall. But if it is the node's own, as for a blocked release, it says
+    # nothing about the host.
     is_refused_by_node = is_own_error and status < 500
     if status < 400 or status == 404 or is_refused_by_node:
         report.failed_urls.discard(url)
@@ -144,15 +150,15 @@ def _note_warnings(report: ProxyReport, host: str, headers: Mapping[str, str]) -
     if _STALE in headers:
         # Do not say that a team server was not reached: it may have refused the node.
         report.stale.add(OWN_NODE if OWN_SOURCE in headers else host)
-    notes = {
+    notes_by_header = {
         WITHHELD_RELEASES: report.withheld,
         ROUTED: report.routed,
         OLDER_PAGE: report.older_pages,
         OLDER_RELEASE: report.older_releases,
         FOLLOWED_PROJECT: report.followed,
     }
-    for name, noted in notes.items():
-        noted.update(map(unquote, headers.get(name, "").split()))
+    for header, values in notes_by_header.items():
+        values.update(map(unquote, headers.get(header, "").split()))
 
 
 def describe_source(status: int, headers: Mapping[str, str]) -> str:
@@ -169,12 +175,15 @@ def describe_source(status: int, headers: Mapping[str, str]) -> str:
 
 
 def is_content(method: str, status: int) -> bool:
-    """Return whether it matters that a response is not cached. Nobody expects that of a 404."""
+    """Return whether a response has content that a user would expect dpip to cache."""
     return method == "GET" and status in {200, 206}
 
 
 def note_answer_of_host(routing: Routing, origin: Origin, *, was_for_node: bool) -> None:
-    """Note that a host has sent content itself, after the node was asked or without that."""
+    """Note that a host has sent content itself, which is therefore not cached.
+
+    `was_for_node` means that the request was routed to the node, which has declined it.
+    """
     if was_for_node:
         routing.report.passed_through.add(origin.host)
     else:

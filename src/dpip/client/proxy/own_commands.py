@@ -1,10 +1,14 @@
-"""How dpip's own commands reach indexes through the home's node.
+"""Lets dpip's own commands reach indexes through the node, dpip's caching server.
 
 `dpip resolve`, `dpip pack`, `dpip prefetch` and the Python API ask each index at its own URL, and
 their HTTP client sends these requests to the node (`direct.py`). So lock files name no node, and
 the node connects as the command would have: with its proxy, its certificates and its credentials.
 
-Unlike for a tool, the node is asked first for every host.
+Unlike for a tool such as pip, the node is asked first for every host.
+
+The node's *upstream* is its main index, and an *extra index* is any other index of a command. A
+*route* is a rule that ties a project name to one source, such as the team's server or the private
+packages that were uploaded to the node. A *home* is dpip's data directory.
 """
 
 from __future__ import annotations
@@ -43,11 +47,11 @@ if TYPE_CHECKING:
 
 
 class HomeNode:
-    """The running node of a home. Raises the errors of `NodeLink`."""
+    """What a command knows about its home's running node. Raises the errors of `NodeLink`."""
 
     def __init__(self, settings: Settings, node: RunningNode) -> None:
         self.settings = settings
-        # A command that has begun with the node's answers must not end with others.
+        # If the node ends, the command must not go on without it, and mix in other answers.
         self.link = NodeLink(settings, node, may_go_without=lambda _error: False)
         self.url = self.link.node.url
         self.index_url = f"{self.url}/simple/"
@@ -72,7 +76,7 @@ class HomeNode:
     def index_of(self, name: str, file: CandidateFile) -> str:
         """Return the index that a listed file is from.
 
-        Whichever index is asked for a name with another source, the node answers from that source.
+        If a name has a route, the node answers from the route's source, whichever index is asked.
         A lock file must not name the index that was asked: there, a stranger may own the name.
         """
         if file.url.startswith(f"{self.url}/"):
@@ -87,14 +91,19 @@ class HomeNode:
             if not self.settings.team:
                 return self.index_url  # the setting is lost, and the node serves what it has stored
             team = Invitation.parse(self.settings.team)
-            return (
-                team.private_url if index_root(file.index) == team.private_url else team.index_url
-            )
-        return file.index if source in {DEFAULT_SOURCE, PRIVATE} else without_credentials(source)
+            if index_root(file.index) == team.private_url:
+                return team.private_url
+            return team.index_url
+        if source in {DEFAULT_SOURCE, PRIVATE}:
+            return file.index
+        return without_credentials(source)
 
 
 class OwnRelay(NodeRelay):
-    """The node as the relay of a command that uses `indexes`, and connects as in `connection`."""
+    """Sends all requests of one of dpip's own commands to the node.
+
+    `indexes` are the command's index URLs, and `connection` has its proxy and certificates.
+    """
 
     def __init__(
         self,
@@ -121,18 +130,18 @@ class OwnRelay(NodeRelay):
         self.add_indexes(indexes, offline=offline)
 
     def add_indexes(self, urls: Iterable[str], *, offline: bool) -> None:
-        """Tell the node which extra indexes are used. It believes only those about their files."""
+        """Add extra indexes. The node trusts only declared indexes to describe their files."""
         roots = set(map(index_root, urls)) - {index_root(self._node.upstream_url)}
-        named = [NamedIndex(root, for_all_names=True) for root in roots if root]
+        indexes = [NamedIndex(root, for_all_names=True) for root in roots if root]
         # To answer this query, the node may ask its upstream.
         if not offline:
-            plan = self._ask_for_plan(index.url for index in named)
+            plan = self._ask_for_plan(index.url for index in indexes)
             self._upstream_hosts = set(map(origin_of, plan["origins"]))
-            named = with_file_hosts(named, plan["file_origins"])
-        self._routing.add_extra(named, self._upstream_hosts)
+            indexes = with_file_hosts(indexes, plan["file_origins"])
+        self._routing.add_extra(indexes, self._upstream_hosts)
 
     def set_locked(self, pins: Pins, links: Iterable[str]) -> None:
-        """Tell the node which hashes the command allows. `links` are its pages with links."""
+        """Tell the node which hashes the command allows. `links` are its `--find-links`."""
         sources = [*links, *(url for urls in self._routing.extra.values() for url in urls)]
         are_public = all(map(PublicHosts(self._node.settings.public_hosts).lists, sources))
         self._routing.set_locked(LockedHashes(lambda: pins, are_public=are_public))
@@ -141,12 +150,12 @@ class OwnRelay(NodeRelay):
         """Tell the node where indexes have these files, as the lock file of a tool would."""
         # One file for each index and host is enough.
         samples = {(file.index, origin_of(file.url)): file.url for file in files}
-        named = (
+        indexes = (
             NamedIndex(root, for_all_names=True, file_origin=url)
             for (index, host), url in samples.items()
             if (root := index_root(index)) and host not in self._upstream_hosts
         )
-        self._routing.add_extra(named, self._upstream_hosts)
+        self._routing.add_extra(indexes, self._upstream_hosts)
 
     def warnings(self, *, offline: bool) -> list[str]:
         """Return a line for each way in which the node's pages were not those of the indexes."""
@@ -157,7 +166,7 @@ class OwnRelay(NodeRelay):
         return mirror_hint(self._routing.report)
 
     def wait_for_pages(self) -> None:
-        """Wait until the relayed pages are in the catalog. The node sends them before that."""
+        """Wait until the node has stored the pages that it has sent, which it does afterwards."""
         self._ask_for_plan(())
 
     def _ask_for_plan(self, indexes: Iterable[str]) -> ProxyPlan:

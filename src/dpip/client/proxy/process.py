@@ -1,4 +1,4 @@
-"""The life of a command's proxy: it ends with the last program that may use it.
+"""Keeps a command's proxy running until the last program that may use it has ended.
 
 `dpip run` must end with its command, but a server that the command has left running still has the
 proxy in its environment, and perhaps open connections. So the proxy runs in a forked process, in a
@@ -39,7 +39,9 @@ if TYPE_CHECKING:
 CHECK_INTERVAL = 1.0
 """Seconds between searches for programs that have outlived their command."""
 _FIRST_DESCRIPTOR = 100
-"""Shell scripts use the lower ones for themselves."""
+"""The lowest file descriptor for the inherited pipe. Shell scripts use low numbers themselves."""
+# dpip sends these to the proxy's process after the command: first the request for its report, and
+# then whether it has to keep running.
 _REPORT, _STAYS, _ENDS = b"?", b"+", b"-"
 
 
@@ -64,28 +66,32 @@ def serving(
         stack.callback(clean_up)
         stack.callback(proxy.listener.close)
         if sys.platform == "linux" and HAS_PROC and may_fork and threading.active_count() == 1:
-            channel, far_end = socket.socketpair()
-            watched, held = os.pipe()
+            # The channel carries the report. The command's programs inherit the pipe's write end,
+            # so the read end shows when the last of them has ended.
+            channel, child_channel = socket.socketpair()
+            read_end, write_end = os.pipe()
             if (pid := os.fork()) == 0:
+                # This is the proxy's process. It never returns from this block.
                 try:
                     channel.close()
-                    os.close(held)
+                    os.close(write_end)
                     debug_log.use_copy_of_stderr()
                     _detach()
                     with in_threads(proxy, certificates):
-                        stays = _report_at_end(proxy, far_end)
+                        stays = _report_at_end(proxy, child_channel)
                         debug_log.stop()
                         if stays:
-                            _wait_for_programs(proxy, watched)
+                            _wait_for_programs(proxy, read_end)
                     if stays:
                         clean_up()
                 finally:
                     os._exit(0)
+            # This is dpip's process. Unlike the original, a duplicate is inherited by programs.
             inherited = fcntl.fcntl(
-                held, fcntl.F_DUPFD, min(_FIRST_DESCRIPTOR, os.sysconf("SC_OPEN_MAX") // 2)
+                write_end, fcntl.F_DUPFD, min(_FIRST_DESCRIPTOR, os.sysconf("SC_OPEN_MAX") // 2)
             )
-            os.close(held)
-            far_end.close()
+            os.close(write_end)
+            child_channel.close()
             proxy.listener.close()  # the port stays open in the other process
             try:
                 yield
@@ -93,14 +99,14 @@ def serving(
                 os.close(inherited)
                 with contextlib.suppress(OSError):
                     channel.sendall(_REPORT)
-                # In the other process, this search would take turns with a thread that may still
-                # be loading libraries, and so last as long as that.
-                stays = _is_used(proxy, watched)
-                os.close(watched)
+                # The search is made here. In the proxy's process it would be slowed down by a
+                # thread that may still be loading libraries.
+                stays = _is_used(proxy, read_end)
+                os.close(read_end)
                 if report := _read_report(channel, _STAYS if stays else _ENDS):
                     proxy.routing.report.add_encoded(report)
                 if report and stays:
-                    stack.pop_all()
+                    stack.pop_all()  # The proxy's process calls `clean_up` when it ends.
                 else:
                     (at_end or stack).callback(_wait_for_end, pid)
         else:
@@ -155,28 +161,28 @@ def _report_at_end(proxy: Proxy, channel: socket.socket) -> bool:
     return True  # dpip was killed, and its command may still run
 
 
-def _wait_for_programs(proxy: Proxy, watched: int) -> None:
+def _wait_for_programs(proxy: Proxy, read_end: int) -> None:
     """Return when no program may use the proxy."""
     # A search can miss a program that is just forking, so it takes two in a row.
     misses = 0
     while misses < 2:
         time.sleep(CHECK_INTERVAL)
-        misses = 0 if _is_used(proxy, watched) else misses + 1
+        misses = 0 if _is_used(proxy, read_end) else misses + 1
 
 
-def _is_used(proxy: Proxy, watched: int) -> bool:
+def _is_used(proxy: Proxy, read_end: int) -> bool:
     with selectors.DefaultSelector() as selector:
         # Nobody writes to the pipe: it becomes readable when the last program has closed it.
-        selector.register(watched, selectors.EVENT_READ)
+        selector.register(read_end, selectors.EVENT_READ)
         return not selector.select(0) or any(started_with(proxy.url))
 
 
 def _detach() -> None:
-    """Leave the terminal, and close what dpip has inherited: its caller may wait for that."""
+    """Leave the terminal, and let go of inherited files: dpip's caller may wait for their end."""
     if sys.platform == "linux":
         os.setsid()
     null = os.open(os.devnull, os.O_RDWR)
-    for descriptor in {0, 1, 2, *(int(each.name) for each in Path("/proc/self/fd").glob("*"))}:
+    for descriptor in {0, 1, 2, *(int(entry.name) for entry in Path("/proc/self/fd").glob("*"))}:
         with contextlib.suppress(OSError):
             if os.get_inheritable(descriptor):
                 os.dup2(null, descriptor)

@@ -1,18 +1,20 @@
 """The proxy through which package tools reach their indexes while dpip runs them.
 
-A tool keeps its own index, so its lock file names that index and not a node. Only its connections
-to the hosts of the index end here:
+A tool keeps its own index URL, so its lock file names that index and not the node, dpip's caching
+server. The proxy handles a connection in one of two ways:
 
-    CONNECT to such a host     TLS ends here, and each request goes to the node, which relays it
-                               (`node/relay/relay.py`)
-    CONNECT to another host    the bytes are copied; TLS stays between the tool and the host
-    http://… as the target     the same two ways, without TLS
+    intercepted    For a CONNECT to the host of an index. The proxy ends TLS itself, and sends each
+                   request to the node (`node/relay/relay.py`).
+    tunnelled      For a CONNECT to another host. The bytes are copied, and TLS stays between the
+                   tool and the host.
 
-In a home with rules, package tools take the first way to every host: a script may name an index
-that dpip has not found. So they do with a page of `--find-links`, whose files may be anywhere.
-Other programs, such as git, npm or curl, always take the second way, also to the host of an index:
-they have their own ideas of whom to trust, and want the host's own answer. A package tool is known
-by its User-Agent or by its process.
+Plain HTTP requests are divided in the same way, without TLS.
+
+If the user has *rules*, such as blocked releases, package tools are intercepted for every host: a
+script may name an index that dpip has not found. The same holds with a `--find-links` page, whose
+files may be anywhere. Other programs, such as git, npm or curl, are always tunnelled, even to the
+host of an index: they have their own ideas of whom to trust, and want the host's own answer. A
+package tool is recognized by its User-Agent or by its process.
 
 Where the node answers 421, the request is not for an index, and the host itself gets it.
 Connections to hosts use the proxy and the certificates that the user has configured. The proxy
@@ -20,7 +22,7 @@ listens on loopback and wants a password, because other users of the machine can
 
 A tool may have TLS settings that dpip has not found. If it does not trust the proxy, or the proxy
 does not trust the host, the tool's next connections to that host are tunnels, so that it decides
-for itself. In a home with rules they are not: nothing could be guarded in there.
+for itself. With rules they are refused instead, because no rule can be enforced in a tunnel.
 
 `routing.py` decides which hosts belong to the node. This module has the port and the password,
 which are all that a tool has to wait for. While the tool starts, `process.py` loads the rest with
@@ -76,9 +78,11 @@ class Proxy:
         self.listener.close()
 
     def note_use(self, origin: Origin, *, has_request: bool) -> None:
-        """Notice tools that ask the verifier of macOS or Windows: after the handshake, they leave.
+        """Note whether a TLS connection was used, to detect a tool that rejects the certificate.
 
-        So does a tool that has opened a spare connection, but it also uses one.
+        A tool that verifies certificates through macOS or Windows completes the handshake, and then
+        leaves without a request. A tool that has opened a spare connection does so too, but it also
+        uses another one.
         """
         if has_request:
             self._accepted.add(origin)

@@ -1,4 +1,20 @@
-"""What dpip tells the user after a command: where it differed, or could not help."""
+"""Collects notes while a command runs through dpip, and turns them into lines for the user.
+
+A command must give the same result as without dpip, or dpip has to say why not. So the proxy notes
+each difference in a `ProxyReport`, and `run/tool_run.py` prints its `lines` at the end, such as:
+
+    dpip: warning: index.example not reached, so dpip used what it had stored; newer releases may…
+    dpip: not cached: responses from files.example
+
+The terms used here:
+
+- The *node* is dpip's caching server. A *page* is the list of a project's files on an index.
+- *Rules* are the user's restrictions on packages, such as blocked releases. A *route* is a rule
+  that ties a project name to one source.
+- A *followed index* is one that somebody else has published with dpip (`dpip index use`). A
+  *snapshot* is a set of packages for use without a network. The node does not know the original
+  URLs of their files, so it makes up URLs that work only through dpip.
+"""
 
 from __future__ import annotations
 
@@ -11,51 +27,59 @@ if TYPE_CHECKING:
     from dpip.base.git_sources import GitSource
 
 MAX_NAMED = 5
-"""Hosts or releases in one line."""
+"""The most hosts or releases that one line names."""
 MAX_OLDER = 20
-"""Older releases in their line. Most are pinned anyway, and must not hide the one that is not."""
+"""The same limit for `older_releases`. It is higher because most of those are pinned anyway, and
+must not crowd out one that is not."""
 LONG_WAIT = 0.9
 """Seconds after which a request counts as unanswered. A tool may have a time-out of one second."""
 OWN_NODE = "the node"
-"""Stands for the host of a tool that has asked the node's own index, as after `dpip setup`."""
+"""Takes the place of a host name if a tool has asked the node's own URL, as after `dpip setup`."""
 
 
 class ProxyReport:
-    """What the proxy of a command has noted. Hosts are names, without a port.
+    """The notes about one command. Hosts are names, without a port.
 
-    With `is_recording`, the caller keeps what the command fetches (`prefetch/running/`).
+    `is_recording` means that `dpip prefetch` runs the command to keep what it downloads
+    (`features/prefetch/running/`).
     """
 
     def __init__(self, *, is_recording: bool = False) -> None:  # noqa: PLR0915 - only fields
         self.is_recording = is_recording
+
+        # What was answered from the cache, and what has bypassed it.
         self.stale: set[str] = set()
-        """Hosts in whose place the node has sent stored pages, or `OWN_NODE`."""
+        """Unreachable hosts, or `OWN_NODE`, for which the node has sent stored pages instead."""
         self.older_pages: set[str] = set()
         """Projects of which the index has sent an older page than the node has."""
         self.passed_through: set[str] = set()
-        """Hosts of indexes that have sent something that the node does not keep."""
+        """Hosts that have answered a request themselves, because the node has declined it."""
         self.unseen: set[str] = set()
         """Hosts that were reached without the node, and so without its rules."""
+
+        # Git dependencies.
         self.repositories: set[str] = set()
         """Hosts that git has reached. Only `dpip prefetch` and snapshots store repositories."""
         self.stored_repositories: set[str] = set()
-        """Repositories that a stored copy has replaced, such as "git.example/lamp"."""
+        """Unreachable repositories for which git got the node's copy, as "git.example/lamp"."""
         self.recorded_refs: set[str] = set()
-        """The commits that branches and tags have in these copies, as `GitSource.describe` says."""
+        """The branches and tags used from those copies, with commits (`GitSource.describe`)."""
         self.fetched_repositories: list[GitSource] = []
         """What git was asked to fetch, as far as that is known (`client/git/wrapper.py`)."""
         self.repository_errors: set[str] = set()
         """Why stored repositories could not be used."""
         self.missing_commits: list[GitSource] = []
         """The git dependencies of the command that the node does not have."""
+
+        # Files and releases.
         self.archives: set[str] = set()
         """Names of the wheels and source archives that the node has sent."""
         self.archive_urls: set[str] = set()
-        """Their URLs, which may have secrets. They are noted only if it `is_recording`."""
+        """The URLs of those archives. They may have secrets, and are noted only if recording."""
         self.read_by_pip: set[str] = set()
-        """Projects of which pip has got the current page, and may have had a file in its cache."""
+        """Projects whose current page pip has read. Their files may have come from its cache."""
         self.older_releases: set[str] = set()
-        """Such as "lamp 1.0 (the index has 2.0)": the newest on a page during an outage."""
+        """The newest releases offered during an outage, as in "lamp 1.0 (the index has 2.0)"."""
         self.not_stored: set[str] = set()
         """What the node has failed to store meanwhile and why, as in "storing a page failed: …"."""
         self.withheld: set[str] = set()
@@ -66,8 +90,10 @@ class ProxyReport:
         """Whether the uv.lock of the command already had the URL of such a file."""
         self.routed: set[str] = set()
         """Projects that a tool has requested from another index than the one of their route."""
+
+        # Failures.
         self.refused: set[str] = set()
-        """Hosts that tools could have reached only without the node, and so without its rules."""
+        """Hosts that the proxy has refused, since tools could reach them only without the node."""
         self.rejected: set[str] = set()
         """Hosts for which a tool has not accepted the certificate of the proxy."""
         self.node_errors: set[str] = set()
@@ -77,7 +103,9 @@ class ProxyReport:
         self.awaited_urls: dict[str, float] = {}
         """For each URL whose response has not begun yet, the `time.monotonic` of its request."""
         self.missing = ""
-        """What a failed command has lacked without a network, and how to get it."""
+        """A line that says what a failed command could not get offline, and how to prefetch it."""
+
+        # Facts that decide how the notes are worded.
         self.has_rules = False
         self.has_snapshots = False
         """Whether the node uses snapshots, whose purpose is to install without a network."""
@@ -92,14 +120,14 @@ class ProxyReport:
         return self.failed_urls | overdue
 
     def encode(self) -> bytes:
-        """Return the notes, for another process."""
+        """Return the notes that are sets as JSON, for the proxy's process to send to dpip's."""
         self.failed_urls.update(self.unanswered_urls())
-        # `copy` is atomic, and other threads may add notes.
-        notes = {key: each for key, each in vars(self).items() if isinstance(each, set)}
-        return json.dumps({key: list(each.copy()) for key, each in notes.items()}).encode()
+        sets = {name: value for name, value in vars(self).items() if isinstance(value, set)}
+        # Other threads may still add notes, so each set is copied first, which is atomic.
+        return json.dumps({name: list(notes.copy()) for name, notes in sets.items()}).encode()
 
     def add_encoded(self, notes: bytes) -> None:
-        """Add the result of `encode`."""
+        """Merge in the notes that `encode` has returned in the proxy's process."""
         for key, values in json.loads(notes).items():
             getattr(self, key).update(values)
 
@@ -109,26 +137,26 @@ class ProxyReport:
         if self.older_releases and not self.is_locked:
             lines.append(
                 "warning: only stored releases were offered, and the newest were"
-                f" {_named(self.older_releases, MAX_OLDER)}"
+                f" {_join(self.older_releases, MAX_OLDER)}"
             )
         if self.older_pages:
             lines.append(f"warning: {self._about_older_pages()}; `--no-node` takes the index's")
         if hosts := self.passed_through | self.unseen:
-            lines.append(f"not cached: responses from {_named(hosts)}")
+            lines.append(f"not cached: responses from {_join(hosts)}")
             if self.has_rules and self.unseen:
-                lines[-1] += f"; your rules do not apply to {_named(self.unseen)}"
-        lines += (f"not cached: {_named({failure})}" for failure in sorted(self.not_stored))
+                lines[-1] += f"; your rules do not apply to {_join(self.unseen)}"
+        lines += (f"not cached: {_join({failure})}" for failure in sorted(self.not_stored))
         lines += self._about_repositories()
         if self.followed and self.has_snapshots:
             lines.append(
-                f"warning: files of {_named(self.followed)} come from a snapshot or a followed"
+                f"warning: files of {_join(self.followed)} come from a snapshot or a followed"
                 " index, so dpip does not know their real index and URLs. A lock file that was"
                 " written now may not work on other machines: before you share it, undo the"
                 " change, and repeat it on a connected machine that uses no snapshot"
             )
         elif self.followed:
             lines.append(
-                f"warning: files of {_named(self.followed)} come from a followed index; a lock file"
+                f"warning: files of {_join(self.followed)} come from a followed index; a lock file"
                 " with them works only after `dpip index use`, and through `dpip run`"
             )
         elif self.has_made_up_urls:
@@ -139,21 +167,24 @@ class ProxyReport:
             )
         if self.refused:
             lines.append(
-                f"refused: {_named(self.refused)}, because your rules or settings need a TLS"
+                f"refused: {_join(self.refused)}, because your rules or settings need a TLS"
                 " connection that both the tool and dpip can verify; `--no-node` bypasses the node,"
                 " and with it your rules and settings"
             )
         if self.rejected:
             lines.append(
-                f"a tool did not accept dpip's certificate for {_named(self.rejected)}; after"
+                f"a tool did not accept dpip's certificate for {_join(self.rejected)}; after"
                 " `dpip setup`, plain pip and uv use the node without one"
             )
         if self.node_errors:
-            return [*lines, _named({min(self.node_errors)})]
+            # Without a node, one such error explains the failure, and the notes below add nothing.
+            return [*lines, _join({min(self.node_errors)})]
         if self.missing:
             lines.append(self.missing)
-        # If a rule is the reason, the failure says more about that.
-        return [*lines, failure] if failure else lines + self._about_rules()
+        if failure:
+            # The general notes about rules are left out. If a rule is the cause, `failure` says so.
+            return [*lines, failure]
+        return lines + self._about_rules()
 
     def warnings_of_own_command(self, *, offline: bool) -> list[str]:
         """Return how the node's pages have differed from the indexes', for `dpip resolve`.
@@ -172,16 +203,16 @@ class ProxyReport:
         """Return the label and the text of each line about pages that may be out of date."""
         hosts = self.stale - {OWN_NODE}
         if self.has_snapshots and self.stale:
-            absent = _named(hosts) or "the index"
-            return [
-                ("note", f"{absent} not reached, so dpip used its snapshots and stored packages")
-            ]
+            unreached = _join(hosts) or "the index"
+            # Snapshots are meant for use without a network, so this is no cause for a warning.
+            text = f"{unreached} not reached, so dpip used its snapshots and stored packages"
+            return [("note", text)]
         label, effect = "warning", "newer releases may exist"
         if self.is_locked:
             label, effect = "note", "the locked versions are not affected"
         texts = []
         if hosts:
-            texts.append(f"{_named(hosts)} not reached, so dpip used what it had stored; {effect}")
+            texts.append(f"{_join(hosts)} not reached, so dpip used what it had stored; {effect}")
         if OWN_NODE in self.stale:
             # The node itself was reached. Its source is down or, like a team server, refuses it.
             texts.append(
@@ -192,37 +223,38 @@ class ProxyReport:
 
     def _about_older_pages(self) -> str:
         return (
-            f"the index has sent an older page of {_named(self.older_pages.copy())} than before,"
+            f"the index has sent an older page of {_join(self.older_pages.copy())} than before,"
             " so the stored one was used"
         )
 
     def _about_withheld_releases(self) -> str:
-        releases = _named(self.withheld.copy())
+        releases = _join(self.withheld.copy())
         return f"hidden from the resolver: {releases}; see `dpip rules explain NAME`"
 
     def _about_repositories(self) -> list[str]:
         lines = []
-        if self.repositories and not (self.is_recording and self.fetched_repositories):
-            lines.append(f"not cached: git repositories at {_named(self.repositories)}")
+        will_be_stored = self.is_recording and self.fetched_repositories
+        if self.repositories and not will_be_stored:
+            lines.append(f"not cached: git repositories at {_join(self.repositories)}")
         if self.stored_repositories:
             lines.append(
-                f"note: {_named(self.stored_repositories)} not reached, so git was given dpip's"
+                f"note: {_join(self.stored_repositories)} not reached, so git was given dpip's"
                 " stored copy, which has only what was prefetched"
             )
         lines += [f"note: {text}" for text in self.about_recorded_refs()]
         if self.repository_errors:
-            lines.append(f"warning: cannot use a stored copy of {_named(self.repository_errors)}")
+            lines.append(f"warning: cannot use a stored copy of {_join(self.repository_errors)}")
         return lines
 
     def about_recorded_refs(self) -> list[str]:
-        """Return a sentence for each branch or tag that had its commit from a record."""
-        return [f"as last prefetched, {_named({ref})}" for ref in sorted(self.recorded_refs)]
+        """Return a sentence for each branch or tag that got the commit of the last prefetch."""
+        return [f"as last prefetched, {_join({ref})}" for ref in sorted(self.recorded_refs)]
 
     def _about_rules(self) -> list[str]:
         lines = []
         if self.routed:
             lines.append(
-                f"routed to another source than the tool's index: {_named(self.routed)};"
+                f"routed to another source than the tool's index: {_join(self.routed)};"
                 " see `dpip rules route list`"
             )
         if self.withheld:
@@ -230,6 +262,7 @@ class ProxyReport:
         return lines
 
 
-def _named(names: set[str], limit: int = MAX_NAMED) -> str:
+def _join(names: set[str], limit: int = MAX_NAMED) -> str:
+    """Return a list such as "a, b and 3 more", with "?" for all that is not printable ASCII."""
     shown = ", ".join(re.sub("[^ -~]", "?", name) for name in sorted(names)[:limit])
     return f"{shown} and {len(names) - limit} more" if len(names) > limit else shown

@@ -6,6 +6,9 @@ own installer and resolver send theirs straight to the node (`direct.py`), and n
 
 The node answers for the hosts of the command's indexes. If the user has rules, such as blocks or
 private names, it answers for all hosts, because a script may name an index that dpip has not found.
+
+The node's *upstream* is its main index, and an *extra index* is any other index of the command. A
+*page* is the list of a project's files on an index.
 """
 
 from __future__ import annotations
@@ -32,9 +35,9 @@ if TYPE_CHECKING:
     from dpip.tools import NamedIndex
 
 MAX_READ_FROM = 32
-"""Indexes of one project that are named in a request to the node."""
+"""The most indexes that a request to the node names for one project."""
 MAX_LOCKED = 400
-"""Hashes of one project that are named in such a request."""
+"""The most hashes that a request to the node names for one project."""
 
 
 class NodeAccess(NamedTuple):
@@ -55,12 +58,12 @@ class NodeAccess(NamedTuple):
     """Identifies who may answer in the place of an index, see `Index.sources_digest`."""
 
     def is_at(self, origin: Origin) -> bool:
-        """Return whether an origin is the node. One on all addresses is also on loopback."""
-        own = origin_of(self.url)
-        names = {own.host}
-        if own.host in {"127.0.0.1", "0.0.0.0"}:
-            names |= {"127.0.0.1", "localhost"}
-        return (origin.scheme, origin.port) == (own.scheme, own.port) and origin.host in names
+        """Return whether an origin is the node's. A node on 0.0.0.0 is also on loopback."""
+        node = origin_of(self.url)
+        hosts = {node.host}
+        if node.host in {"127.0.0.1", "0.0.0.0"}:
+            hosts |= {"127.0.0.1", "localhost"}
+        return (origin.scheme, origin.port) == (node.scheme, node.port) and origin.host in hosts
 
 
 class Routing:
@@ -121,12 +124,12 @@ class Routing:
     def add_extra(self, extra: Iterable[NamedIndex], upstream: Collection[Origin]) -> None:
         """Add indexes. Files that they link to on the hosts of `upstream` belong to upstream."""
         for index in extra:
-            files = {origin_of(index.file_origin or index.url)}.difference(upstream)
-            for origin in {origin_of(index.url), *files}:
+            file_origins = {origin_of(index.file_origin or index.url)}.difference(upstream)
+            for origin in {origin_of(index.url), *file_origins}:
                 # A new dictionary, because other threads may be reading the old one.
-                known = self.extra.get(origin, {})
-                for_all_names = index.for_all_names or known.get(index.url, False)
-                self.extra[origin] = known | {index.url: for_all_names}
+                indexes = self.extra.get(origin, {})
+                for_all_names = index.for_all_names or indexes.get(index.url, False)
+                self.extra[origin] = indexes | {index.url: for_all_names}
 
     def set_locked(self, locked: LockedHashes) -> None:
         """Replace the hashes that the command allows, once it has read another lock file."""
@@ -135,11 +138,11 @@ class Routing:
     def indexes_for_all_names(self) -> tuple[str, ...]:
         """Return the URLs of the extra indexes that tools ask for every project."""
         # A copy, because another thread may add a host.
-        urls = {url for known in self.extra.copy().values() for url in known if known[url]}
+        urls = {url for indexes in self.extra.copy().values() for url in indexes if indexes[url]}
         return tuple(sorted(urls))[:MAX_READ_FROM]
 
     def leave_to_tools(self, origin: Origin) -> bool:
-        """Make the next connections to a host tunnels; return whether that is allowed."""
+        """Let tools connect to an origin themselves from now on; return False if not allowed."""
         if self.has_rules or self.node.is_offline or origin in self.node.replaced_origins:
             # A blocked release would pass through a tunnel, or a stranger's package from PyPI in
             # place of the company's. The command fails, and dpip says why.
@@ -162,9 +165,9 @@ class Routing:
         parent, _, name = url.partition("?")[0].removesuffix("/").rpartition("/")
         project, index = normalize(unquote(name)), index_root(parent)
         with self._noting:
-            known = self._read_from.get(project, frozenset())
-            if index and len(known) < MAX_READ_FROM:
-                self._read_from[project] = known | {index}
+            indexes = self._read_from.get(project, frozenset())
+            if index and len(indexes) < MAX_READ_FROM:
+                self._read_from[project] = indexes | {index}
         return project
 
     def note_redirect(self, url: str, location: str) -> None:
@@ -174,10 +177,14 @@ class Routing:
                 self.named_files.add_link_pages([urljoin(url, location)])
 
     def expected(self, url: str) -> tuple[tuple[str, ...], NamedFile]:
-        """Return who says which file a URL has: the indexes in `read_from`, and the command."""
+        """Return what the node needs to know in order to tell which file a URL must have.
+
+        That is the indexes from which tools have read the page of the file's project, and what the
+        command itself says about the URL.
+        """
         filename = unquote(url.partition("?")[0].rpartition("/")[2])
         project = project_from_filename(filename.removesuffix(".metadata"))
-        # A tool that has the URL from no page has it from a requirement, as in a tox.ini.
+        # If the tool cannot have the URL from a page, it is from a requirement, as in a tox.ini.
         is_unlisted = (
             self.expects_any_url
             and filename.endswith(ARCHIVE_SUFFIXES)
@@ -187,21 +194,24 @@ class Routing:
                 or origin_of(url) in self.indexes
             )
         )
-        named = self.named_files.get(url) or NamedFile("", is_direct=is_unlisted)
-        if project is None or named.is_direct:
-            # If the command requires this very URL, a page cannot speak for it.
-            return (), named
-        return tuple(self._read_from.get(project, ())), named
+        named_file = self.named_files.get(url) or NamedFile("", is_direct=is_unlisted)
+        if project is None or named_file.is_direct:
+            # If the command requires this very URL, no index page says what it must contain.
+            return (), named_file
+        return tuple(self._read_from.get(project, ())), named_file
 
     def locked_for(self, url: str, sha256: str) -> list[str]:
-        """Return the locked hashes for a page. For a file, that is at most its own `sha256`."""
-        last = unquote(url.partition("?")[0].removesuffix("/").rpartition("/")[2])
-        if project := project_from_filename(last):
+        """Return the locked hashes that the node is told with a request for `url`.
+
+        For a page, these are the hashes of its project; for a file, `sha256` if that is locked.
+        """
+        name = unquote(url.partition("?")[0].removesuffix("/").rpartition("/")[2])
+        if project := project_from_filename(name):
             return [sha256] if sha256 and sha256 in self.locked.of(project) else []
         if release := re.search("/pypi/([^/]+)/[^/]+/json$", url):
             # poetry looks for the files of PyPI in its JSON API.
-            last = release[1]
-        return sorted(self.locked.of(normalize(last)))[:MAX_LOCKED]
+            name = release[1]
+        return sorted(self.locked.of(normalize(name)))[:MAX_LOCKED]
 
     def connect_to_node(self) -> socket.socket | None:
         """Return a connection that has proved to lead to the node; None to go on without it."""

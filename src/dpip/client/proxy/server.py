@@ -1,4 +1,8 @@
-"""Admits the connections to a proxy, and chooses their way. `proxy.py` describes the ways."""
+"""Accepts the connections to dpip's proxy, checks their password, and decides how to serve each.
+
+A package tool's connection to an index is intercepted, so that dpip can answer from its cache. Any
+other CONNECT becomes a plain tunnel. `proxy.py` explains this, and `connections.py` does the work.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +52,7 @@ class ProxyServer:
                 # Until its thread runs, the client is closed here if anything fails.
                 with contextlib.ExitStack() as unserved:
                     client = unserved.enter_context(self._proxy.listener.accept()[0])
-                    # Not earlier: the tool would inherit the limit.
+                    # The limit is raised only now that the tool runs, or it would inherit it.
                     allow_open_files(3 * MAX_CONNECTIONS)
                     self._unauthenticated[client] = None
                     unserved.callback(self._unauthenticated.pop, client, None)
@@ -62,7 +66,7 @@ class ProxyServer:
                 self._proxy.closed.wait(ACCEPT_RETRY_DELAY)
 
     def _take_slot(self) -> bool:
-        """Wait for room for a connection. Clients without the password cannot keep it."""
+        """Wait until another connection is allowed. If none is, drop a client without password."""
         if self._free_slots.acquire(blocking=False):
             return True
         # Another user could open connections and send nothing, so the oldest such one is ended.
@@ -95,7 +99,7 @@ class ProxyServer:
             serve_plain(self._proxy, client, request)
             return
         proxy, origin = self._proxy, origin_of(f"https://{request.target}")
-        # A company may have its npm registry on the host of its index, so both must hold.
+        # A company may have its npm registry on the host of its index, so the client matters too.
         if not (proxy.routing.guards(origin) and is_tool(proxy, client, request)):
             serve_tunnel(proxy, client, origin, request)
             return

@@ -1,4 +1,11 @@
-"""Why a command failed that ran through the node, in one line."""
+"""Explains in one line why a command has failed that ran through the node, dpip's caching server.
+
+pip says "no matching distribution" whether a release does not exist, is blocked by the user's
+rules, or is not stored while the node is offline. The node knows the difference, so after a failure
+`tool_run.py` asks it with these functions. So does dpip's own resolver if it finds no solution.
+
+A parameter `began` is the start of the command, in seconds since the epoch.
+"""
 
 from __future__ import annotations
 
@@ -6,11 +13,11 @@ import re
 import shlex
 from typing import TYPE_CHECKING
 
-from dpip import settings
 from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.urls import without_secrets
 from dpip.client import control
 from dpip.ipc.admin import MISSING, REFUSAL, WITHHELD, Admin
+from dpip.settings import load as load_settings
 from dpip.tools import environment_managers_in, named_packages
 from dpip.tools.files import nearest
 
@@ -22,7 +29,7 @@ if TYPE_CHECKING:
     from dpip.tools import CommandLine
 
 MAX_COMMAND = 1000
-"""Characters of a command line that an advice repeats."""
+"""The most characters of a command line that are repeated in a hint."""
 _NOT_STORED = frozenset({"project-not-found", "not-stored"})
 _UNPRINTABLE = re.compile(r"[\x00-\x20\x7f-\x9f\u2028\u2029]+")
 
@@ -30,26 +37,31 @@ _UNPRINTABLE = re.compile(r"[\x00-\x20\x7f-\x9f\u2028\u2029]+")
 def failure_reason(began: float, *, says_offline: bool = True) -> str:
     """Return the most likely reason in one line; empty if the node knows none.
 
-    `began` is the start of the command, in seconds since the epoch. Without `says_offline`, it is
-    left out that an offline node lacks something, because `missing_offline` has said so.
+    Pass `says_offline=False` if `missing_offline` has already told the user that the node is
+    offline and lacks something, so that this is not said twice.
     """
-    return _UNPRINTABLE.sub(" ", next(_reasons(began, says_offline=says_offline), "")).strip()
+    reason = next(_reasons(began, says_offline=says_offline), "")
+    return _UNPRINTABLE.sub(" ", reason).strip()
 
 
 def missing_offline(began: float, command: ToolCommand) -> str:
-    """Return what the command has lacked for want of a network, and how to get it; may be empty."""
-    named = "\n".join(named_packages(command.argv).requirements)
-    program = command_to_prefetch(command)
-    lock = command.tool.lock_name if not (named or program) and _has_to_lock(command) else ""
+    """Return what the command could not get without a network, and how to prefetch it; or ""."""
+    requirements = "\n".join(named_packages(command.argv).requirements)
+    command_line = command_to_prefetch(command)
+    missing_lock = ""
+    if not requirements and not command_line and _has_to_lock(command):
+        missing_lock = command.tool.lock_name
+    # A command line may have secrets, and the query may end up in the node's log. So the node gets
+    # a placeholder, which is replaced in its answer.
+    placeholder = "COMMAND" if command_line else ""
     try:
-        admin = control.admin(settings.load().home)
-        # A command line may have secrets, and the query may end up in the node's log.
+        admin = control.admin(load_settings().home)
         line = admin.get(
-            MISSING, since=began, named=named, program=program and "COMMAND", missing_lock=lock
+            MISSING, since=began, named=requirements, program=placeholder, missing_lock=missing_lock
         )
     except DpipError:
         return ""
-    return _UNPRINTABLE.sub(" ", line.replace("-- COMMAND`", f"-- {program}`"))
+    return _UNPRINTABLE.sub(" ", line.replace("-- COMMAND`", f"-- {command_line}`"))
 
 
 def _has_to_lock(command: CommandLine) -> bool:
@@ -64,18 +76,28 @@ def _has_to_lock(command: CommandLine) -> bool:
 
 
 def command_to_prefetch(command: ToolCommand) -> str:
-    """Return a command line for `dpip prefetch --`; "" if files or arguments show what it needs."""
-    named = named_packages(command.argv)
-    is_opaque = named.may_be_elsewhere or not (command.tool.is_known or named.requirements)
-    # A script with inline metadata has requirements of its own, and ignores the project.
-    if not (is_opaque or environment_managers_in(command.argv) or command.scripts()):
+    """Return the command line to suggest for `dpip prefetch -- COMMAND`, without secrets.
+
+    That form runs a command to see what it downloads. The result is "" if there is no need for
+    it, because the command's arguments and files show which packages it uses.
+    """
+    packages = named_packages(command.argv)
+    is_unknown_program = not command.tool.is_known and not packages.requirements
+    must_be_run = (
+        packages.may_be_elsewhere
+        or is_unknown_program
+        or environment_managers_in(command.argv)
+        # A script with inline metadata has requirements of its own, and ignores the project.
+        or command.scripts()
+    )
+    if not must_be_run:
         return ""
     return shlex.join(map(without_secrets, command.argv))[:MAX_COMMAND]
 
 
 def no_solution_reason(explanation: str, began: float) -> str:
     """Return why the home's node lacks or withholds what a failed resolve needs; may be empty."""
-    home = settings.load().home
+    home = load_settings().home
     try:
         return withheld_reason(home, explanation) or failure_reason(began)
     except DpipError:
@@ -83,7 +105,10 @@ def no_solution_reason(explanation: str, began: float) -> str:
 
 
 def withheld_reason(home: Path, text: str) -> str:
-    """Return why a node withholds files of a project in `text`, or "". Raises DpipError."""
+    """Return why the node's rules hide files of a project that `text` mentions, or "".
+
+    Every word of the text that could be a project's name is sent to the node. Raises DpipError.
+    """
     words = list(dict.fromkeys(re.findall(r"[a-z0-9][a-z0-9-]{0,60}", text)))[:100]
     notice = control.admin(home).get(WITHHELD, names=",".join(words))
     return f"{notice['message']}; {notice['hint']}" if notice else ""
@@ -91,7 +116,7 @@ def withheld_reason(home: Path, text: str) -> str:
 
 def _reasons(began: float, *, says_offline: bool) -> Iterator[str]:
     """Yield why a command may have failed; the most likely reason first."""
-    home = settings.load().home
+    home = load_settings().home
     try:
         node = control.running(home)
         recent = Admin(home, node).get(REFUSAL, since=began)
@@ -99,7 +124,7 @@ def _reasons(began: float, *, says_offline: bool) -> Iterator[str]:
         is_offline = control.is_offline(node.url)
         if is_offline and not says_offline and (not refusal or refusal["error"] in _NOT_STORED):
             return
-        # That a project does not exist, the tool has said itself.
+        # The tool itself reports a project that does not exist, so only a hint would add anything.
         if refusal and (refusal["error"] != "project-not-found" or refusal["hint"]):
             yield "; ".join(filter(None, (refusal["message"], refusal["hint"])))
         if is_offline:
@@ -109,10 +134,11 @@ def _reasons(began: float, *, says_offline: bool) -> Iterator[str]:
             return
         for problem in control.readiness(home, node.url).get("problems", ()):
             if problem["part"] == "store":
-                continue  # that fails no tool, and `ProxyReport` has a line for it
+                continue  # A failure to store fails no tool, and `ProxyReport` has a line for it.
             detail: str = problem.get("detail", "")
             text = f"{problem['message']} {detail}".rstrip()
-            yield f"{text}{'' if text.endswith('.') else ';'} {problem['hint']}"
+            separator = " " if text.endswith(".") else "; "
+            yield f"{text}{separator}{problem['hint']}"
     except NotRunning as error:
         yield f"{error.message}; the next command starts one"
     except DpipError:

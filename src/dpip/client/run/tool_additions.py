@@ -1,4 +1,10 @@
-"""What features add to the run of a package tool."""
+"""The interface through which features take part in the run of a package tool, such as pip.
+
+Code in `client/` does not import features. Instead, `open_node_session` (`tool_environment.py`) is
+given a `ToolAdditions`. From that it gets checks of the node, dpip's caching server, and *steps*:
+context managers that are entered before the tool starts and left after it has ended. Each step
+receives a `ToolRun`.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +29,9 @@ class ToolRun(NamedTuple):
     settings: Settings
     link: NodeLink
     has_rules: bool
-    """Whether the node has routes or any other rules."""
+    """Whether the user has rules for packages, such as blocks, which only the node enforces."""
     direct_indexes: Collection[str]
-    """The URLs of the extra indexes that the tool will reach without the node."""
+    """The URLs of the indexes that the tool will reach without the node."""
     variables: dict[str, str]
     """Environment variables for the tool. A step may add some before the tool starts."""
     report: ProxyReport

@@ -1,13 +1,24 @@
-"""Start the node and the proxy for a package tool, and provide the variables that lead to them.
+"""Prepares the run of a package tool, such as pip or uv, so that it downloads through the node.
 
-`open_node_session` prepares a run in four steps:
+The *node* is dpip's caching server. The tool keeps its own index URLs, and is given a local HTTP
+proxy that sends the requests for those indexes to the node. `tool_run.py` calls
+`open_node_session`, which prepares a run in four steps:
 
-1. It looks for settings with which the tool would miss the proxy (`without_node.py`).
-2. It finds or starts the node, and asks it for which indexes it answers and whether it has rules.
-3. It decides for each other index of the command whether that goes through the node as well.
-4. It enters the steps that features add (`tool_additions.py`).
+1. It looks for settings with which the tool would bypass the proxy (`without_node.py`).
+2. It finds or starts the node, and asks it which indexes it answers for and whether it has rules.
+3. It decides whether each *extra index*, which is any other index of the command, is *relayed*
+   (the node fetches from it for the tool, and caches the result) or *direct* (the tool connects).
+4. It enters the context managers that features add (`tool_additions.py`).
 
-The proxy (`environment.py`) starts inside these steps, and only when a program needs it.
+The proxy (`proxy/environment.py`) starts inside those contexts, and only when a program needs it.
+
+Step 3 weighs these things:
+
+- *Rules* are the user's restrictions on packages, such as blocked releases. *Routes* are the rules
+  that tie a project name to one source. Only the node enforces them, so they favour relaying.
+- A tool may have TLS certificates of its own, which the node lacks. That favours a direct index.
+- `dpip prefetch` *records* what a command downloads, and a *snapshot* carries packages to a machine
+  without a network. Later runs have to ask the node for those files, whatever their host is.
 """
 
 from __future__ import annotations
@@ -20,7 +31,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import settings_on
 from dpip.base.http.public_hosts import PublicHosts
@@ -54,6 +64,7 @@ from dpip.client.run.without_node import (
 from dpip.home import Home
 from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE, Admin
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, own_index_urls, plan_headers
+from dpip.settings import load as load_settings
 from dpip.simple.names import project_from_filename
 from dpip.tools.pip import REFRESH_ALL, is_cache_off, is_run_as_module
 from dpip.tools.pip_cache import cache_folders
@@ -73,12 +84,13 @@ class _NodeFacts(NamedTuple):
 
     link: NodeLink
     plan: ProxyPlan
-    """For which indexes it answers, and whether it has rules, routes and snapshots."""
+    """Which indexes the node answers for, and whether it has rules, routes and snapshots."""
     extra_indexes: list[NamedIndex]
-    """The command's indexes for which it does not answer anyway."""
+    """The command's indexes, except those that the node always answers for."""
     has_recordings: bool
     """Whether `dpip prefetch` has recorded a command or a build for the project."""
     indirect_repositories: list[str]
+    """The node's names for prefetched git dependencies that the command's files do not show."""
 
 
 class _RoutingChoices(NamedTuple):
@@ -87,12 +99,14 @@ class _RoutingChoices(NamedTuple):
     relayed_indexes: list[NamedIndex]
     direct_indexes: set[str]
     origins: list[str]
-    """The hosts of the node's own indexes, and of the command's `files`."""
+    """The origins of the node's own indexes, and of the command's `files`."""
     files: NamedFiles
+    """The files that the command names by their URL."""
     find_links: list[str]
     takes_all_hosts: bool
-    """Whether all other hosts go through it too, except those of the `direct_indexes`."""
+    """Whether all other hosts go through the node too, except those of the `direct_indexes`."""
     expects_any_url: bool
+    """Whether the node is also asked for archives whose URLs the command does not name."""
 
 
 @contextlib.contextmanager
@@ -103,70 +117,76 @@ def open_node_session(
     report: ProxyReport,
     additions: ToolAdditions,
 ) -> Iterator[NodeSession | None]:
-    """Yield how the command `argv` uses the node.
+    """Yield the `NodeSession` with which the command `argv` uses the node.
 
-    Its environment includes `variables`. After the block, `report` has what the node has answered.
+    `variables` are added to the command's environment. After the block, `report` has the notes
+    about the node's answers.
 
-    The node is started if necessary. Without one, print a warning that ends with `fallback` and
-    yield None; but raise the error if the home has rules or settings that only the node applies.
+    The node is started if necessary. If it cannot be used, print a warning that ends with the text
+    `fallback`, and yield None. But if the user has rules or settings that only the node applies,
+    raise the error instead.
     """
-    loaded = settings.load(for_node=True)
+    settings = load_settings(for_node=True)
     user_environ = as_activated(argv[0], {**os.environ, **variables})
-    command = ToolCommand(
-        argv, Path.cwd(), user_environ, Home(loaded.home.absolute()).lock_summaries
-    )
+    home = Home(settings.home.absolute())
+    command = ToolCommand(argv, Path.cwd(), user_environ, home.lock_summaries)
     try:
-        connections = tool_settings(command)
-        check_bypasses(command, connections, loaded, additions)
-        node = _ask_node(command, loaded, additions)
+        connection_settings = tool_settings(command)
+        check_bypasses(command, connection_settings, settings, additions)
+        node = _ask_node(command, settings, additions)
     except DpipError as error:
-        go_without_node_or_raise(loaded, additions, error, fallback)
+        go_without_node_or_raise(settings, additions, error, fallback)
         yield None
         return
-    # pip would fail for them, so the fast path must not succeed, although it needs no proxy.
+    # pip fails if a configured CA bundle is missing. dpip's own installer must then fail too,
+    # although it never starts the proxy, which would notice that.
     check_certificates(user_environ)
     _note_snapshots(command, node, report)
-    choices = _choose_routing(command, loaded, node, is_recording=report.is_recording)
+    choices = _choose_routing(command, settings, node, is_recording=report.is_recording)
     run = ToolRun(
         command,
-        loaded,
+        settings,
         node.link,
-        # Now that the node runs, its answer about rules counts, and the home need not be read.
+        # Now that the node runs, it says whether there are rules, so they need not be read here.
         has_rules=node.plan["has_rules"],
         direct_indexes=choices.direct_indexes,
         variables={},
         report=report,
     )
     access = _node_access(argv, node)
-    # `at_end` waits for the process of the proxy, which meanwhile ends beside the steps in `stack`.
+    # The proxy's process takes a moment to end. `at_end` waits for it last, so that the cleanup in
+    # `stack` runs in the meantime.
     with contextlib.ExitStack() as at_end, contextlib.ExitStack() as stack:
         for step in additions.steps_around_tool():
             stack.enter_context(step(run))
-        # This runs after the proxy has sent its report.
-        stack.callback(_wait_until_stored, loaded, report, time.time())
-        stack.callback(_store_what_pip_had, command, loaded, report)
+        # Callbacks run in reverse order, so these two run after the proxy has sent its report.
+        stack.callback(_wait_until_stored, settings, report, time.time())
+        stack.callback(_store_files_from_pip_cache, command, settings, report)
         routing = _make_routing(
-            run, node, choices, access=access, connections=connections, report=report
+            run, node, choices, access=access, connections=connection_settings, report=report
         )
         other_urls = [*choices.direct_indexes, *choices.find_links]
         if node.plan["has_routes"]:
-            # Tools may then name the node itself: the proxy has the token for private packages.
+            # Tools may then use the node's own URL as an index. Those requests must pass the proxy
+            # too, because it adds the token for private packages.
             other_urls.append(access.url)
         proxy_options = ProxyOptions(
             other_urls=other_urls,
-            # A wrong "no" costs the cache, and the rules. A wrong "yes" may fail another program.
+            # This decides about clients that the proxy cannot identify. A package tool that is
+            # taken for another program misses the cache and the rules. Another program that is
+            # taken for a package tool may fail.
             expects_tools=command.tool.is_known or run.has_rules,
             may_run_long=command.runs_other_programs,
         )
-        tools = Home(loaded.home.absolute()).tools
+        certificate_folder = home.tools
 
         def start_proxy(may_fork: bool) -> Mapping[str, str]:
-            running = running_proxy(
-                routing, tools, user_environ, proxy_options, at_end, may_fork=may_fork
+            proxy = running_proxy(
+                routing, certificate_folder, user_environ, proxy_options, at_end, may_fork=may_fork
             )
-            environ = stack.enter_context(running)
-            _add_variables(environ, command, access.url, node.plan["urls"][0])
-            environ |= stack.enter_context(_git_variables(command, loaded, node, report))
+            environ = stack.enter_context(proxy)
+            _add_tool_variables(environ, command, access.url, node.plan["urls"][0])
+            environ |= stack.enter_context(_git_variables(command, settings, node, report))
             return environ | run.variables
 
         yield NodeSession({**user_environ, **run.variables}, routing, start_proxy)
@@ -175,75 +195,84 @@ def open_node_session(
 # Asking the node
 
 
-def _ask_node(command: ToolCommand, loaded: Settings, additions: ToolAdditions) -> _NodeFacts:
+def _ask_node(command: ToolCommand, settings: Settings, additions: ToolAdditions) -> _NodeFacts:
     """Find or start the node, and ask it about a command. Raises DpipError."""
-    link = _link_to_node(loaded, additions)
-    named = extra_indexes(command)
+    link = _link_to_node(settings, additions)
+    indexes = extra_indexes(command)
     plan = control.proxy_plan(
-        loaded.home, link.node.url, plan_headers(index.url for index in named)
+        settings.home, link.node.url, plan_headers(index.url for index in indexes)
     )
     if warning := control.outdated_warning(link.node):
         sys.stderr.write(f"dpip: warning: {warning}\n")
-    known = _indexes_of_node(link.node.url, plan["urls"], loaded)
-    extra = [index for index in named if index.url not in known]
-    has_recordings, repositories = _prefetched_for(command.project, loaded, link)
+    node_indexes = _indexes_of_node(link.node.url, plan["urls"], settings)
+    extra = [index for index in indexes if index.url not in node_indexes]
+    has_recordings, repositories = _ask_what_was_prefetched(command.project, settings, link)
     return _NodeFacts(link, plan, extra, has_recordings, repositories)
 
 
 def _note_snapshots(command: ToolCommand, node: _NodeFacts, report: ProxyReport) -> None:
-    """Note whether the node uses snapshots, and whether uv.lock has URLs that only those have."""
+    """Note whether the node uses snapshots, and whether uv.lock has URLs that the node made up.
+
+    The node does not know the real URL of a file from a snapshot, so it lists the file under the
+    path `FOLLOWED_FILES`. A lock file with such a URL does not work on other machines.
+    """
     report.has_snapshots = node.plan["has_snapshots"]
     if report.has_snapshots and command.tool.uses_proxy_indexes and command.uses_project:
-        # Plain `uv sync` may have written it, and the node has no way to make uv print a warning.
+        # `uv sync` may have written the lock file outside of dpip, where the node could not warn.
         report.has_made_up_urls = FOLLOWED_FILES in command.uv_lock().text
 
 
-def _prefetched_for(folder: Path, loaded: Settings, link: NodeLink) -> tuple[bool, list[str]]:
-    """Return whether a project has additions, and its indirect git dependencies.
-
-    `node/for_commands/prefetched.py` explains the answer.
-    """
+def _ask_what_was_prefetched(
+    folder: Path, settings: Settings, link: NodeLink
+) -> tuple[bool, list[str]]:
+    """Return `has_recordings` and `indirect_repositories` of `_NodeFacts` for a project folder."""
     # A node of an older version has no such query.
     with contextlib.suppress(DpipError):
-        answer = Admin(loaded.home, link.node).get(PREFETCHED, folder=os.path.realpath(folder))
+        answer = Admin(settings.home, link.node).get(PREFETCHED, folder=os.path.realpath(folder))
         return answer["has_additions"], answer["indirect_repositories"]
     return False, []
 
 
-def _link_to_node(loaded: Settings, additions: ToolAdditions) -> NodeLink:
+def _link_to_node(settings: Settings, additions: ToolAdditions) -> NodeLink:
     """Find or start the node, and let the features check it. Raises DpipError."""
-    node = control.ensure_running(loaded)
-    for check in additions.node_checks(loaded):
-        check(loaded, node)
-    return NodeLink(loaded, node, partial(may_go_without_node, loaded, additions))
+    node = control.ensure_running(settings)
+    for check in additions.node_checks(settings):
+        check(settings, node)
+    return NodeLink(settings, node, partial(may_go_without_node, settings, additions))
 
 
-def _indexes_of_node(node_url: str, answered: Sequence[str], loaded: Settings) -> set[str | None]:
+def _indexes_of_node(
+    node_url: str, index_urls: Sequence[str], settings: Settings
+) -> set[str | None]:
     """Return the URLs of the node's own index, and of the indexes that it always answers for."""
     # A project may name the node by any of its names, as in `http://localhost:4747/simple/`.
-    aliases = [node_url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
+    aliases = [
+        node_url.replace("127.0.0.1", host) for host in ("localhost", *settings.allowed_hosts)
+    ]
     own_indexes = [index for url in (node_url, *aliases) for index in own_index_urls(url)]
-    return set(map(index_root, (*answered, *own_indexes)))
+    return set(map(index_root, (*index_urls, *own_indexes)))
 
 
 # Deciding what goes through the node
 
 
 def _choose_routing(
-    command: ToolCommand, loaded: Settings, node: _NodeFacts, *, is_recording: bool
+    command: ToolCommand, settings: Settings, node: _NodeFacts, *, is_recording: bool
 ) -> _RoutingChoices:
     plan = node.plan
-    # Offline, the node connects to nobody, and a tool must not do so either.
+    # The tool's own certificates are a reason to let it connect directly. But not in offline mode:
+    # the node then connects to nobody, and a tool must not do so either.
     has_own_tls = has_own_certificates(command) and not plan.get("is_offline")
     relayed = [
         index
         for index in node.extra_indexes
-        if _is_relayed(index, loaded, plan, has_own_tls=has_own_tls)
+        if _is_relayed(index, settings, plan, has_own_tls=has_own_tls)
     ]
     direct = {index.url for index in node.extra_indexes} - {index.url for index in relayed}
-    files, links = named_files(command), find_links(command)
+    files = named_files(command)
+    links = find_links(command)
     files.add_link_pages(links)
-    file_hosts = _hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)
+    file_hosts = _hosts_of_files(files, settings, direct, has_own_tls=has_own_tls)
     is_recorded = is_recording or node.has_recordings
     return _RoutingChoices(
         relayed_indexes=relayed,
@@ -252,45 +281,47 @@ def _choose_routing(
         files=files,
         find_links=links,
         takes_all_hosts=_takes_all_hosts(
-            loaded, node, files, is_recorded=is_recorded, has_own_tls=has_own_tls
+            settings, node, files, is_recorded=is_recorded, has_own_tls=has_own_tls
         ),
-        expects_any_url=_expects_any_url(command, loaded, node, is_recorded=is_recorded),
+        expects_any_url=_expects_any_url(command, settings, node, is_recorded=is_recorded),
     )
 
 
 def _takes_all_hosts(
-    loaded: Settings, node: _NodeFacts, files: NamedFiles, *, is_recorded: bool, has_own_tls: bool
+    settings: Settings, node: _NodeFacts, files: NamedFiles, *, is_recorded: bool, has_own_tls: bool
 ) -> bool:
-    """Return whether the proxy also takes hosts that dpip has not found, such as a script's index.
+    """Return whether the node also answers for hosts that dpip has not found in the command.
 
-    `is_recorded`: the files of the command are being recorded, or may have been. The first four
-    cases have the same reasons as in `_is_relayed`.
+    A script may name such a host as its index. `is_recorded` means that `dpip prefetch` is
+    recording the command, or may have done so. `_is_relayed` explains the first four cases.
     """
     if node.plan["has_routes"]:
         return True
-    if not loaded.cache_extra_indexes:
+    if not settings.cache_extra_indexes:
         return False
     if node.plan["has_rules"]:
         return True
     if has_own_tls:
         return False
-    # Only a page of links itself says where its files are.
+    # Recorded files may be on any host. So may the files that a `--find-links` page links to.
     return is_recorded or bool(files.link_pages)
 
 
 def _expects_any_url(
-    command: ToolCommand, loaded: Settings, node: _NodeFacts, *, is_recorded: bool
+    command: ToolCommand, settings: Settings, node: _NodeFacts, *, is_recorded: bool
 ) -> bool:
     """Return whether the node is asked for archives whose URLs the command does not name."""
-    if not loaded.cache_extra_indexes:
+    if not settings.cache_extra_indexes:
         return False
     if is_recorded:
         return True
-    # The additions of a snapshot may have such archives too.
+    # A snapshot may contain a recording of this command, if it is one that needs to be recorded.
     return bool(node.plan["has_snapshots"] and command_to_prefetch(command))
 
 
-def _is_relayed(index: NamedIndex, loaded: Settings, plan: ProxyPlan, *, has_own_tls: bool) -> bool:
+def _is_relayed(
+    index: NamedIndex, settings: Settings, plan: ProxyPlan, *, has_own_tls: bool
+) -> bool:
     """Return whether the tool reaches an extra index through the node, rather than directly."""
     if plan["has_routes"] and index.for_all_names:
         # As with `--extra-index-url`, the tool would ask it for private names too, and a stranger
@@ -299,7 +330,7 @@ def _is_relayed(index: NamedIndex, loaded: Settings, plan: ProxyPlan, *, has_own
     if plan.get("is_offline"):
         # The node connects to nobody, and a tool must not do so either.
         return True
-    if not loaded.cache_extra_indexes:
+    if not settings.cache_extra_indexes:
         return False
     if plan["has_rules"]:
         # The rules must apply to this index too, even if the node then fails to connect to it.
@@ -311,14 +342,14 @@ def _is_relayed(index: NamedIndex, loaded: Settings, plan: ProxyPlan, *, has_own
 
 
 def _hosts_of_files(
-    files: NamedFiles, loaded: Settings, direct: Collection[str], *, has_own_tls: bool
+    files: NamedFiles, settings: Settings, direct_indexes: Collection[str], *, has_own_tls: bool
 ) -> list[str]:
-    """Return the hosts of the files that a command names, as far as the node answers for them."""
-    if not loaded.cache_extra_indexes:
+    """Return the origins of the files that a command names, if the node is to answer for them."""
+    if not settings.cache_extra_indexes:
         return []
     # As in `_is_relayed`, the cache alone is not worth a failed install.
     usable = [url for url in files.origins if not (has_own_tls and url.startswith("https:"))]
-    return [url for url in usable if origin_of(url) not in map(origin_of, direct)]
+    return [url for url in usable if origin_of(url) not in map(origin_of, direct_indexes)]
 
 
 # Starting the proxy
@@ -367,18 +398,18 @@ def _make_routing(
 
 
 def _locked_hashes(run: ToolRun, node: _NodeFacts, find_links: Sequence[str]) -> LockedHashes:
-    """Return the hashes that a command allows."""
+    """Return the hashes that the command's lock files and `--hash` options allow."""
     extra_indexes = [index.url for index in node.extra_indexes]
-    read = partial(pins_of_command, run.command, [*node.plan["urls"], *extra_indexes])
+    read_pins = partial(pins_of_command, run.command, [*node.plan["urls"], *extra_indexes])
     sources = [*find_links, *extra_indexes]
     if not sources:
-        return LockedHashes(read, are_public=True)
+        return LockedHashes(read_pins, are_public=True)
     public_hosts = PublicHosts(run.settings.public_hosts)
-    return LockedHashes(read, are_public=all(map(public_hosts.lists, sources)))
+    return LockedHashes(read_pins, are_public=all(map(public_hosts.lists, sources)))
 
 
 def _git_variables(
-    command: ToolCommand, loaded: Settings, node: _NodeFacts, report: ProxyReport
+    command: ToolCommand, settings: Settings, node: _NodeFacts, report: ProxyReport
 ) -> contextlib.AbstractContextManager[Mapping[str, str]]:
     """Return a context with the variables that lead git to the node's copies of repositories."""
     sources = git_sources(command)
@@ -386,28 +417,38 @@ def _git_variables(
         return contextlib.nullcontext({})
     from dpip.client.git.redirects import Redirects  # noqa: PLC0415 - rarely needed
 
-    redirects = Redirects(loaded.home, node.link, command.environ, report)
+    redirects = Redirects(settings.home, node.link, command.environ, report)
     return redirects.variables(sources, node.indirect_repositories)
 
 
-def _add_variables(environ: dict[str, str], command: ToolCommand, url: str, upstream: str) -> None:
-    """Add what certain tools need to the variables of the proxy. `url` is that of the node."""
-    # After `dpip setup`, the node must be kept out of lock files. Variables that are set already,
-    # by the user or for the proxy, take precedence.
-    own, name = command.environ, next((arg for arg in command.argv if arg in REMOTE), "")
+def _add_tool_variables(
+    environ: dict[str, str], command: ToolCommand, node_url: str, upstream_url: str
+) -> None:
+    """Adjust `environ`, which already names the proxy, to the needs of particular tools.
+
+    `upstream_url` is the index from which the node gets its packages.
+    """
+    user_environ = command.environ
+    pip_command = next((arg for arg in command.argv if arg in REMOTE), "")
+    # `dpip setup` writes the node's URL into pip.conf, and that URL must stay out of lock files.
+    # Variables that are set already, by the user or for the proxy, take precedence.
     if command.tool.copies_pip_settings:
-        environ |= without_setup(url, upstream, own) | environ
-    elif name == "lock" and without_setup(url, upstream, own):
-        # `pip lock` writes down the links of its index. Asked at upstream's URL, behind the proxy,
-        # it gets upstream's links, and the files still come from the node.
+        for name, value in without_setup(node_url, upstream_url, user_environ).items():
+            environ.setdefault(name, value)
+    elif pip_command == "lock" and without_setup(node_url, upstream_url, user_environ):
+        # `pip lock` writes down the links of its index. If it asks upstream's URL through the
+        # proxy, it gets upstream's links, and the files still come from the node.
         # https://github.com/pypa/pip/blob/main/src/pip/_internal/utils/pylock.py
-        environ.setdefault("PIP_INDEX_URL", upstream)
+        environ.setdefault("PIP_INDEX_URL", upstream_url)
     if _turns_pip_cache_off(command):
-        # Without dpip, such a pip reads each page from the index. It does not say so in requests.
+        # Without its cache, pip gets each page fresh from the index. Its requests do not say so,
+        # and the node would answer from its own cache.
         environ |= REFRESH_ALL
     environ |= fewer_downloads(command)
-    is_own_bundle = bool(own.get("REQUESTS_CA_BUNDLE"))
-    loses_certificates = command.tool.loses_certificates_with_ca_bundle and not is_own_bundle
+    # REQUESTS_CA_BUNDLE makes pdm forget its client certificates. So if it has some, the variable
+    # is removed again, unless the user had set it.
+    has_user_bundle = bool(user_environ.get("REQUESTS_CA_BUNDLE"))
+    loses_certificates = command.tool.loses_certificates_with_ca_bundle and not has_user_bundle
     if loses_certificates and has_own_certificates(command):
         del environ["REQUESTS_CA_BUNDLE"]
 
@@ -424,20 +465,27 @@ def _turns_pip_cache_off(command: ToolCommand) -> bool:
 # After the command
 
 
-def _wait_until_stored(loaded: Settings, report: ProxyReport, began: float) -> None:
+def _wait_until_stored(settings: Settings, report: ProxyReport, began: float) -> None:
     """Wait for the node to store what it has sent: a container may end with this command."""
     # A node that has ended, or is of an older version, has nothing left to store.
     with contextlib.suppress(DpipError):
-        report.not_stored.update(control.admin(loaded.home).post(END_COMMAND, since=began))
+        report.not_stored.update(control.admin(settings.home).post(END_COMMAND, since=began))
 
 
-def _store_what_pip_had(command: ToolCommand, loaded: Settings, report: ProxyReport) -> None:
+def _store_files_from_pip_cache(
+    command: ToolCommand, settings: Settings, report: ProxyReport
+) -> None:
     """Let the node store the files from pip's own cache (`node/for_commands/pip_cache.py`)."""
+    # If pip has read a project's page but downloaded no file, it may have had the file cached.
     projects = report.read_by_pip.difference(map(project_from_filename, report.archives))
-    # pip looks for a new version of itself after each command. A recorded one has an empty cache.
-    if projects - {"pip"} and not report.is_recording:
-        with contextlib.suppress(DpipError):
-            configured = settings_on(["cache-dir"], command.environ).get("cache-dir")
-            if caches := [*map(str, cache_folders(command, configured))]:
-                admin = control.admin(loaded.home)
-                admin.post(STORE_FROM_PIP_CACHE, projects=sorted(projects), caches=caches)
+    # pip reads its own page after each command, to look for a new version of itself.
+    if not projects - {"pip"}:
+        return
+    if report.is_recording:
+        return  # A command that is being recorded runs with an empty cache.
+    with contextlib.suppress(DpipError):
+        cache_dir = settings_on(["cache-dir"], command.environ).get("cache-dir")
+        caches = [str(folder) for folder in cache_folders(command, cache_dir)]
+        if caches:
+            admin = control.admin(settings.home)
+            admin.post(STORE_FROM_PIP_CACHE, projects=sorted(projects), caches=caches)

@@ -1,4 +1,8 @@
-"""Run a package tool through the node, and tell the user afterwards what has been noted."""
+"""Runs a package tool through the node, dpip's caching server, and prints dpip's notes afterwards.
+
+`dpip run` and pip's commands, such as `dpip install`, call `run_through_node`. The notes say where
+the result may differ from a run without dpip (`proxy/report.py`), and why a command has failed.
+"""
 
 from __future__ import annotations
 
@@ -38,48 +42,65 @@ def run_through_node(
 ) -> int:
     """Run a command in an environment that uses the node; returns its exit code.
 
-    For `fallback` and errors see `open_node_session`. If the command fails because of the
-    node, a line with the reason is printed: pip says "no matching distribution" in any case.
-    `launch` runs the command in place of `children.run`. It gets the command and its `NodeSession`,
-    whose variables include `variables`. A `report` that is given has afterwards what the node has
-    answered.
+    If the command fails because of the node, a line with the reason is printed: pip says "no
+    matching distribution" in any case. For errors see `open_node_session`.
+
+    Args:
+        command: The program and its arguments.
+        fallback: The end of the warning that is printed if the command runs without a node.
+        additions: What features add to the run.
+        launch: Runs the command in place of `children.run`, and returns its exit code.
+        variables: Additional environment variables for a command that uses the node.
+        report: Receives the notes about the node's answers, for a caller that needs them.
     """
     parsed = ToolCommand(command, Path.cwd(), os.environ)
-    marks = parsed.tool.variables
-    arguments, of_options = without_cert_option(command)
-    variables, report = {**(variables or {}), **of_options, **marks}, report or ProxyReport()
+    tool_variables = parsed.tool.variables
+    # With `--cert`, pip would not trust the proxy. So the option becomes a variable.
+    arguments, cert_variables = without_cert_option(command)
+    variables = {**(variables or {}), **cert_variables, **tool_variables}
+    report = report or ProxyReport()
     start = launch or _run_behind_proxy
     locks_before = _lock_texts(parsed)
     with open_node_session(arguments, fallback, variables, report, additions) as session:
         began = time.time()
-        # Without the node, the command runs as it was given, with any `--cert`.
-        given = arguments if session else command
-        code = start(given, session or NodeSession({**os.environ, **marks}))
+        if session:
+            code = start(arguments, session)
+        else:
+            # Without the node, the command runs as it was given, with any `--cert`.
+            code = start(command, NodeSession({**os.environ, **tool_variables}))
     reason = ""
     if code != 0 and code not in _STOPPED and session:
         report.missing = missing_offline(began, parsed)
         reason = mirror_hint(report) or failure_reason(began, says_offline=not report.missing)
         if report.missing_commits:
-            from dpip.client.git.redirects import missing_lines  # noqa: PLC0415 - rarely needed
-
-            advice = "`dpip prefetch` or `dpip snapshot create`"
-            if program := command_to_prefetch(parsed):
-                advice = f"`dpip prefetch -- {program}`, before any `dpip snapshot create`,"
-            lines = missing_lines(report, f"run {advice} on a connected machine")
-            sys.stderr.writelines(f"dpip: {line}\n" for line in lines)
+            _print_missing_commits(parsed, report)
+    # `report.followed` leads to a warning that a lock file may now have URLs that work only through
+    # dpip. The warning is dropped in the three cases where that cannot have happened.
     if "--locked" in command or "--frozen" in command:
-        # The note about followed indexes is a warning about the lock file, and uv has written none.
+        # With these options uv writes no lock file.
         # https://docs.astral.sh/uv/concepts/projects/sync/
         report.followed.clear()
         report.is_locked = code == 0
     elif report.followed and locks_before is not None and _lock_texts(parsed) == locks_before:
+        # No lock file has changed.
         report.followed.clear()
     elif not parsed.tool.lock_has_urls and not report.has_snapshots:
-        # Such a lock file does name the index of each package, and a snapshot answers for whichever
-        # index is asked first.
+        # The tool's lock file has no URLs of files. With snapshots the warning stays: the file does
+        # name the index of each package, and a snapshot answers for whichever index is asked first.
         report.followed.clear()
     sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
     return code
+
+
+def _print_missing_commits(command: ToolCommand, report: ProxyReport) -> None:
+    """Tell the user which git dependencies the node lacks, and how to store them."""
+    from dpip.client.git.redirects import missing_lines  # noqa: PLC0415 - rarely needed
+
+    advice = "`dpip prefetch` or `dpip snapshot create`"
+    if command_line := command_to_prefetch(command):
+        advice = f"`dpip prefetch -- {command_line}`, before any `dpip snapshot create`,"
+    lines = missing_lines(report, f"run {advice} on a connected machine")
+    sys.stderr.writelines(f"dpip: {line}\n" for line in lines)
 
 
 def _run_behind_proxy(argv: Sequence[str], session: NodeSession) -> int:
