@@ -1,6 +1,6 @@
 """Finds the indexes that package tools are configured with: in files, variables and arguments.
 
-dpip's proxy can cache an index only if it knows the index's host before the tool starts
+Before a tool starts, dpip decides which indexes it will reach through dpip's cache
 (`run/tool_environment.py`). The command may start any tool, so the settings of all are searched.
 
 Each result is a `NamedIndex`. Its `for_all_names` says that the tool asks the index for every
