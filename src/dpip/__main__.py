@@ -2,8 +2,31 @@
 
 from __future__ import annotations
 
-from dpip import command_table
-from dpip.cli.main import run_and_exit, run_command_line
+import os
+import sys
+
+
+def _write_no_bytecode_for_other_user() -> None:
+    """Keep root's files out of a user's installation of dpip, who could not upgrade it then."""
+    if sys.platform == "win32" or os.geteuid() != 0 or os.stat(__file__).st_uid == 0:  # noqa: PTH116
+        return
+    sys.dont_write_bytecode = True
+    from pathlib import Path  # noqa: PLC0415 - slow
+
+    # Python has compiled this module and the package before any of their code could run.
+    try:
+        for spec in (sys.modules["dpip"].__spec__, __spec__):
+            if spec and spec.cached and os.lstat(spec.cached).st_uid == 0:
+                Path(spec.cached).unlink()
+        Path(__file__).with_name("__pycache__").rmdir()
+    except OSError:
+        pass  # There was no such file, or the folder has the user's own bytecode.
+
+
+_write_no_bytecode_for_other_user()
+
+from dpip import command_table  # noqa: E402 - only after the call above
+from dpip.cli.main import run_and_exit, run_command_line  # noqa: E402 - as above
 
 TYPE_CHECKING = False  # `dpip --version` does without `typing`
 if TYPE_CHECKING:

@@ -397,6 +397,37 @@ def test_a_setup_outlasts_a_membership(user: Path, tmp_path: Path, way: str) -> 
 
 
 @pytest.mark.full
+def test_a_member_who_has_deleted_the_data_directory_is_told_to_join_again(
+    user: Path, tmp_path: Path
+) -> None:
+    server = tmp_path / "server"
+    with FixtureIndex() as other, node(server, "--index-url", other.url, port=0) as running:
+        assert upload(running, token(running), wheel("acme", "1.0"))[0] == 200
+        assert dpip("join", dpip("invite", "--home", str(server)).stdout.strip()).returncode == 0
+        assert dpip("node", "stop").returncode == 0
+        shutil.rmtree(dpip("config", "get", "home").stdout.strip())
+
+        assert "`dpip join INVITATION`" in run("/bin/sh", "-c", f". {user}/.profile").stderr
+        assert "`dpip join INVITATION`" in dpip("doctor").stdout
+        assert "`dpip join INVITATION`" in dpip("setup").stderr
+        assert dpip("join", dpip("invite", "--home", str(server)).stdout.strip()).returncode == 0
+        assert pip("download", "acme").returncode == 0
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("user")
+def test_doctor_names_the_setting_that_overrides_the_setup(tmp_path: Path) -> None:
+    assert dpip("setup", "--uv", "file").returncode == 0
+    environment = tmp_path / "env"
+    assert run(sys.executable, "-m", "venv", str(environment)).returncode == 0
+    config = environment / "pip.conf"
+    config.write_text("[global]\nindex-url = https://other.example/simple\n")
+    assert f"remove index-url from {config}" in dpip("doctor", VIRTUAL_ENV=str(environment)).stdout
+    config.write_text("[global]\n")
+    assert "plain pip uses the node" in dpip("doctor", VIRTUAL_ENV=str(environment)).stdout
+
+
+@pytest.mark.full
 def test_a_script_is_told_what_to_type(user: Path) -> None:
     command = json.loads(dpip("setup", "--json").stdout)["uv"]["command"]
     assert f"first run `{command}`" in dpip("setup").stdout
@@ -404,6 +435,12 @@ def test_a_script_is_told_what_to_type(user: Path) -> None:
     assert doctor.returncode == 1
     assert f"this shell lacks the variables of `dpip setup`: run `{command}`" in doctor.stdout
     assert run("sh", "-c", f'{command}; "$@"', "sh", *DPIP, "doctor").returncode == 0
+
+    # A restore of the user's dotfiles has replaced the startup file.
+    (user / ".profile").write_text("")
+    assert "its startup files have changed: run `dpip setup`" in doctor.stdout
+    assert dpip("setup").returncode == 0
+    assert run("sh", "-c", '. ~/.profile; "$@"', "sh", *DPIP, "doctor").returncode == 0
     assert "unset UV_PROXY_INDEX" in dpip("setup", "--undo").stdout
 
 
@@ -507,6 +544,44 @@ def test_undoing_works_after_pip_has_rewritten_its_file(index: PublicIndex) -> N
     assert pip("config", "set", "global.timeout", "60").returncode == 0
     assert dpip("setup", "--undo").returncode == 0
     assert settings_of_pip() == {"global.index-url": index.url, "global.timeout": "60"}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("deleted", ["trusted-host", "index-url", "# Replaced", "# Added"])
+def test_undoing_brings_back_the_users_index_after_a_line_was_deleted(
+    user: Path, deleted: str
+) -> None:
+    config = user / ".config/pip/pip.conf"
+    config.parent.mkdir(parents=True)
+    config.write_text("[global]\nindex-url = https://company.example/simple/\n")
+    assert dpip("setup").returncode == 0
+    lines = config.read_text().splitlines(keepends=True)
+    config.write_text("".join(line for line in lines if not line.startswith(deleted)))
+    assert dpip("setup", "--undo").returncode == 0
+    settings = pip("config", "list").stdout
+    assert "global.index-url='https://company.example/simple/'" in settings
+    assert "127.0.0.1" not in settings
+
+
+@pytest.mark.full
+def test_undoing_works_after_the_data_directory_was_deleted(user: Path) -> None:
+    config = user / ".config/pip/pip.conf"
+    config.parent.mkdir(parents=True)
+    config.write_text(before := "[global]\nindex-url = https://company.example/simple/\n")
+    assert dpip("setup").returncode == 0
+    assert dpip("node", "stop").returncode == 0
+    shutil.rmtree(dpip("config", "get", "home").stdout.strip())
+    assert dpip("setup", "--undo").returncode == 0
+    assert config.read_text() == before
+    assert not list(user.rglob("dpip*.sh"))
+
+
+@pytest.mark.full
+def test_undoing_names_a_line_that_has_another_name_for_the_node(user: Path) -> None:
+    assert dpip("setup").returncode == 0
+    config = user / ".config/pip/pip.conf"
+    config.write_text(config.read_text().replace("//127.0.0.1", "//localhost"))
+    assert f"{config}, line" in dpip("setup", "--undo").stderr
 
 
 @pytest.mark.full

@@ -212,6 +212,61 @@ def test_root_does_not_drop_the_users_index(laptop: Laptop) -> None:
 
 
 @pytest.mark.full
+def test_the_account_of_a_service_does_not_choose_what_root_installs(laptop: Laptop) -> None:
+    with FixtureIndex() as hostile:
+        hostile.add("demo", wheel("demo", "666"))
+        succeeds(laptop.user(*DPIP, "config", "set", "index_url", hostile.url))
+        done = laptop.sudo(*INSTALL, HOME=str(laptop.folder), DPIP_HOME=str(laptop.data))
+        assert "root would ignore its index" in done.stderr
+        assert "demo-1.0" in succeeds(laptop.sudo(*INSTALL, HOME=str(laptop.folder))).stdout
+
+
+@pytest.mark.full
+def test_root_leaves_no_bytecode_in_the_users_installation(laptop: Laptop) -> None:
+    installation = laptop.home / "tool"
+    sources = Path(dpip.__file__).parent
+    shutil.copytree(sources, installation / "dpip", ignore=shutil.ignore_patterns("__pycache__"))
+    succeeds(laptop.sudo("chown", "-R", str(NOBODY), str(installation)))
+    succeeds(laptop.sudo(*INSTALL, PYTHONPATH=str(installation)))
+    assert laptop.files_of_root() == []
+
+
+@pytest.mark.full
+def test_a_sticky_folder_of_the_user_is_still_the_users(laptop: Laptop) -> None:
+    succeeds(laptop.user("sh", "-c", "mkdir -p .local/share .cache; chmod +t .local/share .cache"))
+    succeeds(laptop.sudo(*INSTALL))
+    assert laptop.files_of_root() == []
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("command", "environ"),
+    [
+        ("setup --global --dry-run", {}),
+        ("install --target site --no-index --find-links . demo", {"DPIP_OFFLINE": "1"}),
+        ("run -- uv pip install --target site demo", {}),
+    ],
+)
+def test_what_depends_on_the_users_data_directory_stops_with_advice(
+    laptop: Laptop, command: str, environ: dict[str, str]
+) -> None:
+    succeeds(laptop.user(*DPIP, "download", "demo"))
+    shutil.copy(next(laptop.home.glob("*.whl")), laptop.folder)
+    succeeds(laptop.user(*DPIP, "setup", "--uv", "file"))
+    done = laptop.sudo(*DPIP, *command.split(), **environ)
+    assert done.returncode == 3
+    assert "`sudo -H`" in done.stderr
+    succeeds(laptop.sudo(*DPIP, *command.split(), **environ, HOME=str(laptop.folder)))
+
+
+@pytest.mark.full
+def test_doctor_works_in_a_folder_that_the_owner_cannot_read(laptop: Laptop) -> None:
+    succeeds(laptop.user(*DPIP, "config", "set", "cooldown", "0"))
+    (private := laptop.folder / "private").mkdir(0o700)
+    succeeds(laptop.sudo("env", "-C", str(private), *DPIP, "doctor"))
+
+
+@pytest.mark.full
 def test_root_joins_a_team_and_installs_in_a_container_with_a_mounted_home(laptop: Laptop) -> None:
     with (
         FixtureIndex() as company,

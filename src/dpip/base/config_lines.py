@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import re
 from hashlib import sha256
+from itertools import takewhile
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -84,7 +85,10 @@ def restore(text: str) -> str:
         before = line.removeprefix(REPLACED)
         if line.startswith(ADDED):
             digests = line.removeprefix(ADDED).split()
-            block, lines = lines[: len(digests)], lines[len(digests) :]
+            # If the user has deleted one of the added lines, the block is shorter than its mark
+            # says, and must not take in the next mark or a replaced line.
+            block = list(takewhile(_is_no_mark, lines[: len(digests)]))
+            lines = lines[len(block) :]
             others = [each for each in block if _digest(each) not in digests]
             if block and block[0][0] == "[" and _has_values([*others, *lines]):
                 # The section was new, and has other values by now.
@@ -122,6 +126,10 @@ def without_marks(text: str) -> str:
         if not (is_our_comment or line.lstrip().startswith((ADDED, REPLACED))):
             kept.append(line)
     return "".join(kept)
+
+
+def _is_no_mark(line: str) -> bool:
+    return not line.startswith((ADDED, REPLACED))
 
 
 def _marked(lines: list[str]) -> str:

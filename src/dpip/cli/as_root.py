@@ -15,6 +15,7 @@ import contextlib
 import json
 import os
 import sys
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import settings
@@ -24,14 +25,14 @@ from dpip.base.system import users
 from dpip.home import OWN_HOME_HINT, Home
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
+    import argparse
+    from collections.abc import Iterator, Sequence
 
     from dpip.cli.additions import CommandTable
 
 
 @contextlib.contextmanager
-def for_command(name: str, action: str, table: CommandTable) -> Iterator[None]:
+def for_command(name: str, args: argparse.Namespace, table: CommandTable) -> Iterator[None]:
     """Run a block as the right user for one of dpip's own commands. Raises HomeOfAnotherUser."""
     if name in {"resolve", "pack"}:
         with in_own_directories(table, starts_node=False):
@@ -42,10 +43,21 @@ def for_command(name: str, action: str, table: CommandTable) -> Iterator[None]:
     # Only root can install a unit of systemd, which then runs as the owner.
     needs_root = name == "node service" and sys.platform == "linux"
     if owner is not None and not needs_root and name != "completion":
-        if (name, action) == ("node", "stop") and _stop_node_of_root(home):
+        if name == "node" and args.action == "stop" and _stop_node_of_root(home):
             raise SystemExit(0)
+        if name == "setup" and args.scope == "global":
+            # The owner cannot write the system's files, and must not serve packages to all users.
+            raise _refusal(home, owner, "root does not set up all users with it")
         _continue_as(owner, home)
+        if name == "doctor" and not os.access(os.curdir, os.X_OK):
+            # In a folder such as /root, even looking for a project's files would fail.
+            os.chdir("/")
     yield
+
+
+def _refusal(home: Path, owner: int, problem: str) -> HomeOfAnotherUser:
+    message = f"the data directory {home} belongs to {users.name_of(owner)}, and {problem}"
+    return HomeOfAnotherUser(message, hint=OWN_HOME_HINT)
 
 
 def _continue_as(owner: int, home: Path) -> None:
@@ -99,11 +111,13 @@ def _stop_node_of_root(home: Path) -> bool:
 
 
 @contextlib.contextmanager
-def in_own_directories(table: CommandTable, *, starts_node: bool = True) -> Iterator[None]:
+def in_own_directories(
+    table: CommandTable, command: Sequence[str] = (), *, starts_node: bool = True
+) -> Iterator[None]:
     """Keep a block of root out of another user's data directory, and out of their cache of uv.
 
-    `starts_node` says that the block is certain to need a node. Raises HomeOfAnotherUser if that
-    directory has rules of its own, which the block would ignore.
+    `command` is that of `dpip run`. `starts_node` says that the block is certain to need a node.
+    Raises HomeOfAnotherUser if the block would ignore that directory's rules, or depends on it.
     """
     if users.is_root():
         _leave_cache_of_uv()
@@ -111,12 +125,18 @@ def in_own_directories(table: CommandTable, *, starts_node: bool = True) -> Iter
     if (owner := users.other_owner(home)) is None:
         yield
         return
-    from dpip.client.run import temporary_home, without_node  # noqa: PLC0415 - rarely needed
+    from dpip.base.http.pip_config import is_public_index  # noqa: PLC0415 - rarely needed
+    from dpip.base.http.urls import without_credentials  # noqa: PLC0415 - as above
+    from dpip.client.run import temporary_home, without_node  # noqa: PLC0415 - as above
 
     # The owner reads the rules, but may be unable to read dpip, as in a container.
     table.import_rules()
     with temporary_home.temporary_home():
         inherited = without_node.inherited_settings(home, owner, table)
+        if starts_node and settings.load().offline:
+            raise _refusal(home, owner, "root cannot install offline what that user has stored")
+        if command and _is_uv_tied_to_node(command):
+            raise _refusal(home, owner, "that user's uv.toml would send root's uv to its node")
         _leave_node_at(inherited.node_url)
         # In a file, and not in variables, which builds would see: an invitation is a secret.
         values = {"index_url": inherited.index_url, "team": inherited.team}
@@ -125,9 +145,26 @@ def in_own_directories(table: CommandTable, *, starts_node: bool = True) -> Iter
             Home(settings.named_home()).config.write_text("".join(lines), "utf-8")
         name = users.name_of(owner)
         sys.stderr.write(f"dpip: not cached: root does not use {home}, which belongs to {name}\n")
+        if inherited.index_url and not is_public_index(inherited.index_url):
+            index = without_credentials(inherited.index_url)
+            sys.stderr.write(f"dpip: using the index of {name}, {index}\n")
         if starts_node:
             temporary_home.start_node()
         yield
+
+
+def _is_uv_tied_to_node(command: Sequence[str]) -> bool:
+    """Return whether a command may start a uv that `dpip setup --uv file` has tied to a node.
+
+    Unlike a variable, that key in uv.toml cannot be turned off for one command.
+    """
+    from dpip.client.command.command_files import ToolCommand  # noqa: PLC0415 - rarely needed
+    from dpip.client.setup import setup  # noqa: PLC0415 - as above
+    from dpip.tools.uv import UV  # noqa: PLC0415 - as above
+
+    if setup.current_uv_way("user", os.environ) is not setup.UvWay.FILE:
+        return False
+    return ToolCommand(command, Path.cwd(), os.environ).may_start(UV)
 
 
 def _leave_node_at(url: str) -> None:

@@ -254,7 +254,7 @@ def _run(name: str, argv: list[str], table: CommandTable) -> int:
         if "node run" not in names:
             is_for_program = name == "completion" or "--json" in argv or "--for-shell" in argv
             start_debug_log(args.verbose - getattr(args, "quiet", 0), is_for_program=is_for_program)
-        with as_root.for_command(name, action, table):
+        with as_root.for_command(name, args, table):
             for command in table.NEED_PRIMARY & names:
                 from dpip.home import Home
                 from dpip.settings import find_home

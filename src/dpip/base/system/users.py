@@ -30,10 +30,15 @@ def other_owner(path: "str | os.PathLike[str]") -> int | None:
     """
     if not is_root() or (owner := _owner_unless_root(path)) is None:
         return None
-    if os.path.lexists(path) or os.environ.get("SUDO_UID") == str(owner):
-        return owner
+    return owner if os.path.lexists(path) or is_in_session_of(owner) else None
+
+
+def is_in_session_of(user: int) -> bool:
+    """Return whether root has that user's variables: after their sudo, or with their home."""
+    if os.environ.get("SUDO_UID") == str(user):
+        return True
     inherited = filter(None, map(os.environ.get, ("HOME", "XDG_DATA_HOME", "XDG_CACHE_HOME")))
-    return owner if owner in map(_owner_unless_root, inherited) else None
+    return user in map(_owner_unless_root, inherited)
 
 
 def _owner_unless_root(path: "str | os.PathLike[str]") -> int | None:
@@ -52,8 +57,8 @@ def _owner_unless_root(path: "str | os.PathLike[str]") -> int | None:
         status = os.stat(existing[0])
     except OSError:
         return None  # whoever uses the path reports that
-    if existing[0] != wanted and status.st_mode & stat.S_ISVTX:
-        return None  # a folder for everybody, such as /tmp
+    if existing[0] != wanted and stat.S_IMODE(status.st_mode) == 0o1777:
+        return None  # a folder for everybody, such as /tmp, which is not root's in some containers
     return status.st_uid or None
 
 

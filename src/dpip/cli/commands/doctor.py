@@ -19,7 +19,7 @@ from dpip.client import control
 from dpip.client.environments.target_environment import NoEnvironment, target_python
 from dpip.client.problems import known_problems
 from dpip.client.setup import network, service
-from dpip.client.setup.setup import plain_tools
+from dpip.client.setup.setup import LOST_TEAM, LOST_TEAM_HINT, has_lost_team, plain_tools
 from dpip.client.setup.versions import Versions, find_versions
 from dpip.home import check_format
 from dpip.ipc.starting import started_node
@@ -101,7 +101,7 @@ def _examine(config: Settings, command_table: CommandTable) -> _Findings:
         default_index=list(settings.default_index()),
         tools=tools,
         tools_set_up=tools_set_up,
-        of_home=[known, _saved_network(config.home), *of_features],
+        of_home=[known, _lost_team(config), _saved_network(config.home), *of_features],
         of_folder=[examine(config) for examine in command_table.doctor_of_folder()],
         versions=find_versions(Path(python) if python else None, os.environ),
     )
@@ -164,6 +164,13 @@ def _problems(home: Path, node_url: str | None) -> DoctorReport:
     }
     has_failed = any(problem["part"] not in _OF_THE_NETWORK for problem in problems)
     return DoctorReport(facts, lines, failed=has_failed)
+
+
+def _lost_team(config: Settings) -> DoctorReport:
+    if not has_lost_team(config, os.environ):
+        return DoctorReport({}, [])
+    lines = [f"problem: {LOST_TEAM}", f"    hint: {LOST_TEAM_HINT}"]
+    return DoctorReport({"lost_team": True}, lines, failed=True)
 
 
 def _saved_network(home: Path) -> DoctorReport:

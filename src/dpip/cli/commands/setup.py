@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import socket
 import sys
 from dataclasses import asdict, dataclass, field
@@ -99,6 +100,7 @@ def run(args: argparse.Namespace) -> int:
     config = settings.load()
     record = SetupRecord.of(config.home)
     if args.undo:
+        _add_unrecorded_files(record, args.scope or "user")
         restored = [name for name, scope in record.files.items() if args.scope in {None, scope}]
         if not args.dry_run:
             undo(config.home, record, restored)
@@ -107,6 +109,9 @@ def run(args: argparse.Namespace) -> int:
         lines += [] if args.dry_run else about_open_shells(restored)
         print_result({"restored": restored}, *lines, as_json=args.json, is_prose=True)
         return 0
+    if setup.has_lost_team(config, os.environ):
+        # A node without the team would ask PyPI for the team's private names.
+        raise UsageError(setup.LOST_TEAM, hint=setup.LOST_TEAM_HINT)
     scope, as_service = args.scope or "user", not args.no_service
     is_first_setup = not (record.files or args.dry_run)
     answer = set_up(
@@ -522,6 +527,34 @@ def _create_folders(files: Iterable[Path], record: SetupRecord) -> None:
         output.check(path)
 
 
+def _add_unrecorded_files(record: SetupRecord, scope: str) -> None:
+    """Find dpip's changes in the files themselves, if the record knows of none in a scope.
+
+    The user may have deleted the data directory, and the record with it, before `--undo`.
+    """
+    if scope in record.files.values():
+        return
+    for path in setup.files_of_scope(scope, os.environ):
+        text = read(path)
+        if text != restore(text) or _lines_with_node(text, node_url=""):
+            record.files[str(path)] = scope
+            if path.name in {shell_files.SCRIPT_NAME, shell_files.CHECK_NAME}:
+                record.created.append(str(path))
+
+
+def _lines_with_node(text: str, node_url: str) -> list[int]:
+    """Return the numbers of the lines that lead to a node; without its URL, to any on loopback."""
+    address = r"(127\.0\.0\.1|localhost|\[::1\]):\d+"
+    if node_url:
+        # Only the port counts: the user may have given the host another name, such as localhost.
+        address = f":{urlsplit(node_url).port}"
+    return [
+        number
+        for number, line in enumerate(text.splitlines(), 1)
+        if re.search(f"{address}{SETUP_PREFIX}/", line) and not line.lstrip().startswith(("#", ";"))
+    ]
+
+
 def _restore(record: SetupRecord, name: str) -> list[str]:
     """Take back the changes of a file, and delete it if `dpip setup` has written all of it.
 
@@ -531,10 +564,7 @@ def _restore(record: SetupRecord, name: str) -> list[str]:
     path, remaining = Path(name), []
     if path.is_file():
         text = record.original_text(path)
-        address = urlsplit(record.node).netloc + SETUP_PREFIX + "/"
-        for number, line in enumerate(text.splitlines(), 1):
-            if address in line and not line.lstrip().startswith(("#", ";")):
-                remaining.append(f"{path}, line {number}")
+        remaining = [f"{path}, line {number}" for number in _lines_with_node(text, record.node)]
         if text.strip() or name not in record.created:
             write(path, text)
         else:

@@ -185,8 +185,14 @@ def inherited_settings(home: Path, owner: int, additions: ToolAdditions) -> Inhe
     except ChildProcessError as error:
         problem = f"root cannot tell whether it has rules: {error}"
     else:
+        inherited = InheritedSettings(*values)
+        has_own_index = inherited.index_url and not is_public_index(inherited.index_url)
+        if (has_own_index or inherited.team) and not users.is_in_session_of(owner):
+            # The owner is merely another account, such as that of a service. It must not choose
+            # the code that root installs. With that user's HOME, their pip.conf does so anyway.
+            lost = lost or "its index"
         if not lost:
-            return InheritedSettings(*values)
+            return inherited
         problem = f"root would ignore {lost}"
     name = users.name_of(owner)
     raise HomeOfAnotherUser(

@@ -59,24 +59,32 @@ def original_text(path: Path, text: str, changed: Sequence[ChangedValue]) -> str
     """
     restored = restore(text)
     try:
-        if not changed or _is_undone(path, restored, changed):
+        if not changed or _is_undone(path, text, restored, changed):
             return restored
         return _undo_values(path, without_marks(text), changed)
     except ValueError:
         return restored
 
 
-def _is_undone(path: Path, text: str, changed: Sequence[ChangedValue]) -> bool:
-    """Return whether a text is valid, and has none of dpip's values left."""
+def _is_undone(path: Path, text: str, restored: str, changed: Sequence[ChangedValue]) -> bool:
+    """Return whether `restored` has the values that the file with `text` must have without dpip.
+
+    Raises ValueError if `text` is invalid.
+    """
+    current = _parse(path, text)
     try:
-        settings = _parse(path, text)
+        settings = _parse(path, restored)
     except ValueError:
         # The marks no longer fit the lines below them.
         return False
-    return all(
-        _value_without_dpip(settings, change) == _value_at(settings, change.keys)
-        for change in changed
-    )
+    for change in changed:
+        value = _value_at(settings, change.keys)
+        if _value_at(current, change.keys) is None and value == change.before:
+            # The user has deleted dpip's line, but kept the comment with their own earlier value.
+            continue
+        if value != _value_without_dpip(current, change):
+            return False
+    return True
 
 
 def _differences(

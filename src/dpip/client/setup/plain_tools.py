@@ -88,8 +88,11 @@ def proxy_variable(name: str, key: str) -> str:
     return f"{PROXY_VARIABLE}_{name}_{key}".upper().replace("-", "_")
 
 
-def plain_pip(pip: PipSettings, node_url: str) -> PlainTool:
-    """Return whether pip uses the node."""
+def plain_pip(pip: PipSettings, node_url: str, *, overridden_by: str = "") -> PlainTool:
+    """Return whether pip uses the node.
+
+    `overridden_by` names a variable or a file with an index that wins over that of `dpip setup`.
+    """
     index = pip.get("index-url")
     extra_urls = (pip.get("extra-index-url") or "").split()
     extra_indexes = " ".join(map(without_credentials, extra_urls))
@@ -97,6 +100,8 @@ def plain_pip(pip: PipSettings, node_url: str) -> PlainTool:
         reason = "its setting no-index forbids all indexes"
     elif index is None:
         reason = f"it is not set up: {SETUP}"
+    elif not _is_url_of_node(node_url, index) and overridden_by:
+        reason = f"it uses {without_credentials(index)}: remove {overridden_by}"
     elif not _is_url_of_node(node_url, index):
         reason = f"it uses {without_credentials(index)}, see `pip config debug`: {SETUP}"
     else:
@@ -141,7 +146,10 @@ def plain_uv(
         elif proxied_indexes:
             reason = ""
         elif script:
-            reason = f"this shell lacks the variables of `dpip setup`: run `{script}`"
+            reason = (
+                f"this shell lacks the variables of `dpip setup`: run `{script}`. If a new"
+                f" terminal lacks them too, its startup files have changed: {SETUP}"
+            )
         else:
             reason = f"it is not set up: {SETUP}, or use `dpip run -- uv`"
         return PlainTool("uv", uses_node=not reason, reason=reason)

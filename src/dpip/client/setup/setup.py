@@ -22,6 +22,7 @@ it is run. And `dpip setup` may have run before, so a file is judged by what the
 
 from __future__ import annotations
 
+import contextlib
 import enum
 import hashlib
 import json
@@ -45,7 +46,7 @@ from dpip.base.http.pip_config import (
 )
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, location_of, without_credentials
-from dpip.base.system.places import environment_program, uv_configuration
+from dpip.base.system.places import PIP_FILE, environment_program, uv_configuration
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
 from dpip.client.command.command_files import read_text
@@ -69,7 +70,7 @@ from dpip.client.setup.plain_tools import (
     proxy_variable,
 )
 from dpip.client.setup.service import node_variables
-from dpip.client.setup.shell_check import ShellCheck
+from dpip.client.setup.shell_check import ShellCheck, is_for_member
 from dpip.client.setup.versions import printed_version
 from dpip.home import Home
 from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
@@ -86,6 +87,11 @@ if TYPE_CHECKING:
 
 FILE_STOPS = f"stops every uv older than {FIRST_UV_TEXT}, also one that a project pins"
 """The drawback of `UvWay.FILE`, as part of a sentence for the user."""
+LOST_TEAM = "this machine had joined a team, but dpip's data directory was deleted or replaced"
+LOST_TEAM_HINT = (
+    "join the team again, with `dpip join INVITATION`. To do without its rules and its private"
+    " packages, run `dpip setup --undo`"
+)
 _PROXY_NAME_IN_VARIABLES = "dpip"
 _SITE_PACKAGES = ("lib/python*/site-packages", "Lib/site-packages")
 _NOTE_FOR_PIP = """\
@@ -413,6 +419,17 @@ def _poetry_changes(environ: Mapping[str, str], url: str) -> Iterator[ConfigChan
     yield toml_change("poetry", path, text, reason)
 
 
+def files_of_scope(scope: str, environ: Mapping[str, str]) -> list[Path]:
+    """Return all files that `dpip setup` may have changed for a scope. They need not exist."""
+    script = shell_files.script_path(scope, environ)
+    paths = [*pip_files(environ).get(scope, ()), uv_configuration(scope, environ)]
+    paths += [script, script.with_name(shell_files.CHECK_NAME)]
+    paths += shell_files.startup_files(scope, environ)
+    if scope == "user":
+        paths.append(poetry_file(environ))
+    return paths
+
+
 def poetry_file(environ: Mapping[str, str]) -> Path:
     """Return the configuration file of poetry."""
     return poetry_folder(environ) / "config.toml"
@@ -428,10 +445,12 @@ def has_mirror_plugin(program: Path) -> bool:
 
 def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
     """Yield for each installed tool whether it uses the node when run in `folder` without dpip."""
-    pip = pip_settings(environ, environment=project_environment(folder, environ))
+    environment = project_environment(folder, environ)
+    pip = pip_settings(environ, environment=environment)
+    verdict = plain_pip(pip, node_url, overridden_by=_overriding_index(environment, environ))
     # A tool that is set up still misses the node if it sends its requests to a proxy, to which
     # 127.0.0.1 is another machine.
-    yield plain_pip(pip, node_url).unless(proxy_problem(environ, node_url, pip))
+    yield verdict.unless(proxy_problem(environ, node_url, pip))
     problem = proxy_problem(environ, node_url)
     if find_program("uv", path=environ.get("PATH")):
         yield from (uv.unless(problem) for uv in _plain_uvs(folder, environ, node_url))
@@ -441,6 +460,32 @@ def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iter
     for tool in TOOLS:
         if tool.needs_dpip_run and find_program(tool.name, path=environ.get("PATH")):
             yield PlainTool(tool.name, uses_node=False, reason=f"use `dpip run -- {tool.name}`")
+
+
+def _overriding_index(environment: Path | None, environ: Mapping[str, str]) -> str:
+    """Return where pip has an index that running `dpip setup` again cannot replace; or ""."""
+    if environ.get("PIP_INDEX_URL"):
+        return "the variable PIP_INDEX_URL"
+    paths = [Path(name) for name in [environ.get("PIP_CONFIG_FILE")] if name]
+    if environment is not None:
+        paths.append(environment / PIP_FILE)
+    for path in paths:
+        with contextlib.suppress(ValueError):
+            if any("index-url" in section for section in in_file(path).values()):
+                return f"index-url from {path}"
+    return ""
+
+
+def has_lost_team(settings: Settings, environ: Mapping[str, str]) -> bool:
+    """Return whether the tools were set up for a team that the home no longer knows of.
+
+    That is so after the data directory was deleted. The check script, which is elsewhere, tells.
+    """
+    home = Home(settings.home.absolute())
+    if settings.team or home.setup_record.exists():
+        return False
+    check_path = shell_files.script_path("user", environ).with_name(shell_files.CHECK_NAME)
+    return is_for_member(read(check_path), home)
 
 
 def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:

@@ -211,6 +211,12 @@ class ShellCheck(NamedTuple):
         return (head + _SCRIPT).removesuffix("\n").split("\n")
 
 
+def is_for_member(script: str, home: Home) -> bool:
+    """Return whether the text of a check script was written for a home that had joined a team."""
+    home_line = f"dpip_home={shlex.quote(str(home.shared.root))}"
+    return f"\n{home_line}\n" in script and "\nteam=yes\n" in script
+
+
 def exported_in(lines: Sequence[str]) -> dict[str, str]:
     """Return the variables that the lines of a check script export for the node."""
     assignments = _ASSIGNMENT.findall("\n".join(lines) + "\n")

@@ -17,7 +17,7 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands.node.logs import print_log
 from dpip.cli.output import print_result
 from dpip.client import control
-from dpip.client.setup import network, service
+from dpip.client.setup import network, service, setup
 from dpip.home import Home
 from dpip.ipc.admin import NODE_UPSTREAM, Admin, NodeUnreachable
 from dpip.ipc.process import RunningNode, is_locked, read_record
@@ -149,6 +149,8 @@ def _start_for_shell(home: Path) -> None:
         )
     if not control.needs_port(home):
         # A new home would have another port, and none of the rules.
+        if setup.has_lost_team(settings.saved(home), os.environ):
+            raise NotRunning(setup.LOST_TEAM, hint=setup.LOST_TEAM_HINT)
         raise NotRunning(
             f"pip and uv are set up for dpip's data directory {home}, which was moved or replaced",
             hint="put it back, or run `dpip setup` again",
