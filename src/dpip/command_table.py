@@ -321,6 +321,10 @@ def setting_checks(name: str) -> list[Callable[[Settings], None]]:
         from dpip.features.guard.feeds.feeds import check_feeds
 
         return [check_feeds]
+    if name == "kubo":
+        from dpip.features.published.kubo import check_address
+
+        return [check_address]
     from dpip.node.admin.setting_checks import BY_SETTING
 
     return [BY_SETTING[name]] if name in BY_SETTING else []

@@ -56,6 +56,25 @@ def test_settings_take_effect(capsys: pytest.CaptureFixture[str], name: str, val
         ("archive_url", "bucket/prefix"),
         ("cooldown_exceptions", "https://[index"),
         ("dnslink_servers", "not an address"),
+        ("kubo", "/ip4/junk"),
+        ("kubo", "/ip4/999.1.1.1/tcp/5001"),
+        ("archive_url", "s3://bucket/prefix?endpoint=junk"),
+        ("archive_url", "s3://bucket/prefix?colour=red"),
+        ("archive_url", "s3://Bad Bucket/prefix"),
+        ("host", "999.999.999.999"),
+        ("host", "1:2:3"),
+        ("host", "..."),
+        ("allowed_hosts", "packages.example:4747"),
+        ("database_url", "postgresql://db.example:99999/dpip"),
+        ("database_url", "postgresql://db.example/dpip?sslrootcert=/no/such/ca.pem"),
+        ("database_url", "postgresql://db.example/dpip?colour=red"),
+        ("osv_feeds", "/"),
+        pytest.param("osv_feeds", __file__, id="osv_feeds-no-feed"),
+        ("index_url", "https://a.example/simple,https://b.example/simple"),
+        ("index_url", "https://a..example/simple"),
+        ("cluster", "..."),
+        ("cooldown_exceptions", "acme==1.0"),
+        ("https_only", "on"),
     ],
 )
 def test_a_value_that_cannot_work_is_refused(
@@ -66,11 +85,46 @@ def test_a_value_that_cannot_work_is_refused(
     assert said(capsys, "get", name) == before
 
 
-@pytest.mark.parametrize("name", ["index_url", "osv_feeds"])
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("index_url", "https://nowhere.invalid/path/"),
+        ("index_url", "https://bücher.invalid./path/"),
+        ("osv_feeds", "https://nowhere.invalid/path/"),
+        ("kubo", "/dns/nowhere.invalid/tcp/5001"),
+        ("archive_url", "az://container/prefix?endpoint=http://nowhere.invalid:9000"),
+        ("database_url", "postgresql://a.invalid,[2001:db8::1]:5433/dpip?sslrootcert=system"),
+        ("cluster", "http://[2001:db8::1]:4749"),
+        ("host", "fe80::1%eth0"),
+        ("cooldown_exceptions", "acme-*,https://nowhere.invalid/path/"),
+    ],
+)
 def test_a_host_that_is_out_of_reach_is_accepted(
-    capsys: pytest.CaptureFixture[str], name: str
+    capsys: pytest.CaptureFixture[str], name: str, value: str
 ) -> None:
-    said(capsys, "set", name, "https://nowhere.invalid/path/")
+    said(capsys, "set", name, value)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("tls_port", "4848"), ("index_url", "http://localhost:4848/simple/")]
+)
+def test_a_value_that_conflicts_with_the_port_is_refused(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, name: str, value: str
+) -> None:
+    monkeypatch.delenv("DPIP_PORT", raising=False)
+    said(capsys, "set", "port", "4848")
+    assert main(["config", "set", name, value]) == 2
+    said(capsys, "set", "port", "4849")
+    said(capsys, "set", name, value)
+
+
+def test_a_database_without_a_bucket_gets_a_note(capsys: pytest.CaptureFixture[str]) -> None:
+    set_database = ["config", "set", "database_url", "postgresql://nowhere.invalid/dpip"]
+    assert main(set_database) == 0
+    assert "only if archive_url is set" in capsys.readouterr().err
+    said(capsys, "set", "archive_url", "s3://bucket/prefix")
+    assert main(set_database) == 0
+    assert "note" not in capsys.readouterr().err
 
 
 def test_a_small_size_needs_a_unit(capsys: pytest.CaptureFixture[str]) -> None:

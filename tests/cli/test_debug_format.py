@@ -44,6 +44,7 @@ def written() -> Iterator[io.StringIO]:
         "https://host/lamp-1.0.tar.gz?signature=swordfish",
         "https://host/lamp-1.0.tar.gz?user=me@swordfish",
         "https://host/lamp-1.0.tar.gz#swordfish",
+        "https://host/lamp-1.0.tar.gz;signature=swordfish.tar.gz",
         "/lamp-1.0.tar.gz?signature=swordfish",
         "me:swordfish@proxy:3128",
         "Authorization: token swordfish",

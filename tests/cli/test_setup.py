@@ -25,8 +25,10 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
+from dpip.client import control
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.project_indexes import extra_indexes
+from dpip.ipc.admin import LAUNCH
 
 pytestmark = pytest.mark.process
 PROJECT = """\
@@ -600,6 +602,27 @@ def test_after_a_restart_the_node_has_the_proxy_of_the_new_network() -> None:
     assert pip("download", "demo").returncode == 0
     # After a reboot, the node gets its variables from one of these files.
     assert office not in "".join(files(Path.home() / ".config").values())
+
+
+@pytest.mark.full
+def test_a_restart_replaces_the_trusted_hosts(user: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    home = user / "o'brien"
+    monkeypatch.setenv("DPIP_HOME", str(home))
+
+    def trusted_by_node() -> str | None:
+        launch = control.admin(home).get(LAUNCH)
+        assert launch is not None
+        return launch["environ"].get("PIP_TRUSTED_HOST")
+
+    try:
+        assert dpip("setup", PIP_TRUSTED_HOST="office.invalid").returncode == 0
+        assert dpip("node", "restart", PIP_TRUSTED_HOST="hotel.invalid").returncode == 0
+        assert trusted_by_node() == "hotel.invalid"
+        assert dpip("node", "restart").returncode == 0
+        assert trusted_by_node() is None
+        assert "PIP_TRUSTED_HOST" not in "".join(files(Path.home() / ".config").values())
+    finally:
+        dpip("node", "stop")
 
 
 @pytest.mark.full

@@ -120,6 +120,8 @@ def _harmless_url(match: re.Match[str]) -> str:
     # In such a URL, it is not certain where the credentials end and the host begins.
     if re.search(r"[/?#]", match["user"] or "") or not _HOST.fullmatch(host):
         return match["scheme"] + HIDDEN
+    # A segment may have parameters, as in `lamp-1.0.tar.gz;signature=…`.
+    segments = [segment.partition(";")[0] for segment in segments]
     shown = [host]
     for position, segment in enumerate(segments):
         if _is_harmless(segments, position):

@@ -55,9 +55,9 @@ from dpip.base.errors import (
     PortTaken,
     UsageError,
 )
+from dpip.base.http import pip_config
 from dpip.base.http.addresses import is_loopback
 from dpip.base.http.node_proof import NotOurNode
-from dpip.base.http.pip_config import NETWORK_VARIABLES, user_environment, with_absolute_paths
 from dpip.base.system.processes import (
     DETACHED,
     is_suspended,
@@ -216,7 +216,7 @@ def ensure_running(settings: Settings) -> RunningNode:
             raise _in_use_error(node, variables)
         if node:
             stop(home)
-        return _start_on_any_port(settings, user_environment(os.environ))
+        return _start_on_any_port(settings, pip_config.user_environment(os.environ))
 
 
 def start_if_missing(settings: Settings) -> RunningNode:
@@ -332,10 +332,10 @@ def _variable_digests(environ: Mapping[str, str]) -> dict[str, str]:
     """Return digests of the variables that change what a node serves; values may hold secrets."""
     dpip_names = [ENVIRONMENT_PREFIX + name.upper() for name in names() if name not in _HARMLESS]
     # SSL_CERT_FILE=ca.pem names another file in another folder, and must have another digest.
-    environ = with_absolute_paths(user_environment(environ))
+    environ = pip_config.with_absolute_paths(pip_config.user_environment(environ))
     return {
         name: sha256(os.fsencode(environ[name])).hexdigest()
-        for name in (*dpip_names, *NETWORK_VARIABLES, *_LOCATIONS)
+        for name in (*dpip_names, *pip_config.INHERITED_VARIABLES, *_LOCATIONS)
         if environ.get(name)
     }
 
@@ -515,7 +515,7 @@ def start(
             # The node outlives the command, and must not keep the user's folder in use. So relative
             # paths in its variables are made absolute.
             cwd=settings.home.anchor or None,
-            env=with_absolute_paths(os.environ if environ is None else environ),
+            env=pip_config.with_absolute_paths(os.environ if environ is None else environ),
             **DETACHED,
         )
         # The node prints "ready URL" once it listens, or else an error as JSON, and ends.
@@ -581,7 +581,7 @@ def stop_for_restart(
 ) -> Callable[[], RunningNode]:
     """Stop a node, and return a function that starts it again with its flags and variables.
 
-    `network` replaces the node's `NETWORK_VARIABLES`. Raises the errors of `stop`. Before stopping
+    `network` replaces the node's network variables. Raises the errors of `stop`. Before stopping
     the node, it may raise NotRestartable, or UsageError if the settings are invalid.
     """
     if (launch := _flags_and_environ_of(home, admin)) is None:
@@ -590,9 +590,11 @@ def stop_for_restart(
         )
     flags, environ = launch
     if network is not None:
-        kept = {name: value for name, value in environ.items() if name not in NETWORK_VARIABLES}
-        environ = {**kept, **network}
-        if STARTED_WITH in kept:  # an automatic node, whose digests must match its variables
+        if STARTED_WITH in environ and not needs_port(home):
+            # PIP_TRUSTED_HOST has no digest, so it would stay for commands that do not set it.
+            network = pip_config.user_environment(network)
+        environ = {**pip_config.without_network_variables(environ), **network}
+        if STARTED_WITH in environ:  # an automatic node, whose digests must match its variables
             environ = {**environ, STARTED_WITH: json.dumps(_variable_digests(environ))}
     stop(home)
     return partial(start, Settings(home=home), flags, environ)

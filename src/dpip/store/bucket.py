@@ -30,6 +30,7 @@ import hashlib
 import io
 import json
 import logging
+import re
 import secrets
 import time
 from contextlib import contextmanager, suppress
@@ -39,12 +40,13 @@ from heapq import merge
 from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import parse_qsl
 
 from filelock import FileLock
 from obstore.exceptions import BaseError
 from obstore.store import from_url
 
+from dpip.base.http.urls import is_server_url
 from dpip.base.system.files import write_atomically
 from dpip.base.system.names import inside
 from dpip.ipfs.archive import (
@@ -421,18 +423,23 @@ class BucketArchives:
             raise RemoteStoreError(errno.EIO, f"{self._url}: {explained(error)}") from None
 
 
-def connect(url: str, timeout: float = READ_TIMEOUT) -> ObjectStore:
-    """Return the client for a bucket. Raises InvalidArgument."""
+def parse_url(url: str) -> tuple[str, dict[str, Any]]:
+    """Return a bucket's URL without its query, and the options in that. Raises InvalidArgument."""
     location, _, query = url.partition("?")
-    options: dict[str, Any] = dict(parse_qsl(query))
+    options = dict(parse_qsl(query))
+    if not re.fullmatch(r"(?i)(s3|gs|az)://[\w.-]+(/.*)?", location):
+        raise InvalidArgument("expected s3://, gs:// or az://BUCKET/PREFIX, without credentials")
     if options.keys() - OPTIONS:
         raise InvalidArgument(f"the only query parameters are {', '.join(OPTIONS)}")
+    if "endpoint" in options and not is_server_url(options["endpoint"].lower()):
+        raise InvalidArgument("the endpoint is not an http or https URL")
+    return location, options
+
+
+def connect(url: str, timeout: float = READ_TIMEOUT) -> ObjectStore:
+    """Return the client for a bucket. Raises InvalidArgument."""
+    location, options = parse_url(url)
     try:
-        parts = urlsplit(location)
-        if parts.scheme not in {"s3", "gs", "az"} or "@" in parts.netloc:
-            raise InvalidArgument(
-                "expected s3://, gs:// or az://BUCKET/PREFIX, without credentials"
-            )
         # Plain HTTP is used only if the endpoint says so. The library's default is to retry for
         # minutes, which is longer than installers wait.
         options["client_options"] = {

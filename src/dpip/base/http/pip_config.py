@@ -80,11 +80,17 @@ _CONNECTION = {
 }
 """pip's options on connections, with their variables."""
 _PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY")
-NETWORK_VARIABLES = (
+INHERITED_VARIABLES = (
     *_PROXIES, *map(str.lower, _PROXIES), "PIP_PROXY",
     "PIP_CERT", "SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE",
 )  # fmt: skip
-"""Variables without which some machines reach no index at all."""
+"""The network variables that even an automatic node gets from the command that starts it.
+
+Without them, some machines reach no index at all.
+"""
+_NETWORK_VARIABLE = re.compile(
+    r"(?ai)[a-z]\w*_proxy|SSL_CERT_(FILE|DIR)|REQUESTS_CA_BUNDLE|PIP_(\w*CERT|TRUSTED_HOST)"
+)
 _FILES = frozenset(
     {"PIP_CONFIG_FILE", "PIP_CERT", "PIP_CLIENT_CERT", "NETRC"}
     | {"SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"}
@@ -289,11 +295,21 @@ def in_file(path: Path, *, before_setup: bool = False) -> dict[str, dict[str, st
     }
 
 
+def is_network_variable(name: str) -> bool:
+    """Return whether a variable says how to connect: by which proxy, with which certificates."""
+    return _NETWORK_VARIABLE.fullmatch(name) is not None
+
+
 def network_variables(environ: Mapping[str, str]) -> dict[str, str]:
-    """Return those of `NETWORK_VARIABLES` that are set, with absolute paths."""
+    """Return the network variables that are set, with absolute paths."""
     return with_absolute_paths(
-        {name: environ[name] for name in NETWORK_VARIABLES if name in environ}
+        {name: value for name, value in environ.items() if is_network_variable(name)}
     )
+
+
+def without_network_variables(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return all variables but the network variables."""
+    return {name: value for name, value in environ.items() if not is_network_variable(name)}
 
 
 def in_variables(environ: Mapping[str, str]) -> dict[str, str]:
@@ -633,7 +649,7 @@ def user_environment(environ: Mapping[str, str]) -> dict[str, str]:
 
 
 def _holds_for_user(name: str, value: str) -> bool:
-    if name in NETWORK_VARIABLES:
+    if name in INHERITED_VARIABLES:
         # Even PIP_PROXY and PIP_CERT: without them, the node might reach no index at all.
         return True
     if (name, value) == ("PIP_CONFIG_FILE", os.devnull):

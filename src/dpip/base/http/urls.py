@@ -155,6 +155,22 @@ def is_http_url(text: str) -> bool:
     return bool(host) and not re.search(r"\s", host) and text.startswith(("https://", "http://"))
 
 
+def is_host(text: str) -> bool:
+    """Return whether a text is a valid DNS name, or an IP address without brackets."""
+    try:
+        name = text.removesuffix(".").encode("idna").decode().lower()
+        if not _HOST_NAME.fullmatch(name):
+            ip_address(text)
+    except ValueError:
+        return False
+    return True
+
+
+def is_server_url(text: str) -> bool:
+    """Like `is_http_url`, but the host must be valid too. This is the check for a new setting."""
+    return is_http_url(text) and is_host(origin_of(text).host)
+
+
 def location_of(url: str) -> str:
     """Return a URL without its scheme, its query and its fragment."""
     return url.partition("://")[2].partition("#")[0].partition("?")[0]

@@ -16,6 +16,7 @@ from dpip.base import toml_files
 from dpip.base.errors import AlreadyRunning, DpipError, UsageError
 from dpip.base.http.addresses import parse_networks
 from dpip.base.output import OutputFile
+from dpip.cli import setting_conflicts
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
@@ -77,6 +78,8 @@ def run(args: argparse.Namespace) -> int:
     home = settings.find_home()
     text = _joined(name, args.value) if args.action == "set" else None
     command_table: CommandTable = args.command_table
+    if text is not None:
+        setting_conflicts.check(home, name, text)
     update(home, name, text, command_table.setting_checks(name))
     print_summary(f"Set {name}" if args.action == "set" else f"Reset {name} to its default")
     return 0

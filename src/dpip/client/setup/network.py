@@ -18,7 +18,7 @@ from dpip.base.http.pip_config import connection_settings, network_variables, us
 from dpip.client import control
 from dpip.client.setup import service, shell_files
 from dpip.client.setup.setup import read, write
-from dpip.client.setup.shell_check import exported_in, with_network_variables
+from dpip.client.setup.shell_check import exported_in, starts_node_of, with_network_variables
 from dpip.home import Home
 from dpip.ipc.admin import NODE_UPSTREAM
 
@@ -50,7 +50,7 @@ def _has_other_connection_settings(admin: Admin) -> bool:
         node_values = admin.get(NODE_UPSTREAM)["connection"]
     except DpipError:
         return False  # The node may hang, and this error must not prevent its restart.
-    connection = connection_settings(user_environment(os.environ))
+    connection = connection_settings(user_environment(os.environ) | network_variables(os.environ))
     # JSON has turned the node's tuples into lists.
     own_values = [list(value) if isinstance(value, tuple) else value for value in connection]
     return own_values != list(node_values)
@@ -82,5 +82,4 @@ def _check_script_path(home: Path, environ: Mapping[str, str]) -> Path | None:
     if not Home(home).setup_record.is_file():
         return None
     # A user has only one such script, and it may start the node of another home (data directory).
-    home_path = str(Home(home.absolute()).shared.root)
-    return script if home_path in read(script) else None
+    return script if starts_node_of(added_lines(read(script)), Home(home.absolute())) else None

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base import output
 from dpip.base.errors import DpipError, HomeOfAnotherUser, NotRunning
-from dpip.base.http.pip_config import with_absolute_paths
+from dpip.base.http.pip_config import is_network_variable, with_absolute_paths
 from dpip.base.system import services, users
 from dpip.base.system.places import PIP_FILE, default_home
 from dpip.client import control
@@ -36,13 +36,11 @@ if TYPE_CHECKING:
     from dpip.ipc.admin import Admin
     from dpip.ipc.process import RunningNode
 
-_INDEX_VARIABLES = re.compile(
-    r"(?i).*_proxy|SSL_CERT_(FILE|DIR)|REQUESTS_CA_BUNDLE|NETRC|XDG_CONFIG_(HOME|DIRS)"
-    r"|PIP_(\w*CERT|TRUSTED_HOST|INDEX_URL|CONFIG_FILE)"
-)
-"""Variables that say which index pip uses, and how to reach it.
+_INDEX_VARIABLES = re.compile(r"(?i)NETRC|XDG_CONFIG_(HOME|DIRS)|PIP_(INDEX_URL|CONFIG_FILE)")
+"""Variables that say which index pip uses, and where its credentials are.
 
-A service inherits nothing from the user's shell, so these are copied into its file.
+A service inherits nothing from the user's shell, so these are copied into its file, together with
+the network variables.
 """
 
 
@@ -143,7 +141,9 @@ def _caches_to_sweep(home: Path, environ: Mapping[str, str]) -> list[Path]:
 def node_variables(environ: Mapping[str, str]) -> dict[str, str]:
     """Return the variables with which a service has the same index as `dpip node run`."""
     kept = {
-        name: value for name, value in sorted(environ.items()) if _INDEX_VARIABLES.fullmatch(name)
+        name: value
+        for name, value in sorted(environ.items())
+        if is_network_variable(name) or _INDEX_VARIABLES.fullmatch(name)
     }
     for name in ("VIRTUAL_ENV", "CONDA_PREFIX"):
         # The service may outlast the active environment. So it is told of that environment only if

@@ -25,7 +25,7 @@ import re
 import shlex
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.http.pip_config import NETWORK_VARIABLES, network_variables
+from dpip.base.http.pip_config import is_network_variable, network_variables
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -211,6 +211,13 @@ class ShellCheck(NamedTuple):
         return (head + _SCRIPT).removesuffix("\n").split("\n")
 
 
+def starts_node_of(lines: Sequence[str], home: Home) -> bool:
+    """Return whether the lines of a check script start the node of this home."""
+    assignment = f"dpip_home={shlex.quote(str(home.shared.root))}"
+    # Not a search in the list: a path may have a line break.
+    return f"\n{assignment}\n" in "\n".join(lines)
+
+
 def exported_in(lines: Sequence[str]) -> dict[str, str]:
     """Return the variables that the lines of a check script export for the node."""
     assignments = _ASSIGNMENT.findall("\n".join(lines) + "\n")
@@ -218,12 +225,12 @@ def exported_in(lines: Sequence[str]) -> dict[str, str]:
 
 
 def with_network_variables(lines: Sequence[str], variables: Mapping[str, str]) -> list[str]:
-    """Return the lines of a script with other values for the `NETWORK_VARIABLES`."""
+    """Return the lines of a script with other values for the network variables."""
     if network_variables(exported_in(lines)) == variables:
         return list(lines)
     script = "\n".join(lines) + "\n"
     # Remove the old exports of those variables, and put the new exports first.
-    rest = _ASSIGNMENT.sub(lambda match: "" if match[1] in NETWORK_VARIABLES else match[0], script)
+    rest = _ASSIGNMENT.sub(lambda match: "" if is_network_variable(match[1]) else match[0], script)
     exports = [f"{_EXPORT}{name}={shlex.quote(value)}\n" for name, value in variables.items()]
     return "".join([*exports, rest]).removesuffix("\n").split("\n")
 

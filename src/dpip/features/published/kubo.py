@@ -19,6 +19,7 @@ from urllib.parse import unquote
 from filelock import FileLock, Timeout
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.http.urls import is_server_url
 from dpip.base.system.clock import is_recent
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
@@ -67,11 +68,20 @@ def client(settings: Settings) -> Kubo:
     """Return a client for the daemon. Raises UsageError for an invalid address."""
     # Not `split_credentials`: a token and a user with an empty password differ by the colon.
     match = _CREDENTIALS.search(settings.kubo)
+    return Kubo(_api_url(settings), authorization=unquote(match[1]) if match else None)
+
+
+def check_address(settings: Settings) -> None:
+    """Raise UsageError if the setting `kubo` cannot be the address of a daemon."""
+    if settings.kubo and not is_server_url(_api_url(settings)):
+        raise UsageError("setting kubo: the host is not a name or an address")
+
+
+def _api_url(settings: Settings) -> str:
     try:
-        url = server_url(_CREDENTIALS.sub("", settings.kubo)).removesuffix("/api/v0")
+        return server_url(_CREDENTIALS.sub("", settings.kubo)).removesuffix("/api/v0")
     except InvalidArgument as error:
         raise UsageError(f"setting kubo: {error}") from None
-    return Kubo(url, authorization=unquote(match[1]) if match else None)
 
 
 def update_daemon(settings: Settings, done: str) -> None:

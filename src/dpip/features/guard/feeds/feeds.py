@@ -23,7 +23,7 @@ from filelock import FileLock
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.transport import Request
-from dpip.base.http.urls import is_http_url, local_path, shown_location, without_credentials
+from dpip.base.http.urls import is_server_url, local_path, shown_location, without_credentials
 from dpip.base.system.files import write_atomically
 from dpip.features.guard.feeds.advisories import (
     FeedCopy,
@@ -68,25 +68,34 @@ def local_place(home: Path, feed: str) -> Path | None:
 
 
 def check_feeds(settings: Settings) -> None:
-    """Raise UsageError for a feed that can never be loaded: a missing file, or a malformed URL."""
+    """Raise UsageError for a feed that can never be loaded: a wrong file, or a malformed URL."""
     for number, feed in enumerate(settings.osv_feeds, 1):
         place = local_place(settings.home, feed)
+        word = re.match(r"\w+(?= |$)", feed)
         if place is None:
-            if not is_http_url(feed):
+            if not is_server_url(feed):
                 # It is not shown: a password in it cannot be told from the rest.
                 raise UsageError(f"setting osv_feeds: entry {number} is not a valid URL")
-        elif word := re.match(r"\w+(?= |$)", feed):
-            if not place.exists():
-                raise UsageError(
-                    f"setting osv_feeds: the entry that begins with {word[0]!r} is no file and no"
-                    " URL",
-                    hint="use on, off, a path or a URL, and separate several of them with commas",
-                )
+        elif word and not place.exists():
+            raise UsageError(
+                f"setting osv_feeds: the entry that begins with {word[0]!r} is no file and no URL",
+                hint="use on, off, a path or a URL, and separate several of them with commas",
+            )
         elif not os.access(place, os.R_OK):
             raise UsageError(
                 f"setting osv_feeds: {shown_location(feed)} does not exist, or cannot be read",
                 hint="create the file first; a relative path begins at the data directory",
             )
+        elif not _begins_like_feed(place):
+            raise UsageError(f"setting osv_feeds: {shown_location(feed)} is not a ZIP or JSON file")
+
+
+def _begins_like_feed(path: Path) -> bool:
+    # Reading all records of a large feed would take many seconds.
+    if not path.is_file():
+        return False
+    with path.open("rb") as file:
+        return file.read(4096).lstrip().startswith((b"PK", b"[", b"{"))
 
 
 def update(

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import math
+import os
 import socket
 import threading
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
 from dpip.base.errors import UsageError
+from dpip.base.http.urls import is_host
 from dpip.store.state.postgres.model import DatabaseUnavailable
 
 if TYPE_CHECKING:
@@ -67,6 +70,39 @@ def _with_placeholders(sql: str) -> bytes:
     return sql.replace("%", "%%").replace("?", "%s").encode()
 
 
+def _parse_url(url: str) -> dict[str, Any]:
+    try:
+        return conninfo_to_dict(url)
+    except (psycopg.Error, ValueError):
+        # libpq's message repeats the URL, or the part of the password that it cannot read.
+        hint = "check its query parameters; in the password, write % as %25"
+        raise UsageError("setting database_url: not a valid URL", hint=hint) from None
+
+
+def check_url(url: str) -> None:
+    """Raise UsageError for an invalid URL, also for mistakes that libpq finds only on connecting.
+
+    It does not use the network. The errors quote no part of the URL, which has a password.
+    """
+    options = _parse_url(url)
+    # A URL may name several servers. libpq has defaults for empty hosts and ports.
+    for port in filter(None, options.get("port", "").split(",")):
+        if not (port.isdecimal() and 0 < int(port) <= 65535):
+            raise UsageError("setting database_url: a port is not a number from 1 to 65535")
+    for host in filter(None, options.get("host", "").split(",")):
+        is_socket = host.startswith("@") or Path(host).is_absolute()
+        if not (is_socket or is_host(host)):
+            raise UsageError("setting database_url: a host is not a name or an address")
+    for option in ("sslrootcert", "sslcert", "sslkey", "sslcrl", "passfile"):
+        path = options.get(option)
+        if not path or (option, path) == ("sslrootcert", "system"):
+            continue
+        if not (Path(path).is_absolute() and os.access(path, os.R_OK)):
+            raise UsageError(
+                f"setting database_url: {option} is not the absolute path of a readable file"
+            )
+
+
 class Connections:
     """The connections to one database, which are opened when they are needed. Thread-safe.
 
@@ -76,12 +112,7 @@ class Connections:
 
     def __init__(self, url: str, timeout: float) -> None:
         """Raises UsageError for an invalid URL. Does not use the network."""
-        try:
-            self._options: dict[str, Any] = conninfo_to_dict(url)
-        except (psycopg.Error, ValueError):
-            # libpq's message repeats the URL, or the part of the password that it cannot read.
-            hint = "check its query parameters; in the password, write % as %25"
-            raise UsageError("setting database_url: not a valid URL", hint=hint) from None
+        self._options = _parse_url(url)
         self._options.setdefault("application_name", "dpip")
         self.timeout = timeout
         self._idle: list[psycopg.Connection[Any]] = []

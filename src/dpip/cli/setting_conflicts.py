@@ -1,0 +1,52 @@
+"""Checks for `dpip config set` of a value that is valid alone, but not with the other settings."""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING
+
+from dpip import settings
+from dpip.base.errors import UsageError
+from dpip.base.http.pip_config import is_on_node
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+_DEPEND_ON_OTHERS = ("port", "index_url", "tls_port", "tls_files", "https_only", "database_url")
+
+
+def check(home: Path, name: str, text: str) -> None:
+    """Raise UsageError if a new value conflicts with another setting. It may also print a note."""
+    if name not in _DEPEND_ON_OTHERS:
+        return
+    try:
+        new = settings.load({"home": home, name: text})
+    except UsageError:
+        return  # Another setting is invalid. It must be possible to correct them one by one.
+    if name in {"index_url", "port"} and is_on_node(new.index_url or "", new.url):
+        raise UsageError(
+            f"setting {name}: index_url would be the address of this node itself",
+            hint="use the URL of another index; if that is another node, change `port` first",
+        )
+    # Without HTTPS, `port` may well be the default of `tls_port`.
+    affects_https = name == "tls_port" or (name in {"port", "tls_files"} and new.tls_files)
+    if affects_https and _has_one_address_for_http_and_https(new):
+        raise UsageError(
+            f"setting {name}: port and tls_port would both be {new.port}",
+            hint="HTTP and HTTPS need a port each, so change the other one first",
+        )
+    if name == "https_only" and new.https_only and not new.tls_files:
+        raise UsageError(
+            "setting https_only: without a certificate, the node cannot serve HTTPS",
+            hint="set tls_files first",
+        )
+    if name == "database_url" and new.database_url and not new.archive_url:
+        # This is no error, because a service may get the bucket from its own variables.
+        sys.stderr.write("note: the node now starts only if archive_url is set too\n")
+
+
+def _has_one_address_for_http_and_https(new: settings.Settings) -> bool:
+    if new.port == 0 or new.port != new.tls_port:
+        return False
+    # With `https_only`, HTTP is on 127.0.0.1, and HTTPS may have the same port on another address.
+    return new.host in {new.http_host, "localhost", "0.0.0.0"}
