@@ -485,7 +485,7 @@ def has_lost_team(settings: Settings, environ: Mapping[str, str]) -> bool:
     if settings.team or home.setup_record.exists():
         return False
     check_path = shell_files.script_path("user", environ).with_name(shell_files.CHECK_NAME)
-    return is_for_member(read(check_path), home)
+    return is_for_member(read(check_path).split("\n"), home)
 
 
 def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
