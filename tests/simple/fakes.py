@@ -25,6 +25,7 @@ from dpip.simple.repository import ArrivingFile, FileNotFound, ProjectNotFound, 
 from dpip.simple.server.file_responses import RequestedFile
 from dpip.simple.server.file_server import FileServer
 from dpip.simple.server.page_responses import RenderedPages, redirect_to_root
+from dpip.simple.server.page_workers import PageWorkers
 from dpip.store.catalog.page_values import DecodedPage
 
 _versions = itertools.count()
@@ -108,7 +109,7 @@ async def _arrive(chunks: list[bytes], error: Exception | None) -> AsyncIterator
 
 def application(pages: FakePages, files: FakeFiles) -> ASGIApp:
     """Serve pages and files at the paths that a node has for them, without access control."""
-    page = partial(RenderedPages().answer, pages, with_placeholders=False)
+    page = partial(RenderedPages(PageWorkers()).answer, pages, with_placeholders=False)
     server = FileServer(get_page=pages.get, files=files)
 
     async def file(request: Request, key: str, filename: str) -> Response:

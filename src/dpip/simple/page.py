@@ -16,7 +16,7 @@ import logging
 import re
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
@@ -26,11 +26,12 @@ from dpip.simple.model import MEDIA_PREFIX
 from dpip.simple.repository import UpstreamInvalid
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterator, Sequence
 
     from dpip.simple.model import File, Project, ProjectEntry
 
 log = logging.getLogger(__name__)
+T = TypeVar("T")
 HEADERS = (
     "age", "cache-control", "content-type", "etag", "last-modified", "location", "retry-after",
     "vary", "warning", "www-authenticate", "x-pypi-last-serial",
@@ -42,6 +43,14 @@ _JSON = frozenset({f"{MEDIA_PREFIX}v1+json", "application/json"})
 _HTML = frozenset({f"{MEDIA_PREFIX}v1+html", "text/html", "application/xhtml+xml"})
 _CHARSET = re.compile(r"""charset=["']?((?:utf|iso|windows|cp|latin)[\w-]{1,20})""", re.IGNORECASE)
 """Not every codec of Python is an encoding of text, or takes linear time."""
+
+
+class RunInThread(Protocol):
+    """A function like `asyncio.to_thread`."""
+
+    def __call__(self, work: Callable[[], T], /) -> Awaitable[T]:
+        """Call a function that blocks, and return its result."""
+        ...
 
 
 class Freshness(enum.Enum):
@@ -232,6 +241,11 @@ class PageContent(Protocol):
         ...
 
     @property
+    def size(self) -> int:
+        """About how many bytes the page has, uncompressed. It is known without decoding."""
+        ...
+
+    @property
     def project(self) -> Project:
         """The page with the URLs of its index. Raises UpstreamInvalid."""
         ...
@@ -402,6 +416,10 @@ class _FilteredContent:
         self.original = original
         self._take_step = take_step
         self.version = (original.version, key)
+
+    @property
+    def size(self) -> int:
+        return self.original.size
 
     @cached_property
     def step(self) -> PageStep:

@@ -24,6 +24,7 @@ from dpip.features.team.server import TeamServer
 from dpip.features.team.stored_rules import KeptRules
 from dpip.settings import Settings
 from dpip.simple.page import PARTIAL_WARNING, PageResponse
+from dpip.simple.server import PageWorkers
 from dpip.simple.upload import TokenPermissions
 from koinode.signing import PrivateKey, key_id
 
@@ -35,9 +36,9 @@ def answer(
 ) -> protocol.Answer | None:
     async def get(asked: Any) -> Mock:
         response = PageResponse(f"{INDEX}{asked.name}/", 200, {}, accepts_json=True)
-        return Mock(
-            content=Mock(response=msgspec.structs.replace(response, **stored)), is_stale=is_stale
-        )
+        response = msgspec.structs.replace(response, **stored)
+        content = Mock(response=response, head=response.without_body(), size=len(response.body))
+        return Mock(content=content, is_stale=is_stale)
 
     core = Mock(settings=Settings(home=Path(), timeouts=patient()))
     core.access.tokens.grant = {"valid": TokenPermissions("alice")}.get
@@ -47,6 +48,7 @@ def answer(
         upstream=Mock(root=INDEX),
     )
     core.pages.upstream.get = get
+    core.pages.workers = PageWorkers()
     core.pages.deleted.apply = AsyncMock(return_value=Mock(is_filtered=False))
     server = TeamServer(core, Mock(), Mock(), Mock(), AsyncMock(return_value=KEY))
     body = msgspec.json.encode(protocol.TeamRequest("nonce", query))

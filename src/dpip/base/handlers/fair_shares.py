@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import WeakValueDictionary
 
@@ -20,7 +21,7 @@ from dpip.base.handlers.requests import client_address, resources
 from dpip.base.system.sockets import client_network
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 
     from starlette.requests import Request
     from starlette.responses import Response
@@ -83,6 +84,32 @@ class Turns:
     def _turns_of_client(self, request: Request) -> asyncio.Semaphore:
         network = client_network(client_address(request))
         return self._clients.setdefault(network, asyncio.Semaphore(self._per_client))
+
+
+class Workers:
+    """Threads for one kind of costly work, which clients use in turns.
+
+    The default thread pool stays free for other requests. Only those who have a turn queue work
+    for these threads, so little is left to do for a client that has gone.
+    """
+
+    def __init__(self, name: str, total: int, per_client: int, *, threads: int) -> None:
+        self._turns = Turns(total, per_client)
+        self._threads = ThreadPoolExecutor(threads, name)
+
+    @contextlib.asynccontextmanager
+    async def turn(self, request: Request) -> AsyncIterator[Callable[..., Awaitable[Any]]]:
+        """Hold a turn, and give `run`. Raises as `Turns.take_while_connected` does."""
+        with await self._turns.take_while_connected(request):
+            yield self.run
+
+    async def run(self, function: Callable[..., T], /, *arguments: Any) -> T:
+        """Call a function in one of the threads. Work for a request must hold a `turn`."""
+        return await asyncio.wrap_future(self._threads.submit(function, *arguments))
+
+    async def aclose(self) -> None:
+        """Wait for the work that is queued, and let the threads end."""
+        await asyncio.to_thread(self._threads.shutdown)
 
 
 async def while_connected(receive: Receive, work: Coroutine[Any, Any, T]) -> T:

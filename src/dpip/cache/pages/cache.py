@@ -670,6 +670,7 @@ class _ReceivedContent:
         self._catalog = catalog
         self.response = self.head = response
         self.version = object()
+        self.size = len(response.body)
 
     @cached_property
     def project(self) -> Project:

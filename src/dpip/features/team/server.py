@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -48,6 +48,14 @@ if TYPE_CHECKING:
 
 _STALE = {"warning": '110 - "Response is Stale"'}
 _RESTORED = CannotAnswer("it was restored from a backup, and waits for its owner", is_restored=True)
+_MSGPACK = "application/vnd.msgpack"
+
+
+class _WholePage(NamedTuple):
+    """An answer with the body of a page, which is yet to be made. `make_answer` blocks."""
+
+    page: Page
+    make_answer: Callable[[], Answer]
 
 
 class TeamServer:
@@ -81,6 +89,14 @@ class TeamServer:
         key = await self._key()
         try:
             answer = await self._answer(request, query, key)
+            if isinstance(answer, _WholePage):
+                # Its body is unpacked, compressed and signed in one turn, so that the requests
+                # which wait hold no page in memory.
+                whole = answer
+                signed = await self._core.pages.workers.run(
+                    request, whole.page, lambda: protocol.sign(body, whole.make_answer(), key)
+                )
+                return uncached(signed, _MSGPACK)
         except ProjectNotFound:
             answer = Nothing()
         except DpipError as error:
@@ -88,9 +104,11 @@ class TeamServer:
         sign = partial(protocol.sign, body, answer, key)
         # A thread costs more than the signature of a short answer.
         signed = sign() if isinstance(answer, Nothing) else await asyncio.to_thread(sign)
-        return uncached(signed, "application/vnd.msgpack")
+        return uncached(signed, _MSGPACK)
 
-    async def _answer(self, request: Request, query: protocol.Query, key: PrivateKey) -> Answer:
+    async def _answer(
+        self, request: Request, query: protocol.Query, key: PrivateKey
+    ) -> Answer | _WholePage:
         if isinstance(query, protocol.AskKey):
             return Nothing()
         # A receipt needs no token: this node has signed it, and may have lost the token as well.
@@ -106,7 +124,7 @@ class TeamServer:
         if not secret or (grant := self._tokens.grant(secret)) is None:
             return TokenRefused()
         if isinstance(query, AskPage):
-            return await self._page(query)
+            return await self._page(request, query)
         if isinstance(query, protocol.AskTicket):
             return protocol.TicketAnswer(self._core.owner.ticket(member=token_digest(secret)))
         return await self._about_rules(query, grant.owner, secret, key)
@@ -185,24 +203,25 @@ class TeamServer:
         await asyncio.shield(self._issuer.take_back(receipt))
         return Nothing()
 
-    async def _page(self, query: AskPage) -> Answer:
+    async def _page(self, request: Request, query: AskPage) -> Answer | _WholePage:
         name = query.name
         if not is_valid_name(project_of(name)) or name != normalize(name):
             return Nothing()
         # A member whose rules are a moment behind must not take one kind of page for the other.
         if self._core.index.is_private(name):
-            return Nothing() if query.index else await self._own_page(query)
+            return Nothing() if query.index else await self._own_page(request, query)
         return await self._public_page(query) if query.index else Nothing()
 
-    async def _own_page(self, query: AskPage) -> Answer:
+    async def _own_page(self, request: Request, query: AskPage) -> Answer | _WholePage:
         wanted = PageRequest(query.name, Freshness.CONFIRMED, Purpose.INSTALL)
-        page = await self._core.pages.rendered.get(await self._core.pages.get(wanted))
-        headers = {"content-type": f"{MEDIA_PREFIX}v1+json", "etag": page.etag}
-        if page.etag == query.etag:
+        page = await self._core.pages.get(wanted)
+        rendered = await self._core.pages.rendered.get(request, page)
+        headers = {"content-type": f"{MEDIA_PREFIX}v1+json", "etag": rendered.etag}
+        if rendered.etag == query.etag:
             return PageAnswer(PageResponse("", 304, headers))
-        return PageAnswer(PageResponse("", 200, headers, page.json))
+        return _WholePage(page, lambda: PageAnswer(PageResponse("", 200, headers, rendered.json)))
 
-    async def _public_page(self, query: AskPage) -> Answer:
+    async def _public_page(self, query: AskPage) -> Answer | _WholePage:
         """Return upstream's own bytes, so that locks are the same. The member applies the rules.
 
         Only a page from which upstream has deleted a pinned file is written anew.
@@ -219,8 +238,8 @@ class TeamServer:
         except TimeoutError:
             return Nothing()
         except ProjectNotFound as error:
-            return await self._with_pins(await pages.deleted.in_place_of(error, OWN_INDEX, wanted))
-        stored = await asyncio.to_thread(lambda: page.content.response)
+            return self._with_pins(await pages.deleted.in_place_of(error, OWN_INDEX, wanted))
+        stored = page.content.head
         if stored is None or stored.url != f"{query.index}{name}/":
             return Nothing()
         if stored.is_partial and query.etag is not None:
@@ -228,28 +247,37 @@ class TeamServer:
         if stored.has_credentials or not stored.accepts_json:
             return Nothing()
         if (with_pins := await pages.deleted.apply(page, wanted)).is_filtered:
-            return await self._with_pins(with_pins, is_partial=stored.is_partial)
+            return self._with_pins(with_pins, is_partial=stored.is_partial)
         headers = stored.headers | (_STALE if page.is_stale and not stored.is_partial else {})
-        if query.etag is not None and query.etag == stored.headers.get("etag"):
-            stored = PageResponse(stored.url, 304, headers)
         # A client certificate or a VPN may protect the index. The member then shares as little.
         has_credentials = self._core.index.is_restricted()
-        return PageAnswer(
-            msgspec.structs.replace(stored, headers=headers, has_credentials=has_credentials)
-        )
+        if query.etag is not None and query.etag == stored.headers.get("etag"):
+            return PageAnswer(
+                PageResponse(stored.url, 304, headers, has_credentials=has_credentials)
+            )
 
-    async def _with_pins(self, page: Page, *, is_partial: bool = False) -> Answer:
+        def make_answer() -> Answer:
+            if (whole := page.content.response) is None:
+                return Nothing()  # The stored page is damaged.
+            return PageAnswer(
+                msgspec.structs.replace(whole, headers=headers, has_credentials=has_credentials)
+            )
+
+        return _WholePage(page, make_answer)
+
+    def _with_pins(self, page: Page, *, is_partial: bool = False) -> _WholePage:
         """Return a page with the files that upstream has deleted, and that this server keeps."""
-        index, project = self._core.index, await page.decode()
+        index, has_credentials = self._core.index, self._core.index.is_restricted()
         warning = PARTIAL_WARNING if is_partial else _STALE["warning"] if page.is_stale else ""
 
-        def encode() -> PageResponse:
+        def make_answer() -> Answer:
+            project = page.content.project
             # Without upstream's serial and ETag, which do not change when a pin is made or removed.
             own = replace(with_files(project, files_of_index(project)), last_serial=None)
-            return PageResponse.of_project(index.upstream.root, own, warning)
+            response = PageResponse.of_project(index.upstream.root, own, warning)
+            return PageAnswer(msgspec.structs.replace(response, has_credentials=has_credentials))
 
-        response = await asyncio.to_thread(encode)
-        return PageAnswer(msgspec.structs.replace(response, has_credentials=index.is_restricted()))
+        return _WholePage(page, make_answer)
 
 
 def _is_from_earlier_dpip(query: protocol.Query) -> bool:

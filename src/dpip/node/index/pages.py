@@ -25,7 +25,7 @@ from dpip.node.index.deleted_files import DeletedFiles
 from dpip.node.index.unlisted_files import UnlistedFiles
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE, routed_entries
-from dpip.simple.server import RenderedPages
+from dpip.simple.server import PageWorkers, RenderedPages
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
@@ -98,7 +98,8 @@ class Pages:
         self.writes = PageWrites(settings.timeouts)
         self.unlisted = UnlistedFiles(stored, index, self.writes, file_names)
         self.deleted = DeletedFiles(stored, index, rules, self.unlisted)
-        self.rendered = RenderedPages()
+        self.workers = PageWorkers()
+        self.rendered = RenderedPages(self.workers)
         self._peers = peers
         self.nearest = NearestPages(
             index.upstream,

@@ -34,6 +34,7 @@ def build_own_index(core: NodeCore, view: View, serve_file: ServeFile) -> HostPa
         defaults=core.defaults,
         rules=core.rules,
         upstream_pages=core.pages.upstream,
+        workers=core.pages.workers,
         files=core.files,
         access=core.access,
         owner=core.owner,
@@ -81,7 +82,13 @@ def build_relay(core: NodeCore, own: HostPaths) -> Relay:
         ),
         snapshots=snapshots,
         public=PublicIndexes(
-            core.index, core.defaults, pages, core.pages.writes, files=files, snapshots=snapshots
+            core.index,
+            core.defaults,
+            pages,
+            core.pages.writes,
+            workers=core.pages.workers,
+            files=files,
+            snapshots=snapshots,
         ),
         start=start,
     )

@@ -13,7 +13,6 @@ Whatever is no request for packages gets the status 421: the proxy then asks the
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from functools import partial
 from typing import TYPE_CHECKING
@@ -62,8 +61,8 @@ if TYPE_CHECKING:
     from dpip.node.relay.host_links import Links
     from dpip.simple.codecs import RenderedPage
     from dpip.simple.model import Project
-    from dpip.simple.page import Page
-    from dpip.simple.server import ServeFile
+    from dpip.simple.page import Page, RunInThread
+    from dpip.simple.server import PageWorkers, ServeFile
     from dpip.store.catalog.file_records import FileRecord
 
 
@@ -82,6 +81,7 @@ class HostPaths:
         defaults: DefaultIndexes,
         rules: ReleaseRules,
         upstream_pages: PageCache,
+        workers: PageWorkers,
         files: Files,
         access: PackageAccess,
         owner: Owner,
@@ -91,6 +91,7 @@ class HostPaths:
         self._rules = rules
         self._upstream_pages = upstream_pages
         self._catalog = upstream_pages.catalog
+        self._workers = workers
         self._files = files
         self._access = access
         self._owner = owner
@@ -130,12 +131,19 @@ class HostPaths:
             page = await pages.get(page_request(http, name, request.started))
             return await self.respond(request, page)
         if in_api := JSON_API.fullmatch(location):
-            version = in_api["version"] or ""
-            page = await self.json.read(http, in_api["name"], version)
-            links = await self._links_of(self.request(http, "", fallback), page)
-            return with_notes(await self.json.respond(http, page, links.urls, version), page)
+            request = self.request(http, "", fallback)
+            return await self._answer_json(request, in_api["name"], in_api["version"] or "")
         key = await self.key_of(self.request(http, location, fallback))
         return await self.serve_file(http, key, location.rpartition("/")[2])
+
+    async def _answer_json(self, request: HostRequest, name: str, version: str) -> Response:
+        page = await self.json.read(request.http, name, version)
+        await self._load_hosts(request, page)
+
+        async def urls_of(run: RunInThread) -> list[str]:
+            return (await self._links_of(request, page, run)).urls
+
+        return with_notes(await self.json.respond(request.http, page, urls_of, version), page)
 
     def request(
         self, http: Request, location: str, fallback: FallbackFiles | None = None
@@ -158,12 +166,14 @@ class HostPaths:
         if fallback is not None:
             why = StepReason("snapshot", "the host cannot be reached, and no snapshot has the file")
             page = page.filtered(lambda project: _with_only(project, fallback), fallback, why)
-        links = await self._links_of(request, page)
-        rendered = await asyncio.to_thread(self._render, request, page, links)
+        await self._load_hosts(request, page)
         # The proxy would tell the user of an outage. `with_notes` says what has happened instead.
         is_stale = page.is_stale and not (page.is_newer_than_index and request.context)
-        # A page in a tool's cache would list files that an offline node cannot serve.
-        response = await page_response(http, rendered, is_stale=is_stale, max_age=0)
+        async with self._workers.turn(http, page) as run:
+            links = await self._links_of(request, page, run)
+            rendered = await run(partial(self._render, request, page, links))
+            # A page in a tool's cache would list files that an offline node cannot serve.
+            response = await page_response(http, rendered, run, is_stale=is_stale, max_age=0)
         if links.has_followed_files:
             # The proxy warns the user of links below FOLLOWED_FILES.
             response.headers[FOLLOWED_PROJECT] = page.name
@@ -295,17 +305,21 @@ class HostPaths:
         await self._access.require_visible(key, filename, is_reader=self.is_reader)
         return await self._files.metadata(key, filename)
 
-    async def _links_of(self, request: HostRequest, page: Page) -> Links:
-        # Anybody but a reader has got the page of a decoy for a private name.
+    async def _load_hosts(self, request: HostRequest, page: Page) -> None:
+        """Load what `_links_of` must know about the hosts. That may wait, so hold no turn."""
         is_private = self.is_reader and self._index.is_private(page.name)
         # Plain uv may be the first to ask: no command has had the hosts described.
         if is_private or (request.agent.tool.uses_proxy_indexes and self._defaults.public is None):
             await self._defaults.load()
+
+    async def _links_of(self, request: HostRequest, page: Page, run: RunInThread) -> Links:
+        # Anybody but a reader has got the page of a decoy for a private name.
+        is_private = self.is_reader and self._index.is_private(page.name)
         of_public = partial(self._links.of_public, is_outage=page.is_outage)
         choose = self._links.of_private if is_private else of_public
-        links = await asyncio.to_thread(lambda: choose(request, page.content.project))
+        links = await run(lambda: choose(request, page.content.project))
         if self.has_uploads_for(request.http, request.location, page.name):
-            links = await asyncio.to_thread(
+            links = await run(
                 lambda: self._links.with_uploads(request, page.content.project, links)
             )
         # Links to the chosen index are a lesser harm than a stranger's project of the same name.

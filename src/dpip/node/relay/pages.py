@@ -9,9 +9,9 @@ node's own index instead, if the node itself would have made the same request.
 
 from __future__ import annotations
 
-import asyncio
 import time
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
@@ -226,7 +226,9 @@ class RelayedPages:
             raise NotForPackages(error.message) from None
         response = _response_of_host(client, page, has_rules=has_rules)
         if response is None:
-            response = await asyncio.to_thread(encoded, request, page)
+            response = await self._pages.workers.run(
+                request.http, page, partial(encoded, request, page)
+            )
         return relayed_page(request, page, response)
 
     async def filtered(self, request: ToolRequest, address: PageAddress) -> Page:

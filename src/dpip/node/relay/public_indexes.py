@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.pages import RelayedPages
     from dpip.node.relay.snapshot_fallback import SnapshotFallback
+    from dpip.simple.server import PageWorkers
 
 MAX_INDEXES = 1000
 """Indexes whose pages are relayed. Any path on a host may be one, and each takes memory."""
@@ -92,12 +93,14 @@ class PublicIndexes:
         pages: RelayedPages,
         writes: PageWrites,
         *,
+        workers: PageWorkers,
         files: RelayedFiles,
         snapshots: SnapshotFallback,
     ) -> None:
         self._index = index
         self._defaults = defaults
         self._pages = pages
+        self._workers = workers
         self._writes = writes
         self._files = files
         self._snapshots = snapshots
@@ -183,8 +186,8 @@ class PublicIndexes:
         if not (page.is_of_deleted_project or is_anonymous(page.content)):
             # In an outage, the cache falls back on any stored page.
             raise UpstreamUnavailable(f"{address.url} cannot be fetched")
-        response = await asyncio.to_thread(
-            encoded, request, page, lambda url: self._link(request, url)
+        response = await self._workers.run(
+            request.http, page, lambda: encoded(request, page, lambda url: self._link(request, url))
         )
         return with_notes(relayed(request, response, page.name, is_stale=page.is_stale), page)
 

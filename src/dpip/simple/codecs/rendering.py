@@ -35,7 +35,7 @@ class RenderedPage:
     """A project page as the node sends it.
 
     `etag` is the quoted ETag; each encoding adds its own suffix. The other encodings are empty
-    until somebody needs them: see `compress` and `add_html`.
+    until somebody needs them: see `add_json_gzip` and `add_html`.
     """
 
     json: bytes
@@ -112,6 +112,12 @@ def render(project: Project, urls: Sequence[str] | None = None) -> RenderedPage:
 def compress(body: bytes) -> bytes:
     """Compress a body as pages are sent and stored."""
     return gzip.compress(body, GZIP_LEVEL, mtime=0)
+
+
+def add_json_gzip(page: RenderedPage) -> None:
+    """Compress the JSON of a page, unless that is done."""
+    if not page.json_gzip:
+        page.json_gzip = compress(page.json)
 
 
 def add_html(page: RenderedPage) -> None:

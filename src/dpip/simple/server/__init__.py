@@ -29,6 +29,7 @@ from dpip.simple.server.page_responses import (
     redirect_to_normalized,
     redirect_to_root,
 )
+from dpip.simple.server.page_workers import PageWorkers
 from dpip.simple.server.placeholders import (
     answer_for_placeholder,
     project_of_placeholder,
@@ -46,6 +47,7 @@ __all__ = [
     "JsonResponses",
     "NoVulnerabilityData",
     "PageFormat",
+    "PageWorkers",
     "RenderedPages",
     "RequestedFile",
     "ServeFile",

@@ -11,11 +11,9 @@ look as if there were none.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 import msgspec
@@ -23,7 +21,7 @@ from packaging.version import Version
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.fair_shares import Turns
+from dpip.base.handlers.fair_shares import Workers
 from dpip.base.handlers.requests import CROSS_SITE, PUBLIC_URL, header
 from dpip.simple.archive_metadata import parse_fields
 from dpip.simple.codecs.rendering import file_key, served_urls
@@ -40,9 +38,8 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from dpip.simple.model import File, Project
-    from dpip.simple.page import Page, PageSource
+    from dpip.simple.page import Page, PageSource, RunInThread
 
-T = TypeVar("T")
 ReadMetadata = Callable[[str, str], Awaitable[bytes]]
 """Returns the metadata file of the archive that has a key and a name."""
 
@@ -79,8 +76,7 @@ class JsonResponses:
         self._read_metadata = read_metadata
         # An answer is made anew each time, which takes a tenth of a second for a large project.
         # That must not occupy the event loop, or the threads that project pages and files need.
-        self._turns = Turns(ANSWERS, ANSWERS_PER_CLIENT)
-        self._thread = ThreadPoolExecutor(1, "json-api")
+        self._workers = Workers("json-api", ANSWERS, ANSWERS_PER_CLIENT, threads=1)
 
     async def answer(self, request: Request, name: str, version: str = "") -> Response:
         """Describe a project with its links, or one version. Raises as `PageSource.get` does.
@@ -95,27 +91,27 @@ class JsonResponses:
         is_mirror = agent_of(request).is_mirror
         # Reading metadata may start a download, which a page of another web site must not do.
         wants_links = not (version or is_mirror or request.get(CROSS_SITE))
-        with await self._turns.take_while_connected(request):
-            files = (await page.decode()).files
+        async with self._workers.turn(request):
+            files = (await self._decode(page)).files
             links = await self._project_links(files) if wants_links else {}
-            urls = await self._in_thread(served_urls, files)
+            urls = await self._workers.run(served_urls, files)
             return await self._describe(request, page, urls, version, links)
 
-    async def _in_thread(self, function: Callable[..., T], *arguments: Any) -> T:
-        return await asyncio.wrap_future(self._thread.submit(function, *arguments))
+    async def _decode(self, page: Page) -> Project:
+        return await self._workers.run(lambda: page.content.project)
 
     async def _project_links(self, files: Sequence[File]) -> dict[str, Any]:
         """Return the URLs in the newest release's metadata, where Renovate finds release notes."""
         if self._read_metadata is None or not files:
             return {}
-        file = await self._in_thread(_newest_file, files)
+        file = await self._workers.run(_newest_file, files)
         if not _has_cheap_metadata(file):
             return {}
         try:
             body = await self._read_metadata(file_key(file), file.filename)
         except DpipError:
             return {}  # The versions matter more.
-        raw = await self._in_thread(parse_fields, body)
+        raw = await self._workers.run(parse_fields, body)
         return {"home_page": raw.get("home_page"), "project_urls": raw.get("project_urls")}
 
     async def read(self, request: Request, name: str, version: str) -> Page:
@@ -145,7 +141,7 @@ class JsonResponses:
         self,
         request: Request,
         page: Page,
-        urls: Sequence[str],
+        urls_of: Callable[[RunInThread], Awaitable[Sequence[str]]],
         version: str,
     ) -> Response:
         """Describe a page with a URL for each of its files, or one version on it.
@@ -153,11 +149,11 @@ class JsonResponses:
         Args:
             request: The client's HTTP request, which gives the origin for absolute URLs.
             page: The result of `read`.
-            urls: One URL for each file of the page, in order.
+            urls_of: Returns one URL for each file, in order. It is called in the client's turn.
             version: The version to describe; empty for the whole project.
         """
-        with await self._turns.take_while_connected(request):
-            return await self._describe(request, page, urls, version, {})
+        async with self._workers.turn(request) as run:
+            return await self._describe(request, page, await urls_of(run), version, {})
 
     async def _describe(
         self,
@@ -167,23 +163,23 @@ class JsonResponses:
         version: str,
         info: Mapping[str, Any],
     ) -> Response:
-        project = await page.decode()
+        project = await self._decode(page)
         if project.status == "quarantined":
             raise ProjectNotFound(f"{page.name!r} is quarantined")
-        content = await self._in_thread(_legacy_with_urls, project, urls, _origin(request))
+        content = await self._workers.run(_legacy_with_urls, project, urls, _origin(request))
         content["info"] |= info
         if version:
             content = await self._release(content, version, project, await self._available(page))
         headers = {"content-type": "application/json", "cache-control": "max-age=10"}
         if project.last_serial is not None:
             headers["x-pypi-last-serial"] = str(project.last_serial)
-        return Response(await self._in_thread(msgspec.json.encode, content), 200, headers)
+        return Response(await self._workers.run(msgspec.json.encode, content), 200, headers)
 
     async def _available(self, page: Page) -> set[str]:
         """Return the names of the files on a page that can be downloaded now."""
         if page.is_outage:
             page = await self._pages.get(PageRequest(page.name, purpose=Purpose.INSTALL))
-        return {file.filename for file in (await page.decode()).files}
+        return {file.filename for file in (await self._decode(page)).files}
 
     async def _release(
         self, content: dict[str, Any], version: str, project: Project, available: set[str]
@@ -207,7 +203,7 @@ class JsonResponses:
         assert self._read_metadata is not None, "otherwise the request was refused"
         try:
             body = await self._read_metadata(file_key(chosen), chosen.filename)
-            raw = await self._in_thread(parse_fields, body)
+            raw = await self._workers.run(parse_fields, body)
         except (FileNotFound, UpstreamInvalid):
             raw = {}
         yanked = all(row["yanked"] for row in files)

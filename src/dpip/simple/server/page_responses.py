@@ -7,10 +7,10 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import re
 import zlib
+from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qs
 
@@ -21,7 +21,7 @@ from dpip.base.handlers.conditions import is_not_modified
 from dpip.base.handlers.requests import BadRequest, client_address, header
 from dpip.base.handlers.responses import StreamedResponse, begun
 from dpip.simple.codecs import project_list
-from dpip.simple.codecs.rendering import add_html, compress, render
+from dpip.simple.codecs.rendering import add_html, add_json_gzip, render
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.page import LOCKED_FILES, Freshness, LockedFiles, PageRequest, Purpose
@@ -41,7 +41,8 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from dpip.simple.codecs.rendering import RenderedPage
-    from dpip.simple.page import Page, PageSource
+    from dpip.simple.page import Page, PageSource, RunInThread
+    from dpip.simple.server.page_workers import PageWorkers
     from dpip.tools import Tool
 
 ONLY_STORED = "only-if-cached"
@@ -62,19 +63,27 @@ _CONTROL = re.compile(rb"[\x00-\x20\x7f]")
 class RenderedPages:
     """Answers with pages that have the node's own links, and keeps those that were sent lately."""
 
-    def __init__(self) -> None:
+    def __init__(self, workers: PageWorkers) -> None:
+        self._workers = workers
         self._pages: LRUCache[Hashable, RenderedPage] = LRUCache(MAX_RENDERED, _size)
 
-    async def get(self, page: Page, tool: Tool | None = None) -> RenderedPage:
+    async def get(self, request: Request, page: Page) -> RenderedPage:
         """Return a page, which is decoded and rendered only once. Raises UpstreamInvalid.
 
         Args:
+            request: The client's HTTP request, which may have to wait for a turn.
             page: A page after all filters.
-            tool: The tool for which to add placeholders; None for none.
         """
+        if (rendered := self._pages.get((page.content.version, None))) is not None:
+            return rendered
+        async with self._workers.turn(request, page) as run:
+            return await self._get_in_turn(page, None, run)
+
+    async def _get_in_turn(self, page: Page, tool: Tool | None, run: RunInThread) -> RenderedPage:
+        # Another request may have rendered the page while this one waited for its turn.
         key = page.content.version, tool
         if (rendered := self._pages.get(key)) is None:
-            rendered = self._pages[key] = await asyncio.to_thread(_render, page, tool)
+            rendered = self._pages[key] = await run(partial(_render, page, tool))
         return rendered
 
     async def answer(
@@ -98,7 +107,13 @@ class RenderedPages:
             return redirect
         page = await pages.get(page_request(request, name.removesuffix("/")))
         tool = tool_for_placeholders(request, page) if with_placeholders else None
-        return await page_response(request, await self.get(page, tool), is_stale=page.is_stale)
+        if (rendered := self._pages.get((page.content.version, tool))) is not None:
+            # This takes a turn only if the encoding that the client wants is still missing.
+            in_turn = partial(self._workers.run, request, page)
+            return await page_response(request, rendered, in_turn, is_stale=page.is_stale)
+        async with self._workers.turn(request, page) as run:
+            rendered = await self._get_in_turn(page, tool, run)
+            return await page_response(request, rendered, run, is_stale=page.is_stale)
 
 
 def _render(page: Page, tool: Tool | None) -> RenderedPage:
@@ -106,13 +121,19 @@ def _render(page: Page, tool: Tool | None) -> RenderedPage:
 
 
 async def page_response(
-    request: Request, page: RenderedPage, *, is_stale: bool, max_age: int = PAGE_MAX_AGE
+    request: Request,
+    page: RenderedPage,
+    run: RunInThread,
+    *,
+    is_stale: bool,
+    max_age: int = PAGE_MAX_AGE,
 ) -> Response:
     """Return a page in the format that the client prefers, or 304 if the client has it.
 
     Args:
         request: The client's HTTP request, with Accept, Accept-Encoding and If-None-Match.
         page: The result of `render`.
+        run: Runs the work for an encoding that the page lacks so far.
         is_stale: Whether the index has failed to confirm the page, so that clients must ask again.
         max_age: Seconds for which clients other than pip may cache it.
     """
@@ -139,7 +160,7 @@ async def page_response(
     if gzipped:
         headers["content-encoding"] = "gzip"
     headers |= {"content-type": form.value, **_NO_SNIFF}
-    return Response(await _body(page, form, gzipped), 200, headers)
+    return Response(await _body(page, form, gzipped, run), 200, headers)
 
 
 async def _project_list(pages: PageSource, request: Request) -> Response:
@@ -232,13 +253,13 @@ def _override(request: Request) -> str | None:
     return values[-1] if values else None
 
 
-async def _body(page: RenderedPage, form: PageFormat, gzipped: bool) -> bytes:
+async def _body(page: RenderedPage, form: PageFormat, gzipped: bool, run: RunInThread) -> bytes:
     if form.is_json:
         if gzipped and not page.json_gzip:
-            page.json_gzip = await asyncio.to_thread(compress, page.json)
+            await run(partial(add_json_gzip, page))
         return page.json_gzip if gzipped else page.json
     if not page.html_gzip:
-        await asyncio.to_thread(add_html, page)
+        await run(partial(add_html, page))
     return page.html_gzip if gzipped else page.html
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
@@ -13,7 +12,7 @@ from starlette.requests import ClientDisconnect
 from starlette.responses import PlainTextResponse
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.fair_shares import Turns
+from dpip.base.handlers.fair_shares import Workers
 from dpip.base.handlers.requests import POST, header, require_method
 from dpip.simple.upload import (
     UploadForbidden,
@@ -53,8 +52,7 @@ class UploadServer:
         self._scratch = scratch
         self._max_file_size = max_file_size
         # A small archive can take seconds to check. Pages and files must not wait for that.
-        self._turns = Turns(CHECKS, CHECKS_PER_CLIENT)
-        self._check_threads = ThreadPoolExecutor(CHECKS, "upload-check")
+        self._checks = Workers("upload-check", CHECKS, CHECKS_PER_CLIENT, threads=CHECKS)
         self._form_thread = ThreadPoolExecutor(1, "upload-form")
 
     async def answer(self, request: Request) -> Response:
@@ -94,12 +92,10 @@ class UploadServer:
                 )
             except ClientDisconnect:
                 raise UploadInvalid("the upload is incomplete", hint="try again") from None
-            with await self._turns.take_while_connected(request):
+            async with self._checks.turn(request):
                 # A client can send its file as slowly as it likes, and lose its token in that time.
                 grant = self._require_token(request)
-                upload = await asyncio.wrap_future(
-                    self._check_threads.submit(check, form, path, grant)
-                )
+                upload = await self._checks.run(check, form, path, grant)
             return await self._uploads.accept(upload)
 
     def _require_token(self, request: Request) -> TokenPermissions:

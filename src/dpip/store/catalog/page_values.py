@@ -41,6 +41,8 @@ MAX_FILES = 10_000
 MAX_UNSAVED = 20_000
 """Files on the pages that could not be stored. These cannot be decoded again."""
 MAX_FOUND = 2000
+BYTES_PER_FILE = 600
+"""About what a file takes on a page of PyPI."""
 _decoder = msgspec.msgpack.Decoder(tuple[PageResponse | None, Project | None])
 
 
@@ -106,6 +108,11 @@ class DecodedPage(NamedTuple):
     """Set for a page that could not be stored, and so has no record."""
     head: None = None
 
+    @property
+    def size(self) -> int:
+        """About how many bytes the page would have."""
+        return BYTES_PER_FILE * len(self.project.files)
+
 
 class StoredContent:
     """The PageContent of a value. `decode` returns the page in it, with all known facts."""
@@ -114,6 +121,14 @@ class StoredContent:
         self.version = revision
         self._value = value
         self._decode = decode
+
+    @property
+    def size(self) -> int:
+        """Bytes of the uncompressed page, as the header of the value says; 0 if that is damaged."""
+        try:
+            return zstandard.frame_content_size(self._value)
+        except zstandard.ZstdError:
+            return 0
 
     @cached_property
     def response(self) -> PageResponse | None:
