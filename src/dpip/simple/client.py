@@ -310,7 +310,7 @@ class IndexClient:
             is_json = self._response(response, b"").is_json
             reader = JsonListReader() if is_json else HtmlListReader()
             async for data in body(response, self._root):
-                for entry in reader.feed(data):
+                for entry in await asyncio.to_thread(reader.feed, data):
                     yield entry
             for entry in reader.finish():
                 yield entry

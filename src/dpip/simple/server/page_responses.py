@@ -7,6 +7,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import re
 import zlib
@@ -18,7 +19,8 @@ from cachetools import LRUCache
 from starlette.responses import Response
 
 from dpip.base.handlers.conditions import is_not_modified
-from dpip.base.handlers.requests import BadRequest, client_address, header
+from dpip.base.handlers.fair_shares import Turns
+from dpip.base.handlers.requests import BadRequest, client_address, header, resources
 from dpip.base.handlers.responses import StreamedResponse, begun
 from dpip.simple.codecs import project_list
 from dpip.simple.codecs.rendering import add_html, add_json_gzip, render
@@ -36,11 +38,12 @@ from dpip.simple.server.placeholders import (
 from dpip.simple.server.user_agents import agent_of
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Hashable
+    from collections.abc import AsyncGenerator, AsyncIterator, Hashable
 
     from starlette.requests import Request
 
     from dpip.simple.codecs.rendering import RenderedPage
+    from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Page, PageSource, RunInThread
     from dpip.simple.server.page_workers import PageWorkers
     from dpip.tools import Tool
@@ -51,6 +54,10 @@ PAGE_MAX_AGE = 10
 """In seconds. Long enough for one install, short enough to see new releases."""
 MAX_RENDERED = 48 * 2**20
 """Bytes of rendered pages in memory."""
+LISTS, LISTS_PER_CLIENT = 8, 2
+"""Project lists that are sent at once. Each is a download from upstream, and seconds of work."""
+ENTRIES_AT_ONCE = 50
+"""Entries of a project list after which other requests get the event loop: about a millisecond."""
 STALE_MARK = "x-dpip-stale"
 STALE = {"warning": '110 - "Response is Stale"', STALE_MARK: "1"}
 _VARY = {"vary": "Accept, Accept-Encoding"}
@@ -65,6 +72,7 @@ class RenderedPages:
 
     def __init__(self, workers: PageWorkers) -> None:
         self._workers = workers
+        self._lists = Turns(LISTS, LISTS_PER_CLIENT)
         self._pages: LRUCache[Hashable, RenderedPage] = LRUCache(MAX_RENDERED, _size)
 
     async def get(self, request: Request, page: Page) -> RenderedPage:
@@ -99,6 +107,8 @@ class RenderedPages:
                 command of dpip, see `placeholders.py`.
         """
         if not name:
+            # The turn lasts until the list is sent. So it is none of those that pages need.
+            resources(request).enter_context(await self._lists.take_while_connected(request))
             return await _project_list(pages, request)
         # The link of a placeholder is relative to its page.
         if (project := project_of_placeholder(name)) is not None:
@@ -169,7 +179,7 @@ async def _project_list(pages: PageSource, request: Request) -> Response:
     caching = f"max-age={PAGE_MAX_AGE}"
     headers = {"content-type": form.value, "cache-control": caching, **_VARY, **_NO_SNIFF}
     encode = project_list.encode_json if form.is_json else project_list.encode_html
-    pieces = await begun(request, encode(pages.projects()))
+    pieces = await begun(request, encode(_with_pauses(pages.projects())))
     if gzipped:
         headers["content-encoding"] = "gzip"
         pieces = _compressed(pieces)
@@ -179,6 +189,20 @@ async def _project_list(pages: PageSource, request: Request) -> Response:
     # That would be the length of the list, which is not known.
     del response.headers["content-length"]
     return response
+
+
+async def _with_pauses(entries: AsyncIterator[ProjectEntry]) -> AsyncGenerator[ProjectEntry]:
+    """Yield the same entries, and let the event loop run in between.
+
+    A fast index and a fast client never make it wait. It would serve nobody else until the end of
+    the list, and would not even notice that the client has gone.
+    """
+    count = 0
+    async for entry in entries:
+        yield entry
+        count += 1
+        if count % ENTRIES_AT_ONCE == 0:
+            await asyncio.sleep(0)
 
 
 async def redirect_to_root(_request: Request) -> Response:
