@@ -82,13 +82,18 @@ class WebPages:
 
     async def answer(self, request: Request) -> Response:
         """Answer one request. What is the visitor's own mistake gets a page, too."""
-        visitor = identify(self._core, request)
-        status, headers = 200, NO_STORE
         path = [part for part in request["path"].split("/") if part]
         match path:
             case ["static", name] if name in STATIC:
                 caching = {"cache-control": "max-age=86400"}
                 return self._response(request, 200, caching, self._static[name], kind=STATIC[name])
+        async with self._views.workers.turn(request):
+            return await self._answer_in_turn(request, path)
+
+    async def _answer_in_turn(self, request: Request, path: list[str]) -> Response:
+        visitor = identify(self._core, request)
+        status, headers = 200, NO_STORE
+        match path:
             case ["uv.toml" | "uv.sh" as name]:
                 body = await self._views.uv_file(self._own_url(request), name)
                 return self._response(request, 200, headers, body, kind="text/plain")

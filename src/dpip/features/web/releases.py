@@ -7,11 +7,17 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
+from cachetools import LRUCache
 from packaging.requirements import Requirement
 from packaging.version import Version
 
 from dpip.base.errors import DpipError
-from dpip.cache.files.archive_metadata import read_pkg_info, read_wheel_metadata
+from dpip.cache.files.archive_metadata import (
+    NotAnSdist,
+    NotAWheel,
+    read_pkg_info,
+    read_wheel_metadata,
+)
 from dpip.simple.archive_metadata import parse_metadata
 from dpip.simple.codecs import decode_json_page, file_key
 from dpip.simple.names import normalize, version_in
@@ -23,6 +29,7 @@ if TYPE_CHECKING:
 
     from packaging.metadata import RawMetadata
 
+    from dpip.ipfs.archive import StoredArchive
     from dpip.simple.model import File, Project
     from dpip.store.catalog.records import ArchiveRecord
     from dpip.store.stores import Stores
@@ -32,6 +39,8 @@ MAX_ITEMS = 300
 """Files and requirements that are shown for a release."""
 MAX_SDIST = 8 * 2**20
 """Larger source distributions are not unpacked for the sake of a README."""
+MAX_UNPACKED = 8 * 2**20
+"""Bytes of metadata from archives that are kept in memory."""
 
 
 class VersionRow(NamedTuple):
@@ -113,6 +122,8 @@ class ReleaseReader:
         self._stored = stored
         self._catalog = stored.catalog
         self._may_describe = may_describe
+        self._unpacked: LRUCache[tuple[str, str], bytes | None] = LRUCache(MAX_UNPACKED, _size)
+        """Metadata by the SHA-256 and the name of a stored archive; None if that has none."""
 
     def read(self, name: str, version: str = "") -> ReleaseView | None:
         """Return a release, or None. Without a version, the newest one that is stored."""
@@ -180,11 +191,31 @@ class ReleaseReader:
             # An archive in an object store would have to be downloaded.
             if archive is not None and archive.path is not None:
                 with suppress(DpipError):
-                    if file.is_wheel:
-                        return file_key(file), read_wheel_metadata(file.filename, archive)
-                    if archive.size <= MAX_SDIST:
-                        return file_key(file), read_pkg_info(archive)
+                    if (body := self._unpack_once(file, archive)) is not None:
+                        return file_key(file), body
         return "", b""
+
+    def _unpack_once(self, file: File, archive: StoredArchive) -> bytes | None:
+        # A small archive with many members takes a second, and anybody may visit its page.
+        key = archive.sha256, file.filename
+        if key not in self._unpacked:
+            self._unpacked[key] = _unpack(file, archive)
+        return self._unpacked[key]
+
+
+def _unpack(file: File, archive: StoredArchive) -> bytes | None:
+    """Return the start of an archive's metadata, or None. Raises if it cannot be read now."""
+    with suppress(NotAWheel, NotAnSdist):
+        if file.is_wheel:
+            return read_wheel_metadata(file.filename, archive)[:MAX_METADATA]
+        if archive.size <= MAX_SDIST:
+            return read_pkg_info(archive)[:MAX_METADATA]
+    return None
+
+
+def _size(metadata: bytes | None) -> int:
+    # An entry without metadata takes memory too.
+    return 500 + len(metadata or b"")
 
 
 def _order(version: str) -> Version:

@@ -6,13 +6,13 @@ import asyncio
 import logging
 import sqlite3
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.fair_shares import Workers
 from dpip.base.http.pip_config import PipMissing
 from dpip.client.setup.plain_tools import FIRST_UV_TEXT
 from dpip.client.setup.setup import uv_values, uv_variables
@@ -47,6 +47,8 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 View = tuple[str, dict[str, Any]]
 """The name of a template, and its values."""
+VISITS, VISITS_PER_CLIENT = 8, 2
+"""Pages that are made at once. Only they can queue work for the thread."""
 PAGE_SIZE = 40
 RECENT_PROJECTS = 6
 MAX_ROWS = 500
@@ -71,19 +73,19 @@ class Views:
         self._search = SearchIndex(self._catalog, core.index, self._releases)
         self._indexing: asyncio.Task[bool] | None = None
         self._indexing_deadline = 0.0
-        self._thread = ThreadPoolExecutor(1, "web")
+        self.workers = Workers("web", VISITS, VISITS_PER_CLIENT, threads=1)
         self._coverage: tuple[float, queue.Coverage] | None = None
 
     async def run(self, work: Callable[..., T], *arguments: Any) -> T:
         """Run blocking work in the page's one thread, so that visitors never delay downloads."""
-        return await asyncio.wrap_future(self._thread.submit(work, *arguments))
+        return await self.workers.run(work, *arguments)
 
     async def aclose(self) -> None:
         """Delete the search index, after the work that still reads the catalog."""
         if self._indexing is not None:
             self._indexing.cancel()
         await self.run(self._search.close)
-        await asyncio.to_thread(self._thread.shutdown)
+        await self.workers.aclose()
 
     async def overview(self, visitor: Visitor, url: str) -> View:
         """Show health and how to use the node; to readers also its activity."""
