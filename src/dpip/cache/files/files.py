@@ -39,6 +39,7 @@ from cachetools import FIFOCache, LRUCache
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
 from dpip.base.storage_threads import to_storage_thread
 from dpip.cache.files.archive_metadata import (
+    NotAnSdist,
     NotAWheel,
     read_pkg_info,
     read_remote_metadata,
@@ -138,6 +139,8 @@ class Files:
         """Keys of wheels whose metadata is verified: by the hash on their page, or by the wheel."""
         self._metadata: dict[tuple[str, str], asyncio.Task[bytes]] = {}
         """The running searches for metadata, by the key and the URL of the wheel."""
+        self._invalid_sdists: FIFOCache[tuple[str, str], str] = FIFOCache(MAX_CACHED)
+        """Why an archive has no PKG-INFO, by its verified SHA-256 and its name."""
 
     def for_index(self, catalog: Catalog) -> Files:
         """Return the stored files of another index. Downloads need credentials: see `for_file`."""
@@ -626,7 +629,21 @@ class Files:
         whole = await self._whole_or_upload(record.key, record.filename)
         stored = whole.archive if whole else await self._rebuild(record)
         archive = stored or await self._fetch(record).wait_finished()
-        body = await to_storage_thread(read_pkg_info, archive)
+        return await self._pkg_info(archive)
+
+    async def _pkg_info(self, archive: StoredArchive) -> bytes:
+        """Return the PKG-INFO of a stored archive. Unpacking can take seconds, so it is kept."""
+        key = archive.sha256, archive.filename
+        if (reason := self._invalid_sdists.get(key)) is not None:
+            raise NotAnSdist(reason)
+        body = await to_storage_thread(self._catalog.archive_metadata, archive.sha256)
+        if body is not None:
+            return body
+        try:
+            body = await to_storage_thread(read_pkg_info, archive)
+        except NotAnSdist as error:
+            self._invalid_sdists[key] = error.message
+            raise
         await _wait_for_write(self._catalog.put_archive_metadata(archive.sha256, body))
         return body
 
