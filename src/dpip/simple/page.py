@@ -10,11 +10,12 @@ Which files it has changed is computed only for `dpip rules explain` and for the
 
 from __future__ import annotations
 
+import contextlib
 import enum
 import hashlib
 import logging
 import re
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
@@ -85,6 +86,13 @@ LOCKED_FILES = "dpip.locked_files"
 """Key of the `LockedFiles` in the scope of an HTTP request. A server sets it if it trusts them."""
 
 
+def without_turn(_page: Page) -> contextlib.AbstractAsyncContextManager[RunInThread]:
+    """The `PageRequest.turn` of the node's own requests: it never waits."""
+    import asyncio  # noqa: PLC0415 - slow, and commands that read the catalog do without it
+
+    return contextlib.nullcontext(asyncio.to_thread)
+
+
 @dataclass(frozen=True, slots=True)
 class PageRequest:
     """A request for the page of a project, whose `name` is normalized.
@@ -110,6 +118,10 @@ class PageRequest:
     """Whether deleted files are put back even if the purpose is INSPECT."""
     is_for_explanation: bool = False
     """No client has asked for the page, so it does not count as a use of the project."""
+    turn: Callable[[Page], contextlib.AbstractAsyncContextManager[RunInThread]] = field(
+        default=without_turn, compare=False
+    )
+    """The client's `PageWorkers.turn`. A filter that goes through all files does so inside it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -85,13 +85,13 @@ class AvailableFiles:
         if request.purpose is Purpose.INSPECT or not (page.is_outage or only_stored):
             return page
         if only_stored:
-            selection = await self._select(page, only_stored=True)
+            selection = await self._select(page, request, only_stored=True)
             if not selection.available:
                 raise ProjectNotFound(f"no file of {page.name!r} is stored")
         elif (earlier := self._selections.get(page.content.version)) is not None:
             selection = earlier
         else:
-            selection = await self._select(page, only_stored=False)
+            selection = await self._select(page, request, only_stored=False)
             self._selections[page.content.version] = selection
         page = replace(page, is_stale=True, older_release=selection.older_release)
         if selection.is_complete and not selection.described_only:
@@ -101,7 +101,7 @@ class AvailableFiles:
             lambda project: change(project, selection), (change, selection), UNAVAILABLE
         )
 
-    async def _select(self, page: Page, *, only_stored: bool) -> Selection:
+    async def _select(self, page: Page, request: PageRequest, *, only_stored: bool) -> Selection:
         """Return what can be served of a page."""
         catalog = self._catalog.for_index(page.index_url)
 
@@ -110,7 +110,8 @@ class AvailableFiles:
             files = dict(zip(file_keys(listed), listed, strict=True))
             return files, catalog.stored_keys(files), catalog.keys_with_metadata(page.name, files)
 
-        files, stored, described = await asyncio.to_thread(read)
+        async with request.turn(page) as run:
+            files, stored, described = await run(read)
         available = set(stored)
         if not only_stored and (missing := [key for key in files if key not in stored]):
             # The first, because peers with an older page know it too.

@@ -17,9 +17,9 @@ it has never seen on the page, `unlisted_files.py` writes one.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec import structs
@@ -77,7 +77,8 @@ class DeletedFiles:
             at_peers = await self._unlisted.find_at_peers(page, request)
             if deleted := self._deleted(page.index_url, page.name):
                 await self._rules.wait_until_loaded()
-                files = await asyncio.to_thread(self._choose, deleted, page, request, at_peers)
+                async with request.turn(page) as run:
+                    files = await run(partial(self._choose, deleted, page, request, at_peers))
         if not files:
             return page
         key = tuple((file.url, file.sha256) for file in files)

@@ -128,7 +128,8 @@ class HostPaths:
                 # https://github.com/pypa/pip/blob/main/src/pip/_internal/index/package_finder.py
                 only_if_pinned = request.agent.tool.chooses_version_before_hash
                 pages = ExtendedPages(pages, self._index.routes, only_if_pinned=only_if_pinned)
-            page = await pages.get(page_request(http, name, request.started))
+            wanted = page_request(http, name, request.started)
+            page = await pages.get(self._workers.with_turns(http, wanted))
             return await self.respond(request, page)
         if in_api := JSON_API.fullmatch(location):
             request = self.request(http, "", fallback)

@@ -231,10 +231,17 @@ class RelayedPages:
             )
         return relayed_page(request, page, response)
 
-    async def filtered(self, request: ToolRequest, address: PageAddress) -> Page:
-        """Return a page as anybody may see it. Raises IndexRefusal and as `PageCache` does."""
+    async def filtered(
+        self, request: ToolRequest, address: PageAddress, *, takes_turns: bool = False
+    ) -> Page:
+        """Return a page as anybody may see it. Raises IndexRefusal and as `PageCache` does.
+
+        With `takes_turns`, filters work in the client's turns, and end if it has gone.
+        """
         await self._rules.wait_until_loaded()
-        return await self._filtered(self._client(request, address), is_anonymous=True)
+        return await self._filtered(
+            self._client(request, address), is_anonymous=True, takes_turns=takes_turns
+        )
 
     async def look_up(self, request: ToolRequest, address: PageAddress) -> Page:
         """Return a current page for the request of a file, before any filter.
@@ -303,10 +310,14 @@ class RelayedPages:
         # Rules judge a file by its page, or by how that has changed.
         return not self._has_rules(request, address)
 
-    async def _filtered(self, client: ToolClient, *, is_anonymous: bool = False) -> Page:
+    async def _filtered(
+        self, client: ToolClient, *, is_anonymous: bool = False, takes_turns: bool = False
+    ) -> Page:
         request, address = client.request, client.address
         wanted = page_request(request.http, address.name, request.context.started)
         wanted = replace(wanted, is_anonymous=is_anonymous)
+        if takes_turns:
+            wanted = self._pages.workers.with_turns(request.http, wanted)
         getting = self._get(client, wanted)
         if address.name == LINKS:
             return await self.links.apply(await getting, wanted)

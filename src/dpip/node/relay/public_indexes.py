@@ -171,7 +171,7 @@ class PublicIndexes:
         self._check_room(address.root)
         asked = request if address.name == name else replace(request, decoy_url=address.url)
         try:
-            page = renamed_page(await self._pages.filtered(asked, address), name)
+            page = renamed_page(await self._pages.filtered(asked, address, takes_turns=True), name)
         except IndexRefusal as refusal:
             status, target = refusal.response.status, refusal.response.headers.get("location")
             if status in REDIRECTS and target and not refusal.response.has_credentials:

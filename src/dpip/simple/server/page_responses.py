@@ -115,7 +115,8 @@ class RenderedPages:
             return await answer_for_placeholder(pages, project, name)
         if (redirect := redirect_to_normalized(request, name)) is not None:
             return redirect
-        page = await pages.get(page_request(request, name.removesuffix("/")))
+        wanted = page_request(request, name.removesuffix("/"))
+        page = await pages.get(self._workers.with_turns(request, wanted))
         tool = tool_for_placeholders(request, page) if with_placeholders else None
         if (rendered := self._pages.get((page.content.version, tool))) is not None:
             # This takes a turn only if the encoding that the client wants is still missing.

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from dpip.base.handlers.fair_shares import Workers
@@ -17,7 +19,7 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
-    from dpip.simple.page import Page, RunInThread
+    from dpip.simple.page import Page, PageRequest, RunInThread
 
 T = TypeVar("T")
 LARGE_PAGE = 2**18
@@ -47,6 +49,10 @@ class PageWorkers:
         if page.content.size <= LARGE_PAGE:
             return contextlib.nullcontext(asyncio.to_thread)
         return self._workers.turn(request)
+
+    def with_turns(self, request: Request, wanted: PageRequest) -> PageRequest:
+        """Return a request for a page whose filters work in the turns of an HTTP client."""
+        return replace(wanted, turn=partial(self.turn, request))
 
     async def run(self, request: Request, page: Page, work: Callable[[], T]) -> T:
         """Call a function that blocks, in a `turn` of its own, and return its result."""

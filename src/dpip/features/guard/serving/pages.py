@@ -6,9 +6,9 @@ offline, and can be undone.
 
 from __future__ import annotations
 
-import asyncio
 import time
 from dataclasses import replace
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -72,11 +72,14 @@ class WithheldFiles:
         rules_version = guard.policy.version
         if not (rules := guard.rules(page.name)):
             return page
-        known = self._decisions.get(page.content.version)
-        if known is None or known.rules_version != rules_version or time.time() >= known.until:
-            withheld, until = await asyncio.to_thread(_decide, guard, rules, page)
-            known = _Decision(withheld, rules_version, min(until, time.time() + DECISION_AGE))
-            self._decisions[page.content.version] = known
+        if (known := self._decision(page, rules_version)) is None:
+            async with request.turn(page) as run:
+                # Another request may have decided while this one waited for its turn.
+                if (known := self._decision(page, rules_version)) is None:
+                    withheld, until = await run(partial(_decide, guard, rules, page))
+                    until = min(until, time.time() + DECISION_AGE)
+                    known = _Decision(withheld, rules_version, until)
+                    self._decisions[page.content.version] = known
         withheld = known.withheld
         page = replace(
             page, withheld=_for_user(page.name, withheld), withheld_releases=withheld.releases
@@ -88,6 +91,13 @@ class WithheldFiles:
         return page.filtered(
             lambda project: without_withheld(project, withheld), withheld, _why(withheld)
         )
+
+    def _decision(self, page: Page, rules_version: int) -> _Decision | None:
+        """Return an earlier decision about a page, if it still holds."""
+        known = self._decisions.get(page.content.version)
+        if known is None or known.rules_version != rules_version or time.time() >= known.until:
+            return None
+        return known
 
 
 def _why(withheld: Withheld) -> Callable[[FileAction, str], StepReason]:
