@@ -1,0 +1,239 @@
+"""Requests for large pages delay only their own client, and leave no work behind."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+import pytest
+from starlette.requests import Request
+from tests.attacks.test_web_pages import ask
+from tests.node.nodes import node
+from tests.node.seeded import download
+from tests.node.uploading import token
+from tests.simple.asking import ask as ask_application
+from tests.simple.asking import request_for
+from tests.simple.fakes import FakeFiles, FakePages, application
+from tests.simple.fixture_index import Archive, FixtureIndex, sdist, zip_bytes
+
+from dpip.base.handlers.fair_shares import Turns
+from dpip.base.handlers.requests import open_resources, resources
+from dpip.cache.files import archive_metadata
+from dpip.features.team import protocol
+from dpip.simple import archive_metadata as archives
+from dpip.simple.model import File, Project
+from dpip.simple.page import Page
+from dpip.simple.server import PageWorkers, RenderedPages
+from dpip.simple.server.page_responses import ENTRIES_AT_ONCE, LISTS_PER_CLIENT
+from dpip.simple.server.page_workers import LARGE_PAGE
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from starlette.types import Message
+    from tests.node.nodes import LocalNode
+
+ATTACKER, MEMBER = "10.0.0.1", "10.0.0.2"
+JSON = "application/vnd.pypi.simple.v1+json"
+NO_PKG_INFO = Archive("bare-1.0.zip", zip_bytes({"bare-1.0/setup.py": b""}))
+
+
+class SlowContent:
+    """The content of a large page, which is decoded only once `may_end` is set."""
+
+    size = LARGE_PAGE + 1
+    response = head = None
+
+    def __init__(self) -> None:
+        self.version = object()
+        self.may_end = threading.Event()
+        self.decoded = 0
+
+    @property
+    def project(self) -> Project:
+        self.decoded += 1
+        assert self.may_end.wait(20)
+        return Project("big")
+
+
+class Server:
+    """Answers `/simple/` for clients that stay until `gone` is set."""
+
+    def __init__(self) -> None:
+        self.pages, self.slow, self.gone = FakePages(entries=1), SlowContent(), asyncio.Event()
+        self.pages.stored["big"] = Page("big", self.slow)
+        self.rendered = RenderedPages(PageWorkers())
+
+    def add(self, name: str, *, files: int) -> None:
+        listed = (File(f"{name}-{n}.zip", "", {"sha256": "a" * 64}) for n in range(files))
+        self.pages.add(Project(name, tuple(listed)))
+
+    def start(self, client: str, name: str, accept: str = JSON) -> asyncio.Task[Request]:
+        async def receive() -> Message:
+            await self.gone.wait()
+            return {"type": "http.disconnect"}
+
+        async def answer() -> Request:
+            request = Request(request_for("/", {"Accept": accept}, client=client).scope, receive)
+            open_resources(request)
+            assert (await self.rendered.answer(self.pages, request, name)).status_code == 200
+            return request
+
+        return asyncio.create_task(answer())
+
+
+def test_a_flood_for_a_large_page_delays_nothing_else_and_leaves_no_work_behind() -> None:
+    async def main() -> None:
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        server = Server()
+        server.add("small", files=1)
+        server.add("cached", files=500)
+        server.add("other", files=500)
+        await server.start(ATTACKER, "cached/")
+        first, *waiting = [server.start(ATTACKER, "big/") for _ in range(20)]
+        # Others at the same address need no turn for these.
+        await server.start(ATTACKER, "small/")
+        await server.start(ATTACKER, "cached/")
+        await server.start(MEMBER, "other/")
+        waiting.append(server.start(ATTACKER, "cached/", "text/html"))
+        server.gone.set()
+        ended = await asyncio.gather(*waiting, return_exceptions=True)
+        assert {type(error) for error in ended} == {ConnectionResetError}
+        server.slow.may_end.set()
+        await first
+
+    asyncio.run(main())
+
+
+def test_requests_that_have_waited_use_the_page_that_is_rendered_by_then() -> None:
+    async def main() -> None:
+        server = Server()
+        server.add("small", files=1)
+        requests = [server.start(ATTACKER, "big/") for _ in range(5)]
+        await server.start(MEMBER, "small/")
+        server.slow.may_end.set()
+        await asyncio.gather(*requests)
+        assert server.slow.decoded == 1
+
+    asyncio.run(main())
+
+
+def test_a_client_gets_few_project_lists_at_once() -> None:
+    async def main() -> None:
+        server = Server()
+        unread = [await server.start(ATTACKER, "") for _ in range(LISTS_PER_CLIENT)]
+        server.gone.set()
+        with pytest.raises(ConnectionResetError):
+            await server.start(ATTACKER, "")
+        unread.append(await server.start(MEMBER, ""))
+        for request in unread:
+            await resources(request).aclose()
+        await resources(await server.start(ATTACKER, "")).aclose()
+
+    asyncio.run(main())
+
+
+def test_the_project_list_lets_the_event_loop_run(tmp_path: Path) -> None:
+    async def main() -> None:
+        server = application(FakePages(entries=20 * ENTRIES_AT_ONCE), FakeFiles(tmp_path))
+        listing, rounds = asyncio.create_task(ask_application(server, "/simple/")), 0
+        while not listing.done():
+            rounds += 1
+            await asyncio.sleep(0)
+        assert listing.result().status == 200
+        assert rounds >= 20
+
+    asyncio.run(main())
+
+
+@pytest.fixture(scope="module")
+def index() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as index:
+        # Long names make a large page of few files.
+        index.add("big", *(Archive(f"big-1.{n}+{'a' * 200}.zip", b"%d" % n) for n in range(500)))
+        index.add("lamp", sdist("lamp", "1.0"))
+        index.add("bare", NO_PKG_INFO)
+        yield index
+
+
+@pytest.fixture(scope="module")
+def running(index: FixtureIndex, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalNode]:
+    with node(tmp_path_factory.mktemp("home"), "--index-url", index.url) as running:
+        for name in ("big", "lamp", "bare"):
+            download(running, index, name)
+        running.wait_until_idle()
+        yield running
+
+
+@pytest.fixture
+def turns(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The path of the request for each turn that is taken."""
+    paths: list[str] = []
+    take = Turns.take_while_connected
+
+    async def noting(self: Turns, request: Request) -> contextlib.ExitStack:
+        paths.append(request["path"])
+        return await take(self, request)
+
+    monkeypatch.setattr(Turns, "take_while_connected", noting)
+    return paths
+
+
+@pytest.mark.process
+class TestRunningNode:
+    @pytest.mark.parametrize(
+        ("path", "expected"),
+        [
+            ("/upstream/HOST/simple/big/", 1),
+            ("/upstream/HOST/simple/lamp/", 0),
+            ("/upstream/HOST/pypi/big/json", 1),
+            ("/search", 1),
+            ("/static/app.js", 0),
+        ],
+    )
+    def test_which_requests_take_a_turn(
+        self, running: LocalNode, index: FixtureIndex, turns: list[str], path: str, expected: int
+    ) -> None:
+        path = path.replace("HOST", index.origin.removeprefix("http://"))
+        assert ask(running.url, path).status == 200
+        assert len(turns) == expected
+
+    def test_a_filter_takes_a_turn_of_its_own(self, running: LocalNode, turns: list[str]) -> None:
+        assert ask(running.url, "/simple/big/", Cache_Control="only-if-cached").status == 200
+        assert len(turns) == 2
+
+    @pytest.mark.parametrize(("name", "expected"), [("big", 1), ("lamp", 0)])
+    def test_a_member_takes_a_turn_for_a_large_page(
+        self, running: LocalNode, index: FixtureIndex, turns: list[str], name: str, expected: int
+    ) -> None:
+        body = msgspec.json.encode(protocol.TeamRequest("n", protocol.AskPage(name, index.url)))
+        bearer = f"Bearer {token(running)}"
+        ask(running.url, protocol.PATH, method="POST", body=body, Authorization=bearer)
+        assert len(turns) == expected
+
+    @pytest.mark.parametrize(
+        "path", ["/project/lamp", "/project/bare", "/pypi/lamp/1.0/json", "/pypi/bare/1.0/json"]
+    )
+    def test_a_source_distribution_is_not_unpacked_again(
+        self, running: LocalNode, monkeypatch: pytest.MonkeyPatch, path: str
+    ) -> None:
+        # The search index reads releases too, so let it finish.
+        ask(running.url, "/search")
+        first = ask(running.url, path, User_Agent="poetry/2.1.0")
+        unpacked: list[Path] = []
+
+        def noting(path: Path) -> Any:
+            unpacked.append(path)
+            return archives.read_source(path)
+
+        monkeypatch.setattr(archive_metadata, "read_source", noting)
+        second = ask(running.url, path, User_Agent="poetry/2.1.0")
+        assert (first.status, second.status) == (200, 200)
+        assert unpacked == []
+        if path.endswith("/json"):
+            assert first.body == second.body
