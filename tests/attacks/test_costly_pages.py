@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -26,10 +27,11 @@ from dpip.cache.files import archive_metadata
 from dpip.features.team import protocol
 from dpip.simple import archive_metadata as archives
 from dpip.simple.model import File, Project
-from dpip.simple.page import Page
+from dpip.simple.page import Page, PageRequest
 from dpip.simple.server import PageWorkers, RenderedPages
 from dpip.simple.server.page_responses import ENTRIES_AT_ONCE, LISTS_PER_CLIENT
 from dpip.simple.server.page_workers import LARGE_PAGE
+from dpip.store.catalog.page_values import StoredContent, encode_value
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -59,6 +61,9 @@ class SlowContent:
         self.decoded += 1
         assert self.may_end.wait(20)
         return Project("big")
+
+    def forget_decoded(self) -> None:
+        pass
 
 
 class Server:
@@ -121,6 +126,18 @@ def test_requests_that_have_waited_use_the_page_that_is_rendered_by_then() -> No
         assert server.slow.decoded == 1
 
     asyncio.run(main())
+
+
+def test_a_request_holds_no_decoded_page_between_two_turns() -> None:
+    project = Project("big", status_reason="a" * LARGE_PAGE)
+    content = StoredContent(1, encode_value(project), lambda: replace(project))
+    wanted = PageWorkers().with_turns(request_for(), PageRequest("big"))
+
+    async def filter_page() -> Project:
+        async with wanted.turn(Page("big", content)) as run:
+            return await run(lambda: content.project)
+
+    assert asyncio.run(filter_page()) is not content.project
 
 
 def test_a_client_gets_few_project_lists_at_once() -> None:
@@ -203,9 +220,16 @@ class TestRunningNode:
         assert ask(running.url, path).status == 200
         assert len(turns) == expected
 
-    def test_a_filter_takes_a_turn_of_its_own(self, running: LocalNode, turns: list[str]) -> None:
+    def test_filters_take_turns_of_their_own(self, running: LocalNode, turns: list[str]) -> None:
         assert ask(running.url, "/simple/big/", Cache_Control="only-if-cached").status == 200
-        assert len(turns) == 2
+        # Two filters go through the files of a stored page, and then it is rendered.
+        assert len(turns) == 3
+
+    def test_a_search_for_an_unlisted_file_takes_a_turn(
+        self, running: LocalNode, turns: list[str]
+    ) -> None:
+        assert ask(running.url, f"/files/{'0' * 64}/big-9.tar.gz").status == 404
+        assert len(turns) == 1
 
     @pytest.mark.parametrize(("name", "expected"), [("big", 1), ("lamp", 0)])
     def test_a_member_takes_a_turn_for_a_large_page(

@@ -110,7 +110,7 @@ async def _arrive(chunks: list[bytes], error: Exception | None) -> AsyncIterator
 def application(pages: FakePages, files: FakeFiles) -> ASGIApp:
     """Serve pages and files at the paths that a node has for them, without access control."""
     page = partial(RenderedPages(PageWorkers()).answer, pages, with_placeholders=False)
-    server = FileServer(get_page=pages.get, files=files)
+    server = FileServer(get_page=pages.get, workers=PageWorkers(), files=files)
 
     async def file(request: Request, key: str, filename: str) -> Response:
         return await server.answer(request, RequestedFile.of(request, key, filename))

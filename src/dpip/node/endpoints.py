@@ -59,6 +59,7 @@ class PackageHandlers:
         """Build what serves a file of the node's own index, behind the rule `Access.FILES`."""
         server = FileServer(
             get_page=self._with_uploads(view).get,
+            workers=self.core.pages.workers,
             files=self.core.files,
             offline=self.core.settings.offline,
             has_metadata=self.core.files.has_metadata,

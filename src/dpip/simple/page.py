@@ -272,6 +272,10 @@ class PageContent(Protocol):
         """The `response`, which may lack its body. This never takes long."""
         ...
 
+    def forget_decoded(self) -> None:
+        """Free the memory of `project`, if it can be decoded again."""
+        ...
+
 
 class WithheldRelease(NamedTuple):
     """A release of which rules have left no file on a page. `reason` is one line for the user."""
@@ -451,6 +455,10 @@ class _FilteredContent:
     @property
     def head(self) -> PageResponse | None:
         return self.original.head
+
+    def forget_decoded(self) -> None:
+        vars(self).pop("step", None)
+        self.original.forget_decoded()
 
 
 def _log_changes(step: PageStep) -> None:

@@ -676,6 +676,9 @@ class _ReceivedContent:
     def project(self) -> Project:
         return self._catalog.with_known_facts(self.response.decode(self._name))
 
+    def forget_decoded(self) -> None:
+        """Keep it: all requests that have waited for this response share it."""
+
 
 def _is_answer(lookup: _Lookup, error: DpipError) -> bool:
     """Return whether an error is what the index says about a page, and not a failure."""

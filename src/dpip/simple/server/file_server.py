@@ -18,6 +18,7 @@ from __future__ import annotations
 import contextlib
 import enum
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
@@ -49,6 +50,7 @@ if TYPE_CHECKING:
     from dpip.simple.page import Page
     from dpip.simple.repository import FileSource
     from dpip.simple.server.file_responses import RequestedFile
+    from dpip.simple.server.page_workers import PageWorkers
 
 _AGAIN = "again"
 """The query of a request for a file whose page has just been fetched."""
@@ -70,6 +72,8 @@ class FileServer:
     """Finds stored files, and downloads the others."""
     get_page: Callable[[PageRequest], Awaitable[Page]]
     """Returns a project's page, which is read again if a file is not listed."""
+    workers: PageWorkers
+    """Searches that page."""
     offline: bool = False
     """Whether the node runs without asking its indexes."""
     has_metadata: Callable[[str, str], bool] = lambda _key, _filename: False
@@ -93,7 +97,7 @@ class FileServer:
         try:
             return await file_response(self.files, request, file)
         except FileNotListed:
-            listing = await self._refresh_page(key, filename)
+            listing = await self._refresh_page(request, key, filename)
             if listing is _Listing.NOT_LISTED:
                 raise
             # A second redirect could become a loop.
@@ -109,7 +113,7 @@ class FileServer:
             # The link on the stored page may have a signature that has expired.
             if not self.renews_links:
                 raise
-            if await self._refresh_page(key, filename) is _Listing.NOT_LISTED:
+            if await self._refresh_page(request, key, filename) is _Listing.NOT_LISTED:
                 raise
             try:
                 return await file_response(self.files, request, file)
@@ -151,7 +155,7 @@ class FileServer:
         project, version = await (await self.get_page(request)).decode(), version_in(wheel)
         return [f for f in project.files if f.is_wheel and version_in(f.filename) == version]
 
-    async def _refresh_page(self, key: str, filename: str) -> _Listing:
+    async def _refresh_page(self, request: Request, key: str, filename: str) -> _Listing:
         """Fetch the project page of a file, and return whether it lists the file."""
         release = release_of(filename.removesuffix(METADATA_SUFFIX))
         if release is None:
@@ -159,13 +163,13 @@ class FileServer:
             return _Listing.NOT_LISTED
         try:
             page = await self.get_page(PageRequest(release[0], Freshness.CONFIRMED))
-            project = await page.decode()
+            is_listed = await self.workers.run(request, page, partial(_lists, page, key))
         except UpstreamUnavailable:
             return self._listing_without_index()
         except DpipError:
             # For example, the index has no such project.
             return _Listing.NOT_LISTED
-        if key in file_keys(project.files):
+        if is_listed:
             return _Listing.LISTED
         if page.is_stale:
             # This is an old copy, and the file may be newer.
@@ -176,3 +180,7 @@ class FileServer:
         # An outage may end before the installer's next attempt. A node that is offline will not
         # ask the index then either.
         return _Listing.NOT_LISTED if self.offline else _Listing.UNKNOWN
+
+
+def _lists(page: Page, key: str) -> bool:
+    return key in file_keys(page.content.project.files)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, TypeVar
 from dpip.base.handlers.fair_shares import Workers
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import AsyncIterator, Callable
 
     from starlette.requests import Request
 
@@ -52,7 +52,15 @@ class PageWorkers:
 
     def with_turns(self, request: Request, wanted: PageRequest) -> PageRequest:
         """Return a request for a page whose filters work in the turns of an HTTP client."""
-        return replace(wanted, turn=partial(self.turn, request))
+        return replace(wanted, turn=partial(self._turn_of_filter, request))
+
+    @contextlib.asynccontextmanager
+    async def _turn_of_filter(self, request: Request, page: Page) -> AsyncIterator[RunInThread]:
+        async with self.turn(request, page) as run:
+            yield run
+        if page.content.size > LARGE_PAGE:
+            # The request will queue up for another turn, and many may be waiting with it.
+            page.content.forget_decoded()
 
     async def run(self, request: Request, page: Page, work: Callable[[], T]) -> T:
         """Call a function that blocks, in a `turn` of its own, and return its result."""

@@ -113,6 +113,9 @@ class DecodedPage(NamedTuple):
         """About how many bytes the page would have."""
         return BYTES_PER_FILE * len(self.project.files)
 
+    def forget_decoded(self) -> None:
+        """Do nothing: there is no other form of this page."""
+
 
 class StoredContent:
     """The PageContent of a value. `decode` returns the page in it, with all known facts."""
@@ -146,6 +149,10 @@ class StoredContent:
         if (project := self._decode()) is None:
             raise UpstreamInvalid("the stored page is damaged, and is fetched again", retry_after=0)
         return project
+
+    def forget_decoded(self) -> None:
+        """Free the memory of `project`."""
+        vars(self).pop("project", None)
 
 
 class DecodedPages:

@@ -286,11 +286,12 @@ class RemovedIndexFilter:
     def __init__(self, followed: FollowedLayer) -> None:
         self._followed = followed
 
-    async def apply(self, page: Page, request: PageRequest) -> Page:  # noqa: ARG002
+    async def apply(self, page: Page, request: PageRequest) -> Page:
         """Return a page without such files. If it has no others, raise as if none were stored."""
         if not page.is_stale or page.index_url != OWN_INDEX:
             return page
-        project = await page.decode()
+        async with request.turn(page) as run:
+            project = await run(lambda: page.content.project)
         if not any(file.url.startswith(SCHEME) for file in project.files):
             return page
         offered: list[File] = []

@@ -200,6 +200,7 @@ class RelayedFiles:
         )
         server = FileServer(
             get_page=partial(self.pages.get, index_url=download.index_url),
+            workers=self.pages.workers,
             files=files,
             offline=job.query.is_offline,
             has_metadata=files.has_metadata,
