@@ -25,6 +25,7 @@ from dpip.base.handlers.fair_shares import Turns
 from dpip.base.handlers.requests import open_resources, resources
 from dpip.cache.files import archive_metadata
 from dpip.features.team import protocol
+from dpip.node.relay.host_links import HostLinks, Links
 from dpip.simple import archive_metadata as archives
 from dpip.simple.model import File, Project
 from dpip.simple.page import Page, PageRequest
@@ -208,7 +209,6 @@ class TestRunningNode:
         [
             ("/upstream/HOST/simple/big/", 1),
             ("/upstream/HOST/simple/lamp/", 0),
-            ("/upstream/HOST/pypi/big/json", 1),
             ("/search", 1),
             ("/static/app.js", 0),
         ],
@@ -219,6 +219,24 @@ class TestRunningNode:
         path = path.replace("HOST", index.origin.removeprefix("http://"))
         assert ask(running.url, path).status == 200
         assert len(turns) == expected
+
+    def test_the_links_of_the_json_api_are_chosen_in_a_turn(
+        self,
+        running: LocalNode,
+        index: FixtureIndex,
+        turns: list[str],
+        monkeypatch: pytest.MonkeyPatch,
+    ) -> None:
+        of_public, turns_before = HostLinks.of_public, list[int]()
+
+        def noting(*arguments: Any, is_outage: bool) -> Links:
+            turns_before.append(len(turns))
+            return of_public(*arguments, is_outage=is_outage)
+
+        monkeypatch.setattr(HostLinks, "of_public", noting)
+        host = index.origin.removeprefix("http://")
+        assert ask(running.url, f"/upstream/{host}/pypi/big/json").status == 200
+        assert turns_before == [1]
 
     def test_filters_take_turns_of_their_own(self, running: LocalNode, turns: list[str]) -> None:
         assert ask(running.url, "/simple/big/", Cache_Control="only-if-cached").status == 200

@@ -50,7 +50,7 @@ class RunInThread(Protocol):
     """A function like `asyncio.to_thread`."""
 
     def __call__(self, work: Callable[[], T], /) -> Awaitable[T]:
-        """Call a function that blocks, and return its result."""
+        """Call `work`, which blocks, and return its result."""
         ...
 
 

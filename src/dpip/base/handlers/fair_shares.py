@@ -86,7 +86,7 @@ class Turns:
         return self._clients.setdefault(network, asyncio.Semaphore(self._per_client))
 
 
-class Workers:
+class SharedThreads:
     """Threads for one kind of costly work, which clients use in turns.
 
     The default thread pool stays free for other requests. Only those who have a turn queue work

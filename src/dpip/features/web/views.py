@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.fair_shares import Workers
+from dpip.base.handlers.fair_shares import SharedThreads
 from dpip.base.http.pip_config import PipMissing
 from dpip.client.setup.plain_tools import FIRST_UV_TEXT
 from dpip.client.setup.setup import uv_values, uv_variables
@@ -73,7 +73,7 @@ class Views:
         self._search = SearchIndex(self._catalog, core.index, self._releases)
         self._indexing: asyncio.Task[bool] | None = None
         self._indexing_deadline = 0.0
-        self.workers = Workers("web", VISITS, VISITS_PER_CLIENT, threads=1)
+        self.workers = SharedThreads("web", VISITS, VISITS_PER_CLIENT, threads=1)
         self._coverage: tuple[float, queue.Coverage] | None = None
 
     async def run(self, work: Callable[..., T], *arguments: Any) -> T:

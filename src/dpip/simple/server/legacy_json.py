@@ -21,7 +21,7 @@ from packaging.version import Version
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.fair_shares import Workers
+from dpip.base.handlers.fair_shares import SharedThreads
 from dpip.base.handlers.requests import CROSS_SITE, PUBLIC_URL, header
 from dpip.simple.archive_metadata import parse_fields
 from dpip.simple.codecs.rendering import file_key, served_urls
@@ -76,7 +76,7 @@ class JsonResponses:
         self._read_metadata = read_metadata
         # An answer is made anew each time, which takes a tenth of a second for a large project.
         # That must not occupy the event loop, or the threads that project pages and files need.
-        self._workers = Workers("json-api", ANSWERS, ANSWERS_PER_CLIENT, threads=1)
+        self._workers = SharedThreads("json-api", ANSWERS, ANSWERS_PER_CLIENT, threads=1)
 
     async def answer(self, request: Request, name: str, version: str = "") -> Response:
         """Describe a project with its links, or one version. Raises as `PageSource.get` does.

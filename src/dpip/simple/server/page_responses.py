@@ -68,7 +68,11 @@ _CONTROL = re.compile(rb"[\x00-\x20\x7f]")
 
 
 class RenderedPages:
-    """Answers with pages that have the node's own links, and keeps those that were sent lately."""
+    """Answers with pages that have the node's own links, and keeps those that were sent lately.
+
+    Args:
+        workers: The turns and threads for large pages, which all handlers of a node share.
+    """
 
     def __init__(self, workers: PageWorkers) -> None:
         self._workers = workers

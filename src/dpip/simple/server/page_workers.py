@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
-from dpip.base.handlers.fair_shares import Workers
+from dpip.base.handlers.fair_shares import SharedThreads
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -32,7 +32,7 @@ class PageWorkers:
     """Lets clients take turns for large pages. Small pages never wait for a turn."""
 
     def __init__(self) -> None:
-        self._workers = Workers("large-page", PAGES, PAGES_PER_CLIENT, threads=PAGES)
+        self._workers = SharedThreads("large-page", PAGES, PAGES_PER_CLIENT, threads=PAGES)
 
     def turn(
         self, request: Request, page: Page
@@ -51,7 +51,12 @@ class PageWorkers:
         return self._workers.turn(request)
 
     def with_turns(self, request: Request, wanted: PageRequest) -> PageRequest:
-        """Return a request for a page whose filters work in the turns of an HTTP client."""
+        """Return a request for a page whose filters work in the turns of an HTTP client.
+
+        Args:
+            request: The client's HTTP request.
+            wanted: What that client needs of the page.
+        """
         return replace(wanted, turn=partial(self._turn_of_filter, request))
 
     @contextlib.asynccontextmanager
@@ -63,6 +68,12 @@ class PageWorkers:
             page.content.forget_decoded()
 
     async def run(self, request: Request, page: Page, work: Callable[[], T]) -> T:
-        """Call a function that blocks, in a `turn` of its own, and return its result."""
+        """Call a function that blocks, in a `turn` of its own, and return its result.
+
+        Args:
+            request: The client's HTTP request, whose body must have been read.
+            page: The page that the work is about.
+            work: Its exceptions are raised here.
+        """
         async with self.turn(request, page) as run:
             return await run(work)

@@ -12,7 +12,7 @@ from starlette.requests import ClientDisconnect
 from starlette.responses import PlainTextResponse
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.fair_shares import Workers
+from dpip.base.handlers.fair_shares import SharedThreads
 from dpip.base.handlers.requests import POST, header, require_method
 from dpip.simple.upload import (
     UploadForbidden,
@@ -52,7 +52,7 @@ class UploadServer:
         self._scratch = scratch
         self._max_file_size = max_file_size
         # A small archive can take seconds to check. Pages and files must not wait for that.
-        self._checks = Workers("upload-check", CHECKS, CHECKS_PER_CLIENT, threads=CHECKS)
+        self._checks = SharedThreads("upload-check", CHECKS, CHECKS_PER_CLIENT, threads=CHECKS)
         self._form_thread = ThreadPoolExecutor(1, "upload-form")
 
     async def answer(self, request: Request) -> Response:
