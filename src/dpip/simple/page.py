@@ -10,13 +10,14 @@ Which files it has changed is computed only for `dpip rules explain` and for the
 
 from __future__ import annotations
 
+import contextlib
 import enum
 import hashlib
 import logging
 import re
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
@@ -26,11 +27,12 @@ from dpip.simple.model import MEDIA_PREFIX
 from dpip.simple.repository import UpstreamInvalid
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterator, Sequence
 
     from dpip.simple.model import File, Project, ProjectEntry
 
 log = logging.getLogger(__name__)
+T = TypeVar("T")
 HEADERS = (
     "age", "cache-control", "content-type", "etag", "last-modified", "location", "retry-after",
     "vary", "warning", "www-authenticate", "x-pypi-last-serial",
@@ -42,6 +44,14 @@ _JSON = frozenset({f"{MEDIA_PREFIX}v1+json", "application/json"})
 _HTML = frozenset({f"{MEDIA_PREFIX}v1+html", "text/html", "application/xhtml+xml"})
 _CHARSET = re.compile(r"""charset=["']?((?:utf|iso|windows|cp|latin)[\w-]{1,20})""", re.IGNORECASE)
 """Not every codec of Python is an encoding of text, or takes linear time."""
+
+
+class RunInThread(Protocol):
+    """A function like `asyncio.to_thread`."""
+
+    def __call__(self, work: Callable[[], T], /) -> Awaitable[T]:
+        """Call `work`, which blocks, and return its result."""
+        ...
 
 
 class Freshness(enum.Enum):
@@ -76,6 +86,13 @@ LOCKED_FILES = "dpip.locked_files"
 """Key of the `LockedFiles` in the scope of an HTTP request. A server sets it if it trusts them."""
 
 
+def without_turn(_page: Page) -> contextlib.AbstractAsyncContextManager[RunInThread]:
+    """The `PageRequest.turn` of the node's own requests: it never waits."""
+    import asyncio  # noqa: PLC0415 - slow, and commands that read the catalog do without it
+
+    return contextlib.nullcontext(asyncio.to_thread)
+
+
 @dataclass(frozen=True, slots=True)
 class PageRequest:
     """A request for the page of a project, whose `name` is normalized.
@@ -101,6 +118,10 @@ class PageRequest:
     """Whether deleted files are put back even if the purpose is INSPECT."""
     is_for_explanation: bool = False
     """No client has asked for the page, so it does not count as a use of the project."""
+    turn: Callable[[Page], contextlib.AbstractAsyncContextManager[RunInThread]] = field(
+        default=without_turn, compare=False
+    )
+    """The client's `PageWorkers.turn`. A filter that goes through all files does so inside it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -232,6 +253,11 @@ class PageContent(Protocol):
         ...
 
     @property
+    def size(self) -> int:
+        """About how many bytes the page has, uncompressed. It is known without decoding."""
+        ...
+
+    @property
     def project(self) -> Project:
         """The page with the URLs of its index. Raises UpstreamInvalid."""
         ...
@@ -244,6 +270,10 @@ class PageContent(Protocol):
     @property
     def head(self) -> PageResponse | None:
         """The `response`, which may lack its body. This never takes long."""
+        ...
+
+    def forget_decoded(self) -> None:
+        """Free the memory of `project`, if it can be decoded again."""
         ...
 
 
@@ -403,6 +433,10 @@ class _FilteredContent:
         self._take_step = take_step
         self.version = (original.version, key)
 
+    @property
+    def size(self) -> int:
+        return self.original.size
+
     @cached_property
     def step(self) -> PageStep:
         step = self._take_step(self.original.project)
@@ -421,6 +455,10 @@ class _FilteredContent:
     @property
     def head(self) -> PageResponse | None:
         return self.original.head
+
+    def forget_decoded(self) -> None:
+        vars(self).pop("step", None)
+        self.original.forget_decoded()
 
 
 def _log_changes(step: PageStep) -> None:

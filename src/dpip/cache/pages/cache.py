@@ -670,10 +670,14 @@ class _ReceivedContent:
         self._catalog = catalog
         self.response = self.head = response
         self.version = object()
+        self.size = len(response.body)
 
     @cached_property
     def project(self) -> Project:
         return self._catalog.with_known_facts(self.response.decode(self._name))
+
+    def forget_decoded(self) -> None:
+        """Keep it: all requests that have waited for this response share it."""
 
 
 def _is_answer(lookup: _Lookup, error: DpipError) -> bool:

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import re
 import zlib
+from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qs
 
@@ -18,10 +19,11 @@ from cachetools import LRUCache
 from starlette.responses import Response
 
 from dpip.base.handlers.conditions import is_not_modified
-from dpip.base.handlers.requests import BadRequest, client_address, header
+from dpip.base.handlers.fair_shares import Turns
+from dpip.base.handlers.requests import BadRequest, client_address, header, resources
 from dpip.base.handlers.responses import StreamedResponse, begun
 from dpip.simple.codecs import project_list
-from dpip.simple.codecs.rendering import add_html, compress, render
+from dpip.simple.codecs.rendering import add_html, add_json_gzip, render
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.page import LOCKED_FILES, Freshness, LockedFiles, PageRequest, Purpose
@@ -36,12 +38,14 @@ from dpip.simple.server.placeholders import (
 from dpip.simple.server.user_agents import agent_of
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Hashable
+    from collections.abc import AsyncGenerator, AsyncIterator, Hashable
 
     from starlette.requests import Request
 
     from dpip.simple.codecs.rendering import RenderedPage
-    from dpip.simple.page import Page, PageSource
+    from dpip.simple.model import ProjectEntry
+    from dpip.simple.page import Page, PageSource, RunInThread
+    from dpip.simple.server.page_workers import PageWorkers
     from dpip.tools import Tool
 
 ONLY_STORED = "only-if-cached"
@@ -50,6 +54,10 @@ PAGE_MAX_AGE = 10
 """In seconds. Long enough for one install, short enough to see new releases."""
 MAX_RENDERED = 48 * 2**20
 """Bytes of rendered pages in memory."""
+LISTS, LISTS_PER_CLIENT = 8, 2
+"""Project lists that are sent at once. Each is a download from upstream, and seconds of work."""
+ENTRIES_AT_ONCE = 50
+"""Entries of a project list after which other requests get the event loop: about a millisecond."""
 STALE_MARK = "x-dpip-stale"
 STALE = {"warning": '110 - "Response is Stale"', STALE_MARK: "1"}
 _VARY = {"vary": "Accept, Accept-Encoding"}
@@ -60,21 +68,34 @@ _CONTROL = re.compile(rb"[\x00-\x20\x7f]")
 
 
 class RenderedPages:
-    """Answers with pages that have the node's own links, and keeps those that were sent lately."""
+    """Answers with pages that have the node's own links, and keeps those that were sent lately.
 
-    def __init__(self) -> None:
+    Args:
+        workers: The turns and threads for large pages, which all handlers of a node share.
+    """
+
+    def __init__(self, workers: PageWorkers) -> None:
+        self._workers = workers
+        self._lists = Turns(LISTS, LISTS_PER_CLIENT)
         self._pages: LRUCache[Hashable, RenderedPage] = LRUCache(MAX_RENDERED, _size)
 
-    async def get(self, page: Page, tool: Tool | None = None) -> RenderedPage:
+    async def get(self, request: Request, page: Page) -> RenderedPage:
         """Return a page, which is decoded and rendered only once. Raises UpstreamInvalid.
 
         Args:
+            request: The client's HTTP request, which may have to wait for a turn.
             page: A page after all filters.
-            tool: The tool for which to add placeholders; None for none.
         """
+        if (rendered := self._pages.get((page.content.version, None))) is not None:
+            return rendered
+        async with self._workers.turn(request, page) as run:
+            return await self._get_in_turn(page, None, run)
+
+    async def _get_in_turn(self, page: Page, tool: Tool | None, run: RunInThread) -> RenderedPage:
+        # Another request may have rendered the page while this one waited for its turn.
         key = page.content.version, tool
         if (rendered := self._pages.get(key)) is None:
-            rendered = self._pages[key] = await asyncio.to_thread(_render, page, tool)
+            rendered = self._pages[key] = await run(partial(_render, page, tool))
         return rendered
 
     async def answer(
@@ -90,15 +111,24 @@ class RenderedPages:
                 command of dpip, see `placeholders.py`.
         """
         if not name:
+            # The turn lasts until the list is sent. So it is none of those that pages need.
+            resources(request).enter_context(await self._lists.take_while_connected(request))
             return await _project_list(pages, request)
         # The link of a placeholder is relative to its page.
         if (project := project_of_placeholder(name)) is not None:
             return await answer_for_placeholder(pages, project, name)
         if (redirect := redirect_to_normalized(request, name)) is not None:
             return redirect
-        page = await pages.get(page_request(request, name.removesuffix("/")))
+        wanted = page_request(request, name.removesuffix("/"))
+        page = await pages.get(self._workers.with_turns(request, wanted))
         tool = tool_for_placeholders(request, page) if with_placeholders else None
-        return await page_response(request, await self.get(page, tool), is_stale=page.is_stale)
+        if (rendered := self._pages.get((page.content.version, tool))) is not None:
+            # This takes a turn only if the encoding that the client wants is still missing.
+            in_turn = partial(self._workers.run, request, page)
+            return await page_response(request, rendered, in_turn, is_stale=page.is_stale)
+        async with self._workers.turn(request, page) as run:
+            rendered = await self._get_in_turn(page, tool, run)
+            return await page_response(request, rendered, run, is_stale=page.is_stale)
 
 
 def _render(page: Page, tool: Tool | None) -> RenderedPage:
@@ -106,13 +136,19 @@ def _render(page: Page, tool: Tool | None) -> RenderedPage:
 
 
 async def page_response(
-    request: Request, page: RenderedPage, *, is_stale: bool, max_age: int = PAGE_MAX_AGE
+    request: Request,
+    page: RenderedPage,
+    run: RunInThread,
+    *,
+    is_stale: bool,
+    max_age: int = PAGE_MAX_AGE,
 ) -> Response:
     """Return a page in the format that the client prefers, or 304 if the client has it.
 
     Args:
         request: The client's HTTP request, with Accept, Accept-Encoding and If-None-Match.
         page: The result of `render`.
+        run: Runs the work for an encoding that the page lacks so far.
         is_stale: Whether the index has failed to confirm the page, so that clients must ask again.
         max_age: Seconds for which clients other than pip may cache it.
     """
@@ -139,7 +175,7 @@ async def page_response(
     if gzipped:
         headers["content-encoding"] = "gzip"
     headers |= {"content-type": form.value, **_NO_SNIFF}
-    return Response(await _body(page, form, gzipped), 200, headers)
+    return Response(await _body(page, form, gzipped, run), 200, headers)
 
 
 async def _project_list(pages: PageSource, request: Request) -> Response:
@@ -148,7 +184,7 @@ async def _project_list(pages: PageSource, request: Request) -> Response:
     caching = f"max-age={PAGE_MAX_AGE}"
     headers = {"content-type": form.value, "cache-control": caching, **_VARY, **_NO_SNIFF}
     encode = project_list.encode_json if form.is_json else project_list.encode_html
-    pieces = await begun(request, encode(pages.projects()))
+    pieces = await begun(request, encode(_with_pauses(pages.projects())))
     if gzipped:
         headers["content-encoding"] = "gzip"
         pieces = _compressed(pieces)
@@ -158,6 +194,20 @@ async def _project_list(pages: PageSource, request: Request) -> Response:
     # That would be the length of the list, which is not known.
     del response.headers["content-length"]
     return response
+
+
+async def _with_pauses(entries: AsyncIterator[ProjectEntry]) -> AsyncGenerator[ProjectEntry]:
+    """Yield the same entries, and let the event loop run in between.
+
+    A fast index and a fast client never make it wait. It would serve nobody else until the end of
+    the list, and would not even notice that the client has gone.
+    """
+    count = 0
+    async for entry in entries:
+        yield entry
+        count += 1
+        if count % ENTRIES_AT_ONCE == 0:
+            await asyncio.sleep(0)
 
 
 async def redirect_to_root(_request: Request) -> Response:
@@ -232,13 +282,13 @@ def _override(request: Request) -> str | None:
     return values[-1] if values else None
 
 
-async def _body(page: RenderedPage, form: PageFormat, gzipped: bool) -> bytes:
+async def _body(page: RenderedPage, form: PageFormat, gzipped: bool, run: RunInThread) -> bytes:
     if form.is_json:
         if gzipped and not page.json_gzip:
-            page.json_gzip = await asyncio.to_thread(compress, page.json)
+            await run(partial(add_json_gzip, page))
         return page.json_gzip if gzipped else page.json
     if not page.html_gzip:
-        await asyncio.to_thread(add_html, page)
+        await run(partial(add_html, page))
     return page.html_gzip if gzipped else page.html
 
 
