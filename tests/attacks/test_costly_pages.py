@@ -21,8 +21,8 @@ from tests.simple.asking import request_for
 from tests.simple.fakes import FakeFiles, FakePages, application
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, zip_bytes
 
-from dpip.base.handlers.fair_shares import Turns
 from dpip.base.handlers.requests import open_resources, resources
+from dpip.base.turns import Turns
 from dpip.cache.files import archive_metadata
 from dpip.features.team import protocol
 from dpip.node.relay.host_links import HostLinks, Links

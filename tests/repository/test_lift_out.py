@@ -1,4 +1,4 @@
-"""The ipfs package stands alone: renamed, with only five small parts of `base`, its tests pass."""
+"""The ipfs package stands alone: renamed, with only a few small parts of `base`, its tests pass."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.full
 
 LEAN = ["test_cid.py", "test_dagpb.py", "test_car.py", "test_ipns.py", "gateway/test_trustless.py"]
 NAME = "lifted"
-BASE = r"\bdpip\.base\.(system|backoff|debug_log|errors|hashes|http\.pool)\b"
+BASE = r"\bdpip\.base\.(system|backoff|debug_log|errors|hashes|turns|http\.pool)\b"
 
 
 def lift(into: Path) -> None:
@@ -26,8 +26,8 @@ def lift(into: Path) -> None:
     copy(ROOT / "src/dpip/ipfs", into / NAME)
     copy(ROOT / "src/dpip/base/system", into / f"{NAME}_base/system")
     (into / f"{NAME}_base/http").mkdir()
-    for name in ("backoff.py", "debug_log.py", "errors.py", "hashes.py", "http/pool.py"):
-        shutil.copy(ROOT / "src/dpip/base" / name, into / f"{NAME}_base" / name)
+    for name in ("backoff", "debug_log", "errors", "hashes", "http/pool", "turns"):
+        shutil.copy(ROOT / f"src/dpip/base/{name}.py", into / f"{NAME}_base/{name}.py")
     copy(ROOT / "tests/ipfs", into / "tests/ipfs")
     for name in ("ports.py", "programs.py", "systems.py", "waiting.py", "conftest.py"):
         shutil.copy(ROOT / "tests" / name, into / "tests" / name)

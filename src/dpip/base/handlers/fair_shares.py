@@ -1,9 +1,9 @@
 """How clients share what is scarce on a server: threads and memory.
 
 A request of a hundred bytes can cost a second of processor time, or a response of many megabytes
-that its client never reads. So costly work waits for one of a few `Turns`, and large responses
-count against a `ResponseBudget`. Both tell clients apart by their network, so
-that a client who wants too much mostly delays itself.
+that its client never reads. So costly work waits for a turn (`base/turns.py`), and large
+responses count against a `ResponseBudget`. Both tell clients apart by their network, so that a
+client who wants too much mostly delays itself.
 """
 
 from __future__ import annotations
@@ -12,20 +12,17 @@ import asyncio
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
-from weakref import WeakValueDictionary
-
-from starlette.requests import ClientDisconnect
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import CLIENT_LABEL, client_address, resources
 from dpip.base.system.sockets import client_network
+from dpip.base.turns import Turns
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine
+    from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 
     from starlette.requests import Request
     from starlette.responses import Response
-    from starlette.types import Receive
 
     from dpip.base.handlers.responses import Handler
 
@@ -44,48 +41,6 @@ class NodeBusy(DpipError):
     slug = "node-busy"
     default_hint = "try again in a moment"
     http_status = 503
-
-
-class Turns:
-    """Limits how many requests do something at once, in total and for each client's network."""
-
-    def __init__(self, total: int, per_client: int) -> None:
-        self._total = asyncio.Semaphore(total)
-        self._per_client = per_client
-        self._clients: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
-        """An entry lasts only as long as a request holds it or waits for it."""
-        self.waiting = 0
-        """Requests that wait for other clients, and not just behind their own client's."""
-
-    async def take(self, request: Request) -> contextlib.ExitStack:
-        """Wait for a turn, and return it. Closing it gives it back, and may be repeated."""
-        of_client = self._turns_of_client(request)
-        with contextlib.ExitStack() as turn:
-            await of_client.acquire()
-            turn.callback(of_client.release)
-            self.waiting += 1
-            try:
-                await self._total.acquire()
-            finally:
-                self.waiting -= 1
-            turn.callback(self._total.release)
-            return turn.pop_all()
-
-    async def take_while_connected(self, request: Request) -> contextlib.ExitStack:
-        """Like `take`, but raise ConnectionResetError if the client goes away while it waits.
-
-        So a client cannot leave a queue of work behind. Read the request's body before this.
-        """
-        if not (self._total.locked() or self._turns_of_client(request).locked()):
-            return await self.take(request)
-        try:
-            return await while_connected(request.receive, self.take(request))
-        except ClientDisconnect:
-            raise ConnectionResetError("the client is gone") from None
-
-    def _turns_of_client(self, request: Request) -> asyncio.Semaphore:
-        network = client_network(client_address(request))
-        return self._clients.setdefault(network, asyncio.Semaphore(self._per_client))
 
 
 class SharedThreads:
@@ -112,26 +67,6 @@ class SharedThreads:
     async def aclose(self) -> None:
         """Wait for the work that is queued, and let the threads end."""
         await asyncio.to_thread(self._threads.shutdown)
-
-
-async def while_connected(receive: Receive, work: Coroutine[Any, Any, T]) -> T:
-    """Return the result of a coroutine; cancel it and raise ClientDisconnect if the client goes."""
-
-    async def wait_for_disconnect() -> None:
-        while (await receive())["type"] != "http.disconnect":
-            pass  # a part of the request's body, which means nothing here
-
-    working = asyncio.create_task(work)
-    watching = asyncio.create_task(wait_for_disconnect())
-    try:
-        await asyncio.wait([working, watching], return_when=asyncio.FIRST_COMPLETED)
-        if not working.done():
-            raise ClientDisconnect
-        return working.result()
-    finally:
-        working.cancel()
-        watching.cancel()
-        await asyncio.gather(working, watching, return_exceptions=True)
 
 
 class _Sending(NamedTuple):

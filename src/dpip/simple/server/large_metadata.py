@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from dpip.base.handlers.fair_shares import Turns
+from dpip.base.turns import Turns
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
