@@ -18,6 +18,7 @@ from tests.systems import not_on_windows
 
 from dpip import __main__, __version__, command_table, settings
 from dpip.client import control
+from dpip.client.outdated import is_outdated, outdated_warning
 from dpip.ipc.process import RunningNode
 
 
@@ -41,7 +42,7 @@ def test_a_node_whose_python_is_gone_is_replaced(tmp_path: Path, command: str) -
         assert control.ensure_running(settings.load()) == first, "it has the same code"
 
         shutil.rmtree(earlier)
-        assert "no longer installed" in control.outdated_warning(first)
+        assert "no longer installed" in outdated_warning(first)
         # This process still counts as a user of the node, as a notebook under `dpip run` would.
         done = dpip_process(*command.format(port=urlsplit(first.url).port).split())
         assert done.returncode == 0, done.stderr
@@ -56,9 +57,9 @@ def test_a_later_version_is_outdated_only_once_it_is_uninstalled(tmp_path: Path)
     info = tmp_path / "dpip-99.dist-info"
     info.mkdir()
     node = RunningNode(pid=1, started="", url="", version="99", installation=[str(info)])
-    assert not control.is_outdated(node)
+    assert not is_outdated(node)
     info.rmdir()
-    assert control.is_outdated(node)
+    assert is_outdated(node)
 
 
 @pytest.mark.parametrize(

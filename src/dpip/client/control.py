@@ -67,6 +67,7 @@ from dpip.base.system.processes import (
     start_time,
 )
 from dpip.base.timeouts import Timeouts
+from dpip.client.outdated import is_outdated, outdated_warning
 from dpip.home import Home, prepare
 from dpip.ipc.admin import (
     CATCH_UP,
@@ -283,30 +284,6 @@ def restart_if_outdated(home: Path) -> None:
             node = _restart_if_possible(home, node)
     if warning := outdated_warning(read_record(home) or node):
         sys.stderr.write(f"warning: {warning}\n")
-
-
-def is_outdated(node: RunningNode) -> bool:
-    """Return whether a node runs an earlier version, another build, or code that is deleted."""
-    if node.has_lost_installation():
-        return True
-    if node.version == __version__:
-        return not node.has_our_code()
-    from packaging.version import Version  # noqa: PLC0415 - slow, rarely needed
-
-    # A later version is not outdated. Otherwise two installations of dpip that share a home would
-    # replace each other's node in turn.
-    return Version(node.version or "0") < Version(__version__)
-
-
-def outdated_warning(node: RunningNode) -> str:
-    """Return what to tell the user about an outdated node; "" if it is not."""
-    if not is_outdated(node):
-        return ""
-    if node.has_lost_installation():
-        return f"the node runs on a Python or a dpip that is no longer installed: {RESTART_HINT}"
-    if node.version == __version__:
-        return f"the node still runs another build of dpip {__version__}: {RESTART_HINT}"
-    return f"the node still runs dpip {node.version}, not {__version__}: {RESTART_HINT}"
 
 
 def _require_same_settings(settings: Settings, node: RunningNode | None) -> None:

@@ -17,6 +17,7 @@ from dpip.cli.output import print_result
 from dpip.cli.text import printable_lines
 from dpip.client import control
 from dpip.client.environments.target_environment import NoEnvironment, target_python
+from dpip.client.outdated import outdated_warning
 from dpip.client.problems import known_problems
 from dpip.client.setup import network, service
 from dpip.client.setup.setup import LOST_TEAM, LOST_TEAM_HINT, has_lost_team, plain_tools
@@ -201,7 +202,7 @@ def _node(home: Path) -> tuple[str | None, str]:
         control.health_of(home, node)
     except NotRunning as error:
         return None, f"{error.message}: {error.hint}"
-    return node.url, control.outdated_warning(node)
+    return node.url, outdated_warning(node)
 
 
 # Deciding

@@ -35,6 +35,7 @@ from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
 from dpip.client import control
 from dpip.client.command import uv_caches
+from dpip.client.outdated import is_outdated
 from dpip.client.setup import service, setup, shell_files, team_credentials
 from dpip.client.setup.changed_values import ChangedValue, changed_values, original_text
 from dpip.client.setup.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
@@ -450,7 +451,7 @@ def _start(config: Settings, *, as_service: bool) -> str | None:
 
 def _is_outdated(home: Path) -> bool:
     node = read_record(home)
-    return node is not None and control.is_outdated(node)
+    return node is not None and is_outdated(node)
 
 
 # The files.

@@ -14,9 +14,10 @@ from dpip.base.units import format_duration, format_size
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.client import control
+from dpip.client.outdated import why_outdated
 from dpip.client.problems import known_problems
 from dpip.home import Home
-from dpip.ipc.admin import LAST_WITHHELD, REFUSED_HOSTS, STORE_USE, STRANGER_ACCESS
+from dpip.ipc.admin import LAST_WITHHELD, REFUSED_HOSTS, RESTART_HINT, STORE_USE, STRANGER_ACCESS
 from dpip.ipc.process import read_record
 from dpip.store.checks.problems import DAMAGE, ProblemJson
 
@@ -77,9 +78,8 @@ def run(args: argparse.Namespace) -> int:
         **secondary,
         **known_problems(home, node.url),
     }
-    if warning := control.outdated_warning(node):
-        message, _, hint = warning.rpartition(": ")
-        problem: ProblemJson = {"part": "node", "message": message, "hint": hint}
+    if reason := why_outdated(node):
+        problem: ProblemJson = {"part": "node", "message": reason, "hint": RESTART_HINT}
         facts |= {"status": "outdated", "problems": [problem, *facts.get("problems", ())]}
     if any(problem["part"] in DAMAGE for problem in facts.get("problems", ())):
         facts["status"] = "damaged"

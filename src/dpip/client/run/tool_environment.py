@@ -44,6 +44,7 @@ from dpip.client.command.project_indexes import extra_indexes, find_links
 from dpip.client.command.tool_settings import ToolSettings, has_own_certificates, tool_settings
 from dpip.client.git.named import git_sources
 from dpip.client.node_link import NodeLink
+from dpip.client.outdated import outdated_warning
 from dpip.client.proxy.environment import (
     ProxyOptions,
     as_activated,
@@ -202,7 +203,7 @@ def _ask_node(command: ToolCommand, settings: Settings, additions: ToolAdditions
     plan = control.proxy_plan(
         settings.home, link.node.url, plan_headers(index.url for index in indexes)
     )
-    if warning := control.outdated_warning(link.node):
+    if warning := outdated_warning(link.node):
         sys.stderr.write(f"dpip: warning: {warning}\n")
     node_indexes = _indexes_of_node(link.node.url, plan["urls"], settings)
     extra = [index for index in indexes if index.url not in node_indexes]

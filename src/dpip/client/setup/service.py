@@ -26,6 +26,7 @@ from dpip.base.system import services, users
 from dpip.base.system.places import PIP_FILE, default_home
 from dpip.client import control
 from dpip.client.command.uv_caches import caches_of_user, default_cache, known_caches
+from dpip.client.outdated import is_outdated
 from dpip.home import Home, prepare
 from dpip.ipc.process import read_record
 from dpip.settings import saved
@@ -111,7 +112,7 @@ def _prepare_home(home: Path) -> str:
 def _url_of_up_to_date_node(home: Path) -> str:
     """Return the URL of the home's node; "" if none runs, or an outdated one."""
     node = read_record(home)
-    return node.url if node and not control.is_outdated(node) else ""
+    return node.url if node and not is_outdated(node) else ""
 
 
 def _stop_node(home: Path) -> str:
