@@ -100,6 +100,7 @@ class NamedFiles:
         if origin is None:
             return  # The tool reports an invalid URL.
         self._added.append((url, sha256))
+        # Only a locked file with a hash is known to be from an index. Any other counts as direct.
         file = NamedFile(sha256, is_direct or not sha256)
         earlier = self._files.setdefault((origin, path), file)
         if earlier != file:
@@ -117,8 +118,7 @@ class NamedFiles:
         self._pending += files
         # The proxy has to know the hosts at once. Cutting each URL after the slash that ends its
         # host is quick, and leaves only a few different prefixes to parse.
-        prefixes = {url[: url.find("/", len("https://")) + 1] or url for url, _ in files}
-        for prefix in prefixes:
+        for prefix in {_up_to_path(url) for url, _ in files}:
             base_url, _ = _split_url(prefix)
             if _parse_origin(base_url) is not None:
                 self.origins.add(base_url)
@@ -159,6 +159,11 @@ class NamedFiles:
         with self._reading:
             while self._pending:
                 self.add(*self._pending.pop())
+
+
+def _up_to_path(url: str) -> str:
+    slash = url.find("/", len("https://"))
+    return url if slash == -1 else url[: slash + 1]
 
 
 def as_requested(url: str) -> str:

@@ -159,13 +159,13 @@ def _pip_commands(command: Sequence[str]) -> Iterator[Sequence[str]]:
 
 def _trailing_pip_command(arguments: Sequence[str]) -> Sequence[str]:
     """Return the command of pip at the end of another, as in `timeout 60 pip install six`."""
-    for start in range(len(arguments)):
-        is_pip = package_tool(arguments[start:]).takes_pip_options
+    start = len(arguments)
+    for position in range(len(arguments)):
         # In `uv run --with pip pip install six`, the first `pip` is a package.
-        if is_pip and arguments[start - 1] not in {"--with", "--from"}:
+        is_package = position > 0 and arguments[position - 1] in {"--with", "--from"}
+        if not is_package and package_tool(arguments[position:]).takes_pip_options:
+            start = position
             break
-    else:
-        start = len(arguments)
     before, pip = arguments[:start], arguments[start:]
     if mentions_uv(before) and not mentions_uv_run(before):
         return ()  # `uv pip install` is a command of uv, with options of its own
@@ -219,6 +219,7 @@ def _options_in_arguments(arguments: Sequence[str]) -> Iterator[PipOption]:
         name = shown.removeprefix("--")
         if name and name not in SAFE:
             # pip accepts abbreviations. Bypasses are tried first, as `--pro` may mean `--proxy`.
+            # If the full name turns out to be a safe one, `unsafe_options` drops it.
             name = next((full for full in (*BYPASSES, *SAFE) if full.startswith(name)), name)
             yield PipOption(name, shown, is_argument=True)
 
@@ -237,9 +238,11 @@ def _options_in_settings(pips: Sequence[Sequence[str]], command: ToolCommand) ->
         """Return whether dpip overrides the `proxy` in a file, which is then no bypass."""
         if is_isolated:
             return False
-        # dpip sets PIP_PROXY only if it has found a proxy in pip's settings. It may miss that of
-        # an environment which is not active, as with `pip --python env install six`.
-        return path not in environment_files or _has_proxy(environ)
+        if path in environment_files:
+            # dpip sets PIP_PROXY only if it has found a proxy in pip's settings. It may miss that
+            # of an environment which is not active, as with `pip --python env install six`.
+            return _has_proxy(environ)
+        return True
 
     # For each option's name: its value, and where it is set.
     configured: dict[str, tuple[str, str]] = {}

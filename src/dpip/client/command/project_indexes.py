@@ -109,6 +109,7 @@ def _indexes_in_strings(strings: Iterable[tuple[str, str]]) -> Iterator[NamedInd
     """Yield the indexes in pairs of a tool's name and the value of one of its settings."""
     for tool, text in strings:
         for url in _URL.findall(text):
+            # `dpip setup` has written that URL for `pip lock`. It is the node, and no other index.
             if not url.endswith(INDEX_FOR_LOCKS):
                 yield NamedIndex(url, for_all_names=True, read_by=tool)
 
@@ -119,8 +120,8 @@ def credentials_in_variables(
     """Return by index the user name and password that uv or poetry would use in a folder."""
     # These variables may name their indexes, as in UV_INDEX="acme=https://index.example/simple".
     uv_variables = f"{environ.get('UV_INDEX', '')} {environ.get('UV_DEFAULT_INDEX', '')}"
-    # Passwords are set by an index's name, and the last URL with a name gets the password. The
-    # project comes first, so that it cannot get the password of an index that the user has named.
+    # Passwords are set by an index's name. If the project and the user give the same name to an
+    # index, only the user's may get the password. So the user's come later, and win in `urls`.
     indexes = (*project_indexes(folder), *user_indexes(folder, environ))
     pairs = [(index.name, index.url) for index in indexes]
     pairs += re.findall(r"(\S+?)=(\S+)", uv_variables)
@@ -176,10 +177,10 @@ def project_indexes(folder: Path) -> Iterator[NamedIndex]:
                 # The tools report invalid files themselves.
                 with suppress(UsageError):
                     indexes += _indexes_in_document(TomlDocument.of(data), name)
-        if is_workspace_root or not has_found_project:
-            yield from indexes
         if is_workspace_root:
+            yield from indexes
             return
+        # Above the nearest project, only the root of a uv workspace still counts.
         if not has_found_project:
-            # Above the nearest project, only the root of a uv workspace still counts.
+            yield from indexes
             has_found_project = bool(indexes) or os.path.isfile(parent / PROJECT_FILE)  # noqa: PTH113

@@ -28,21 +28,25 @@ def git_sources(command: ToolCommand) -> list[GitSource]:
     texts = [*command.argv, *project_texts(command), *map(read_text, files.scripts)]
     texts += [line.requirement.url for line in files.requirements]
     locks = lock_texts(command, files)
-    # Some tools read their lock file without being told to, even from a parent folder. A program
-    # that dpip does not know, such as make, may run any of them.
+    # Some tools read their usual lock file, even from a parent folder, unless the command names
+    # another. A program that dpip does not know, such as make, may run any of these tools.
     for tool in TOOLS:
-        may_run = not command.tool.is_known or (command.tool is tool and not files.locks)
-        if tool.always_reads_lock and may_run:
+        if not tool.always_reads_lock:
+            continue
+        if not command.tool.is_known or (command.tool is tool and not files.locks):
             locks.append(LockText(tool.lock_name, command.project_text(tool.lock_name)))
     if not command.tool.is_known:
         for pattern in ("*requirements*.txt", "requirements/*.txt"):
             texts += map(read_text, islice(command.project.glob(pattern), MAX_FILES))
     sources = [source for text in texts for source in sources_in(text)]
     for lock in locks:
+        # A summary is the cached result of parsing a lock file. Each of its repositories is a URL
+        # with a commit.
         for summary in command.summaries([lock]):
             repositories = summary.repositories
             if repositories is None:
                 # A summary leaves them out if a URL has credentials, so the lock file is parsed.
                 repositories = repositories_of(packages_in(lock))
             sources += map(GitSource._make, repositories)
+    # A source has no `location` if its URL is not safe.
     return [source for source in dict.fromkeys(sources) if source.location]

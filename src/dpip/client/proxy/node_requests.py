@@ -76,13 +76,15 @@ def request_for_node(
     # The URL counts as unanswered until `note_status` is called, which a time-out prevents.
     routing.report.awaited_urls.setdefault(_without_query(origin, path), time.monotonic())
     # What the node needs to ask the host as the tool would have done travels in headers.
+    # For a file: the indexes whose pages the tool has read for it, and the hash that it expects.
     read_from, named_file = routing.expected(origin.url + path)
-    extra_indexes = routing.extra.get(origin, {})
-    explicit_indexes = [url for url, for_all_names in extra_indexes.items() if not for_all_names]
+    # The indexes that this host serves. The explicit ones are asked only for certain projects.
+    indexes_of_host = routing.extra.get(origin, {})
+    explicit_indexes = [url for url, for_all_names in indexes_of_host.items() if not for_all_names]
     context = RelayContext(
         scheme=origin.scheme,
         connection=settings,
-        indexes=tuple(extra_indexes),
+        indexes=tuple(indexes_of_host),
         explicit=tuple(explicit_indexes),
         started=node.started,
         timeout=routing.settings.timeout,
@@ -92,6 +94,7 @@ def request_for_node(
         is_direct=named_file.is_direct,
         link_pages=routing.named_files.link_pages,
         are_hashes_public=routing.locked.are_public,
+        # On any host, and not only on this one.
         extra_indexes=routing.indexes_for_all_names(),
     )
     headers.append((RELAY, json.dumps(context)))
@@ -120,6 +123,8 @@ def note_answer_of_node(routing: Routing, origin: Origin, path: str, answer: Nod
     elif not filename and answer.status in {200, 304}:
         # The path ends with a slash, as that of a project's page does.
         project = routing.note_page(url)
+        # pip may now take the file from its own cache, so that the node never sees it. After the
+        # command, the node looks there for the files of these projects.
         if user_agent(answer.agent).has_pip_cache and _STALE not in answer.headers:
             report.read_by_pip.add(project)
     elif answer.status in REDIRECTS:

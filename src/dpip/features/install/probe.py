@@ -3,6 +3,7 @@
 The user's Python runs this text with `-c`, so it imports nothing of dpip and suits any version. Its
 argument is a JSON object. "pip" is the folder to import pip from, or empty for the environment's
 own pip. "tags" has the arguments for pip's `get_supported`, from options such as `--platform`.
+`environment.py` appends the call of `main`.
 
 Tags, markers and the paths of configuration files come from pip's own modules, because dpip has to
 match this very pip. These modules are no stable interface. If one has changed, `pip` is null in the

@@ -105,7 +105,8 @@ class FileTransaction:
         self._write([["package"]])
 
     def remove(self, paths: Iterable[Path]) -> None:
-        """Remove files and folders. A package stops counting as installed before it loses any."""
+        """Remove files and folders."""
+        # The .dist-info goes first, so that a package which lacks files never counts as installed.
         moves = [
             (self.folder / f"old-{next(self._numbers)}", path)
             for path in sorted(paths, key=lambda path: ".dist-info" not in str(path))
@@ -116,7 +117,7 @@ class FileTransaction:
 
     def add(self, tree: Path) -> None:
         """Merge the contents of a staged folder into the root. Its files replace existing ones."""
-        # A package counts as installed once its .dist-info is there.
+        # The .dist-info comes last, because it makes the package count as installed.
         moves = self._moves(tree, self.root)
         self.replace(sorted(moves, key=lambda move: move[0].suffix == ".dist-info"))
 
@@ -284,6 +285,7 @@ def _moves_to_undo(root: Path) -> list[_Move]:
         elif kind == "known":
             known_digests.update(values)
         elif kind == "package":
+            # ["package", NAME] begins the moves of a package, and ["package"] ends them.
             unfinished = values
             first_unfinished_move = len(moves)
         else:
@@ -327,11 +329,14 @@ def _take_back(path: Path, staged: Path, files: frozenset[str]) -> None:
     """Remove what was added at `path`, and note that by leaving something at `staged`."""
     present = set(_files_in(path))
     ours = {name for name in present if name in files or _source_of(name) in files}
+    # If nobody has added files, one rename removes everything. That includes a `path` which is a
+    # single file: both sets are empty then.
     if ours == present:
         try:
             path.rename(staged)
         except OSError as error:
-            # The kill was in an earlier layer of an image, or somebody has removed it already.
+            # Delete the files one by one in two cases. EXDEV: a container cannot rename a folder
+            # from a lower layer of its image. ENOENT: somebody has removed the folder already.
             if error.errno not in {errno.EXDEV, errno.ENOENT} or path.is_symlink():
                 raise
         else:
