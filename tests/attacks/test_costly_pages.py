@@ -21,7 +21,8 @@ from tests.simple.asking import request_for
 from tests.simple.fakes import FakeFiles, FakePages, application
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, zip_bytes
 
-from dpip.base.handlers.requests import open_resources, resources
+from dpip.base.handlers.fair_shares import SharedThreads
+from dpip.base.handlers.requests import CLIENT_LABEL, open_resources, resources
 from dpip.base.turns import Turns
 from dpip.cache.files import archive_metadata
 from dpip.features.team import protocol
@@ -112,6 +113,18 @@ def test_a_flood_for_a_large_page_delays_nothing_else_and_leaves_no_work_behind(
         assert {type(error) for error in ended} == {ConnectionResetError}
         server.slow.may_end.set()
         await first
+
+    asyncio.run(main())
+
+
+def test_strangers_cannot_take_the_turns_of_members() -> None:
+    async def main() -> None:
+        workers = SharedThreads("test", 1, 1, threads=1)
+        member = request_for(client=MEMBER)
+        member.scope[CLIENT_LABEL] = "alice"
+        stranger = request_for(client=ATTACKER)
+        async with asyncio.timeout(20), workers.turn(stranger), workers.turn(member) as run:
+            assert await run(lambda: "done") == "done"
 
     asyncio.run(main())
 

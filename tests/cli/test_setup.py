@@ -7,6 +7,7 @@ import json
 import os
 import random
 import re
+import shlex
 import shutil
 import socket
 import subprocess
@@ -549,9 +550,13 @@ def test_undoing_works_after_pip_has_rewritten_its_file(index: PublicIndex) -> N
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("deleted", ["trusted-host", "index-url", "# Replaced", "# Added"])
+@pytest.mark.parametrize(
+    "deleted",
+    ["trusted-host", "index-url", ("trusted-host", "index-url"), "# Replaced", "# Added"],
+    ids=str,
+)
 def test_undoing_brings_back_the_users_index_after_a_line_was_deleted(
-    user: Path, deleted: str
+    user: Path, deleted: str | tuple[str, ...]
 ) -> None:
     config = user / ".config/pip/pip.conf"
     config.parent.mkdir(parents=True)
@@ -575,6 +580,17 @@ def test_undoing_works_after_the_data_directory_was_deleted(user: Path) -> None:
     shutil.rmtree(dpip("config", "get", "home").stdout.strip())
     assert dpip("setup", "--undo").returncode == 0
     assert config.read_text() == before
+    assert not list(user.rglob("dpip*.sh"))
+
+
+@pytest.mark.full
+def test_undoing_leaves_the_setup_of_another_data_directory(user: Path, tmp_path: Path) -> None:
+    assert dpip("setup").returncode == 0
+    before = files(user / ".config")
+    refused = dpip("setup", "--undo", DPIP_HOME=str(tmp_path / "second"))
+    assert files(user / ".config") == before
+    advised = shlex.split(refused.stderr.split("`")[1])
+    assert dpip(*advised[1:], DPIP_HOME=str(tmp_path / "second")).returncode == 0
     assert not list(user.rglob("dpip*.sh"))
 
 

@@ -232,6 +232,14 @@ def test_root_leaves_no_bytecode_in_the_users_installation(laptop: Laptop) -> No
 
 
 @pytest.mark.full
+def test_root_with_a_data_directory_of_its_own_leaves_the_users_settings(laptop: Laptop) -> None:
+    environ = {"DPIP_HOME": str(laptop.folder / "own"), "SUDO_UID": str(NOBODY)}
+    assert "`sudo -H`" in laptop.sudo(*DPIP, "setup", **environ).stderr
+    succeeds(laptop.sudo(*DPIP, "setup", **environ, HOME=str(laptop.folder)))
+    assert list(laptop.home.iterdir()) == []
+
+
+@pytest.mark.full
 def test_a_sticky_folder_of_the_user_is_still_the_users(laptop: Laptop) -> None:
     succeeds(laptop.user("sh", "-c", "mkdir -p .local/share .cache; chmod +t .local/share .cache"))
     succeeds(laptop.sudo(*INSTALL))

@@ -95,7 +95,7 @@ def restore(text: str) -> str:
                 others.insert(0, block[0])
             edited = {_key(each) for each in others}
             kept += others
-            if kept and not others and not "".join(block).endswith("\n"):
+            if kept and block and not others and not "".join(block).endswith("\n"):
                 kept[-1] = kept[-1].removesuffix("\n")
         elif before != line:
             # Without this, a value that was edited since would be there twice.

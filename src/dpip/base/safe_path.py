@@ -10,7 +10,11 @@ import sys
 
 def with_safe_path(python: object, *arguments: object) -> "list[str]":
     """Return the command for a Python with these arguments, which start with `-m` or `-c`."""
-    return [str(python), __file__, *map(str, arguments)]
+    options = []
+    if sys.dont_write_bytecode and not sys.flags.dont_write_bytecode:
+        # Root runs a user's installation (see `dpip/__main__.py`), and no child inherits that.
+        options.append("-B")
+    return [str(python), *options, __file__, *map(str, arguments)]
 
 
 if __name__ == "__main__":

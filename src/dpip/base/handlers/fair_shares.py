@@ -47,17 +47,20 @@ class SharedThreads:
     """Threads for one kind of costly work, which clients use in turns.
 
     The default thread pool stays free for other requests. Only those who have a turn queue work
-    for these threads, so little is left to do for a client that has gone.
+    for these threads, so little is left to do for a client that has gone. Clients with a token
+    have `total` turns of their own, so that strangers cannot keep them waiting.
     """
 
     def __init__(self, name: str, total: int, per_client: int, *, threads: int) -> None:
-        self._turns = Turns(total, per_client)
+        self._of_members = Turns(total, per_client)
+        self._of_strangers = Turns(total, per_client)
         self._threads = ThreadPoolExecutor(threads, name)
 
     @contextlib.asynccontextmanager
     async def turn(self, request: Request) -> AsyncIterator[Callable[..., Awaitable[Any]]]:
         """Hold a turn, and give `run`. Raises as `Turns.take_while_connected` does."""
-        with await self._turns.take_while_connected(request):
+        turns = self._of_members if request.get(CLIENT_LABEL) else self._of_strangers
+        with await turns.take_while_connected(request):
             yield self.run
 
     async def run(self, function: Callable[..., T], /, *arguments: Any) -> T:

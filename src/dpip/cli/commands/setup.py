@@ -11,6 +11,7 @@ import contextlib
 import json
 import os
 import re
+import shlex
 import socket
 import sys
 from dataclasses import asdict, dataclass, field
@@ -22,13 +23,21 @@ from urllib.parse import urlsplit
 from dpip import settings
 from dpip.base import output
 from dpip.base.config_lines import restore
-from dpip.base.errors import DpipError, NotRunning, OutputNotWritable, PortTaken, UsageError
+from dpip.base.errors import (
+    DpipError,
+    HomeOfAnotherUser,
+    NotRunning,
+    OutputNotWritable,
+    PortTaken,
+    UsageError,
+)
 from dpip.base.http.addresses import is_reader_address
 from dpip.base.http.credentials import Credentials
 from dpip.base.http.pip_config import pip_index, public_index_url
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import without_credentials
 from dpip.base.invitation import Invitation
+from dpip.base.system import users
 from dpip.base.system.programs import find_program
 from dpip.cli.arguments import add_json
 from dpip.cli.commands.config import change
@@ -101,7 +110,9 @@ def run(args: argparse.Namespace) -> int:
     config = settings.load()
     record = SetupRecord.of(config.home)
     if args.undo:
-        _add_unrecorded_files(record, args.scope or "user")
+        if args.scope != "global":
+            _refuse_home_of_sudo_user()
+        _add_unrecorded_files(config.home, record, args.scope or "user")
         restored = [name for name, scope in record.files.items() if args.scope in {None, scope}]
         if not args.dry_run:
             undo(config.home, record, restored)
@@ -144,6 +155,8 @@ def set_up(
     """Start the node and change all files; returns what was done, or would be with `--dry-run`."""
     if not 0 <= (port or 0) < 2**16:
         raise UsageError("--port must be between 1 and 65535")
+    if scope == "user":
+        _refuse_home_of_sudo_user()
     # The port of the home counts here, not that of the environment.
     own = _own_settings(config, port)
     config = config._replace(**own)
@@ -168,6 +181,17 @@ def set_up(
         _write_files(plan, record)
     answer["warnings"] = _check_tools(plan)
     return answer
+
+
+def _refuse_home_of_sudo_user() -> None:
+    """Keep a root with a data directory of its own out of the settings of sudo's caller."""
+    # Without sudo, as in a container, root may well work in a home directory that it does not own.
+    owner = users.other_owner(Path.home())
+    if owner is not None and os.environ.get("SUDO_UID") == str(owner):
+        raise HomeOfAnotherUser(
+            f"root would change the settings of {users.name_of(owner)} in {Path.home()}",
+            hint="to set up root's own tools, use `sudo -H`",
+        )
 
 
 @dataclass(frozen=True)
@@ -528,13 +552,22 @@ def _create_folders(files: Iterable[Path], record: SetupRecord) -> None:
         output.check(path)
 
 
-def _add_unrecorded_files(record: SetupRecord, scope: str) -> None:
+def _add_unrecorded_files(home: Path, record: SetupRecord, scope: str) -> None:
     """Find dpip's changes in the files themselves, if the record knows of none in a scope.
 
-    The user may have deleted the data directory, and the record with it, before `--undo`.
+    The user may have deleted the data directory, and the record with it, before `--undo`. Raises
+    UsageError if there is nothing else to undo, and the changes are those of another one.
     """
     if scope in record.files.values():
         return
+    other_home = setup.home_of_shells(scope, os.environ)
+    if other_home is not None and scope in SetupRecord.of(other_home).files.values():
+        if record.files:
+            return
+        raise UsageError(
+            f"the tools are set up for the data directory {other_home}, and not for {home}",
+            hint=f"to undo that, run `dpip setup --undo --home {shlex.quote(str(other_home))}`",
+        )
     for path in setup.files_of_scope(scope, os.environ):
         text = read(path)
         if text != restore(text) or _lines_with_node(text, node_url=""):

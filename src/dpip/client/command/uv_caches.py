@@ -21,6 +21,7 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base.system import users
 from dpip.home import Home
 from dpip.tools.files import table
 from dpip.tools.uv import UV
@@ -136,6 +137,8 @@ def remember_caches(home: Path, caches: Iterable[Path]) -> None:
     # Each record is a file with the cache's path and a NUL byte, named after the path's hash.
     records = Home(home).uv_caches
     for cache in caches:
+        if users.other_owner(cache) is not None:
+            continue  # Root's node must not delete in a folder that another user controls.
         record = records / blake2b(bytes(cache), digest_size=12).hexdigest()
         text = bytes(cache) + b"\0"
         with contextlib.suppress(OSError):

@@ -70,7 +70,7 @@ from dpip.client.setup.plain_tools import (
     proxy_variable,
 )
 from dpip.client.setup.service import node_variables
-from dpip.client.setup.shell_check import ShellCheck, is_for_member
+from dpip.client.setup.shell_check import ShellCheck, home_in, is_for_member
 from dpip.client.setup.versions import printed_version
 from dpip.home import Home
 from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
@@ -474,6 +474,12 @@ def _overriding_index(environment: Path | None, environ: Mapping[str, str]) -> s
             if any("index-url" in section for section in in_file(path).values()):
                 return f"index-url from {path}"
     return ""
+
+
+def home_of_shells(scope: str, environ: Mapping[str, str]) -> Path | None:
+    """Return the data directory whose node new shells start; None if they start none."""
+    check_path = shell_files.script_path(scope, environ).with_name(shell_files.CHECK_NAME)
+    return home_in(read(check_path).split("\n"))
 
 
 def has_lost_team(settings: Settings, environ: Mapping[str, str]) -> bool:

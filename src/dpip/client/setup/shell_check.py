@@ -23,19 +23,21 @@ from __future__ import annotations
 
 import re
 import shlex
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.http.pip_config import is_network_variable, network_variables
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
-    from pathlib import Path
 
     from dpip.home import Home
 
 _EXPORT = "export "
-_ASSIGNMENT = re.compile(r"""^export (\w+)=((?:'[^']*'|"'"|[^\s'"])*)\n""", re.MULTILINE)
-"""A variable as `shlex.quote` writes it. A value in quotes may span several lines."""
+_VALUE = r"""((?:'[^']*'|"'"|[^\s'"])*)\n"""
+"""A value as `shlex.quote` writes it, and the end of its line. It may span several lines."""
+_ASSIGNMENT = re.compile(rf"^export (\w+)={_VALUE}", re.MULTILINE)
+_HOME_ASSIGNMENT = re.compile(f"^dpip_home={_VALUE}", re.MULTILINE)
 _SCRIPT = r"""
 say() { printf 'dpip: %s\n' "$@" >&2; }
 
@@ -218,9 +220,13 @@ def is_for_member(lines: Sequence[str], home: Home) -> bool:
 
 def starts_node_of(lines: Sequence[str], home: Home) -> bool:
     """Return whether the lines of a check script start the node of this home."""
-    assignment = f"dpip_home={shlex.quote(str(home.shared.root))}"
-    # Not a search in the list: a path may have a line break.
-    return f"\n{assignment}\n" in "\n".join(lines)
+    return home_in(lines) == home.shared.root
+
+
+def home_in(lines: Sequence[str]) -> Path | None:
+    """Return the data directory that the lines of a check script name; None if they name none."""
+    match = _HOME_ASSIGNMENT.search("\n".join(lines))
+    return Path("".join(shlex.split(match[1]))) if match else None
 
 
 def exported_in(lines: Sequence[str]) -> dict[str, str]:

@@ -8,6 +8,8 @@ from functools import partial
 from itertools import filterfalse
 from typing import TYPE_CHECKING
 
+from cachetools import LRUCache
+
 from dpip.base.errors import DpipError
 from dpip.cache.files.fetchers import FilesByScheme
 from dpip.cache.sharing import UpstreamSharing
@@ -42,7 +44,7 @@ from dpip.store.state.rules_in_force import RulesInForce
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
+    from collections.abc import Awaitable, Callable, Hashable, Sequence
 
     from dpip.cache.pages.cache import PageCache
     from dpip.cache.protocols import FileFetcher, PageFetcher
@@ -285,14 +287,19 @@ class RemovedIndexFilter:
 
     def __init__(self, followed: FollowedLayer) -> None:
         self._followed = followed
+        self._without_such_files: LRUCache[Hashable, bool] = LRUCache(1000)
+        """The versions of pages that were examined already, so that they need no turn again."""
 
     async def apply(self, page: Page, request: PageRequest) -> Page:
         """Return a page without such files. If it has no others, raise as if none were stored."""
         if not page.is_stale or page.index_url != OWN_INDEX:
             return page
+        if self._without_such_files.get(page.content.version):
+            return page
         async with request.turn(page) as run:
             project = await run(lambda: page.content.project)
         if not any(file.url.startswith(SCHEME) for file in project.files):
+            self._without_such_files[page.content.version] = True
             return page
         offered: list[File] = []
         for index in self._followed.indexes:
