@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.protocols import PageFetcher
     from dpip.cli.additions import DoctorReport, StatusReport
+    from dpip.cli.output import Field
     from dpip.client.run.node_session import NodeSession
     from dpip.client.run.tool_additions import ToolRun
     from dpip.features.prefetch.stored.index import SnapshotFiles
@@ -263,11 +264,11 @@ def status_queries() -> list[Callable[[Admin], StatusReport]]:
     return [team_status, guard_status]
 
 
-def status_of_transfers() -> list[Callable[[Health, Settings], list[str]]]:
-    """Return the functions that turn `/healthz` into the lines below those about the store."""
-    from dpip.features.peers.status_lines import peer_lines
+def status_of_transfers() -> list[Callable[[Health, Settings], list[Field]]]:
+    """Return the functions that turn `/healthz` into the fields below the one about the store."""
+    from dpip.features.peers.status_lines import peer_fields
 
-    return [peer_lines]
+    return [peer_fields]
 
 
 # `dpip doctor`

@@ -14,7 +14,7 @@ from tests.features.prefetch.reading import read
 from tests.node.nodes import node
 from tests.timeouts import expiring, patient
 
-from dpip.cli.commands.status import _store_lines
+from dpip.cli.commands.status import _store_field
 from dpip.features.prefetch.fetching.kept import keep
 from dpip.features.prefetch.planning.plan import Plan
 from dpip.ipfs.disk import size_limit
@@ -169,9 +169,9 @@ def test_a_node_that_is_never_quiet_keeps_its_limit_or_says_why_not(
         totals.update(archives=count, archive_bytes=count * GB)
         asyncio.run(maintenance.run_if_due())
     assert rounds == [2 * GB]
-    first, warning, _ = _store_lines(maintenance.use())
-    assert first.startswith("store: 3 GB of at most 2 GB; ")
-    assert "3 GB are never removed" in warning
+    field = _store_field(maintenance.use())
+    assert field.text.startswith("3 GB of at most 2 GB; ")
+    assert "3 GB are never removed" in field.details[0]
 
 
 def test_a_round_follows_a_download_that_leaves_the_totals_as_they_were(

@@ -165,13 +165,22 @@ def test_stopping_does_not_wait_until_build_requirements_are_unpacked(
     assert in_time == [True]
 
 
+@pytest.mark.parametrize(
+    ("requires", "cause"),
+    [
+        (["helper>1"], "no version of helper matches"),
+        (["lamp==1.0", "lamp==2.0"], "lamp==1.0 and lamp==2.0 exclude each other"),
+        (["shade", "lamp==1.0"], "shade 1.0 requires lamp==2.0"),
+    ],
+)
 def test_unsatisfiable_build_requirements(
-    index: FixtureIndex, capsys: pytest.CaptureFixture[str]
+    index: FixtureIndex, capsys: pytest.CaptureFixture[str], requires: list[str], cause: str
 ) -> None:
-    index.add("src", source("src", ["helper>1"]))
+    index.add("lamp", wheel("lamp", "1.0"), wheel("lamp", "2.0"))
+    index.add("shade", wheel("shade", "1.0", requires=["lamp==2.0"]))
+    index.add("src", source("src", requires))
     assert resolve(index, "src") == 1
-    said = capsys.readouterr().err
-    assert "its build requirements cannot be met: no version of helper matches" in said
+    assert f"its build requirements cannot be met: {cause}" in capsys.readouterr().err
 
 
 def test_backend_output_of_any_kind(

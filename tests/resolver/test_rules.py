@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 from tests.resolver.indexes import LINUX, World, given, pins
 
+from dpip.resolver.errors import BadDirect
 from dpip.resolver.formats.requirement import parse
 from dpip.resolver.markers import environment
-from dpip.resolver.search.direct_requirements import BadDirect
 from dpip.resolver.search.facts import (
     CandidateFile,
     Dependencies,

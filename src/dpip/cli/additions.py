@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.protocols import PageFetcher
+    from dpip.cli.output import Field
     from dpip.client.run.node_session import NodeSession
     from dpip.ipc.admin import Admin
     from dpip.ipc.answers import Health
@@ -41,7 +42,7 @@ class StatusReport(NamedTuple):
 
     facts: Mapping[str, object]
     """Added to the output of `--json`."""
-    lines: list[str]
+    fields: list[Field]
     status: str = ""
     """Replaces the status of the node, unless it is empty."""
     has_team: bool = False
@@ -71,7 +72,7 @@ class CommandTable(ToolAdditions, Protocol):
         self, command: Sequence[str], session: NodeSession, *, use_pip: bool
     ) -> int: ...
     def status_queries(self) -> list[Callable[[Admin], StatusReport]]: ...
-    def status_of_transfers(self) -> list[Callable[[Health, Settings], list[str]]]: ...
+    def status_of_transfers(self) -> list[Callable[[Health, Settings], list[Field]]]: ...
     def doctor_of_home(self) -> list[Callable[[Settings], DoctorReport]]: ...
     def doctor_gaps(self) -> DoctorReport: ...
     def doctor_of_folder(self) -> list[Callable[[Settings], DoctorReport]]: ...

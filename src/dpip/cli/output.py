@@ -13,7 +13,7 @@ from dpip.cli.streams import TerminalStream, terminal_of
 from dpip.cli.text import printable_lines
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from dpip.cli.terminal import ProgressLine
 
@@ -115,6 +115,24 @@ class Progress:
             yield
 
 
+class Field(NamedTuple):
+    """One item of a report such as `dpip status`."""
+
+    title: str
+    text: str
+    details: Sequence[str] = ()
+    """Further lines, such as a hint."""
+
+
+def lines_of(fields: Iterable[Field]) -> list[str]:
+    """Return a line `title: text` for each field, with its details indented below it."""
+    lines = []
+    for field in fields:
+        lines.append(f"{field.title}: {field.text}")
+        lines += [f"  {detail}" for detail in field.details]
+    return lines
+
+
 class Table(NamedTuple):
     """A result as people read it. Without `head`, the first column has the titles of the rows."""
 
@@ -124,13 +142,12 @@ class Table(NamedTuple):
     """The style of the cells with a certain text, such as {"ok": "green"}."""
 
     @classmethod
-    def of_fields(cls, lines: Sequence[str], styles: Mapping[str, str]) -> Table:
-        """Return `title: text` lines as a table. Indented lines continue the text above them."""
+    def of_fields(cls, fields: Iterable[Field], styles: Mapping[str, str]) -> Table:
+        """Return fields as a table, with their details in the column of their texts."""
         rows = []
-        for line in lines:
-            title, colon, text = line.partition(": ")
-            is_field = colon and not line.startswith(" ")
-            rows.append((title, text) if is_field else ("", line.removeprefix("  ")))
+        for field in fields:
+            rows.append((field.title, field.text))
+            rows += [("", detail) for detail in field.details]
         return cls((), rows, styles)
 
     def lines(self) -> list[str]:

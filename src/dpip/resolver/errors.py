@@ -30,6 +30,15 @@ class MetadataDiffers(DpipError):
     )
 
 
+class BadDirect(DpipError):
+    """A direct reference or a source cannot be read, or contains another project."""
+
+    slug = "bad-direct-requirement"
+    side = "theirs"
+    lacks_build = False
+    """Whether the reason is a build that has failed, or was not allowed."""
+
+
 class BuildFailed(DpipError):
     """Building the metadata or the wheel of a source distribution failed."""
 

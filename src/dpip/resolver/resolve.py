@@ -38,7 +38,6 @@ from dpip.resolver.metadata import records
 from dpip.resolver.metadata.cache_keys import CacheKeys
 from dpip.resolver.metadata.sources import MetadataReader
 from dpip.resolver.missing_hashes import with_hashes
-from dpip.resolver.search.report import CONCLUSION
 from dpip.resolver.search.request import ResolveRequest, UserRequirement
 from dpip.resolver.search.requirement_chain import with_requirement_chain
 from dpip.resolver.search.result import Impossible, Solution
@@ -375,7 +374,7 @@ class DependencyReaders:
         finally:
             facts.close()
         if not isinstance(solution, Solution):
-            reason = _reason(solution.explanation.lines[-1])
+            reason = solution.explanation.cause[:MAX_REASON]
             raise BuildFailed(f"{where}: its build requirements cannot be met: {reason}")
         return [self._resolver.wheel(pin, inner) for pin in solution.pins]
 
@@ -385,18 +384,6 @@ def _project_of(where: str) -> str:
     if "/" in where:
         return where
     return project_from_filename(where) or where
-
-
-def _reason(line: str) -> str:
-    """Return the reason in the last sentence of an explanation, without its standard phrases.
-
-    "You require" and "your requirements" would be wrong here: these are the requirements of a
-    build. Of "Because you require x ([build-system] requires), but no index has a project x, your
-    requirements cannot be satisfied.", what is left is "no index has a project x".
-    """
-    _, _, rest = line.partition(f"({BUILD_ORIGIN})")
-    reason = (rest or line).removesuffix(f", {CONCLUSION}.")
-    return reason.removeprefix(",").strip().removeprefix("and ").removeprefix("but ")[:MAX_REASON]
 
 
 def _build_request(

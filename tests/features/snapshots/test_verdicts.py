@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from urllib.parse import urljoin
 
 import pytest
 from tests.air_gap.random_cases import source_archive
@@ -284,6 +285,16 @@ def test_a_build_on_this_machine_is_no_advice_for_another_platform() -> None:
     Path("setup.py").write_text("setup(install_requires=computed())")
     assert "on such a machine" not in create(code=1)
     assert "on such a machine" in create("--platform", "windows", code=1)
+
+
+def test_an_archive_at_a_url_with_hidden_dependencies_gets_the_advice_to_build(
+    index: FixtureIndex,
+) -> None:
+    archive = source_archive(wheel("stool", "1.0"), hides_dependencies=True, asked=[], saws=())
+    index.add("stool", archive)
+    url = urljoin(index.url, f"/packages/{archive.filename}")
+    Path("requirements.txt").write_text(f"stool @ {url}")
+    assert "finds the dependencies, by running their code" in create(code=1)
 
 
 def test_a_wheelhouse_needs_its_python_only_on_the_closed_machine() -> None:

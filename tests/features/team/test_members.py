@@ -18,11 +18,12 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until_async
 
 from dpip.base.errors import DiskFull
+from dpip.cli.output import lines_of
 from dpip.compose import build
 from dpip.features.guard.rules import Action
 from dpip.features.private.packages import ImportedFile, PrivatePackages
 from dpip.features.team.members import Contact, Members
-from dpip.features.team.status import team_lines
+from dpip.features.team.status import team_field
 from dpip.features.team.stored_rules import Teams
 from dpip.settings import Settings
 from dpip.simple.routing import TEAM, Routes, add_team_routes
@@ -306,7 +307,7 @@ async def test_a_member_is_told_while_the_server_lacks_its_feed(office: Office) 
         await office.server.core.rules.reload()
         status = await alice.node.features.team.status()
         assert status is not None
-        return "\n".join(team_lines(status))
+        return "\n".join(lines_of([team_field(status)]))
 
     office.server.features.guard.policy.feeds_tried.set()
     alice, home = await office.member(), office.server.settings.home

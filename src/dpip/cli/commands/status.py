@@ -1,6 +1,6 @@
 """`dpip status`: the address and health of the node.
 
-Features add facts and lines of their own, see `command_table.py`.
+Features add facts and fields of their own, see `command_table.py`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.base.units import format_duration, format_size
 from dpip.cli.arguments import add_json
-from dpip.cli.output import Table, print_result
+from dpip.cli.output import Field, Table, lines_of, print_result
 from dpip.client import control
 from dpip.client.outdated import why_outdated
 from dpip.client.problems import known_problems
@@ -99,77 +99,90 @@ def run(args: argparse.Namespace) -> int:
     for report in reports:
         answer.update(report.facts)
     answer.update(activity)
-    lines = _described(facts, reports, activity, loaded, command_table)
-    table = Table.of_fields(lines, {facts["status"]: _STYLES.get(facts["status"], "bold yellow")})
-    print_result(answer, *lines, as_json=args.json, table=table)
+    fields = _problem_fields(facts, activity)
+    for report in reversed(reports):
+        fields += report.fields
+    fields += _work_fields(facts, reports, activity, loaded)
+    for describe_transfers in command_table.status_of_transfers():
+        fields += describe_transfers(facts, loaded)
+    fields += _location_fields(facts)
+    table = Table.of_fields(fields, {facts["status"]: _STYLES.get(facts["status"], "bold yellow")})
+    print_result(answer, *lines_of(fields), as_json=args.json, table=table)
     return 0
 
 
-def _described(
-    facts: _Facts,
-    reports: list[StatusReport],
-    activity: _Activity,
-    loaded: settings.Settings,
-    command_table: CommandTable,
-) -> list[str]:
-    """Return what needs attention, then what the node does, then where it is."""
-    lines = []
+def _problem_fields(facts: _Facts, activity: _Activity) -> list[Field]:
+    """Return the status of the node, and what needs attention."""
+    fields = []
     if withheld := activity.get("withheld"):
         # It comes first: a plain tool may just have failed without saying why.
         refusal, age = withheld["refusal"], format_duration(withheld["age"])
-        lines += [f"withheld: {refusal['message']} (asked for {age} ago)"]
-        lines += [f"  hint: {refusal['hint']}"]
-    lines.append(f"status: {facts['status']}")
+        text = f"{refusal['message']} (asked for {age} ago)"
+        fields.append(Field("withheld", text, [f"hint: {refusal['hint']}"]))
+    problems = []
     for problem in facts.get("problems", ()):
         detail: str = problem.get("detail", "")
-        lines.append(f"  {problem['part']}: {problem['message']} {detail}")
-        lines.append(f"    hint: {problem['hint']}")
+        problems.append(f"{problem['part']}: {problem['message']} {detail}".rstrip())
+        problems.append(f"  hint: {problem['hint']}")
+    fields.append(Field("status", facts["status"], problems))
     if refused := activity.get("refused_hosts"):
         names = ", ".join(
             f"{each['host']!a} ({format_duration(each['age'])} ago)" for each in refused
         )
-        lines.append(f"refused: requests for the host name {names}")
-        lines.append("  hint: if that is a name of this node, add it to the setting allowed_hosts")
-    for report in reversed(reports):
-        lines += report.lines
+        hint = "hint: if that is a name of this node, add it to the setting allowed_hosts"
+        fields.append(Field("refused", f"requests for the host name {names}", [hint]))
+    return fields
+
+
+def _work_fields(
+    facts: _Facts, reports: list[StatusReport], activity: _Activity, loaded: settings.Settings
+) -> list[Field]:
+    """Return whom the node serves, what it has saved, and what it stores."""
+    fields = []
     is_for_readers: bool = facts.get("readers_only", False)
     if is_for_readers:
-        lines.append("sharing: only with readers; `dpip config set share_upstream on` lifts that")
-    lines += _stranger_lines(activity.get("strangers"))
+        text = "only with readers; `dpip config set share_upstream on` lifts that"
+        fields.append(Field("sharing", text))
+    if access := activity.get("strangers"):
+        fields.append(_stranger_field(access))
     savings = facts.get("savings")
     has_team = any(report.has_team for report in reports)
     has_used_peers = facts.get("files_from_peers", 0) > 0
     if savings and (has_team or has_used_peers or not is_alone(facts, loaded)):
-        lines.append(f"savings: {savings['text']}")
+        fields.append(Field("savings", savings["text"]))
     elif savings and savings["saved_bytes"]:
         saved = format_size(savings["saved_bytes"])
-        lines.append(f"savings: {savings['percent']} % from the cache, {saved} saved this month")
+        text = f"{savings['percent']} % from the cache, {saved} saved this month"
+        fields.append(Field("savings", text))
     if "store" in activity:
-        lines += _store_lines(activity["store"])
+        fields.append(_store_field(activity["store"]))
     is_offline: bool = facts.get("offline", False)
     lacks_upstream: bool = facts.get("without_upstream", False)
     if is_offline:
-        lines.append("offline: only what is stored is served")
+        fields.append(Field("offline", "only what is stored is served"))
     elif lacks_upstream:
-        lines.append("network: upstream is not reached; snapshots and stored packages are served")
-    for describe_transfers in command_table.status_of_transfers():
-        lines += describe_transfers(facts, loaded)
-    places: dict[str, str | None] = {
+        text = "upstream is not reached; snapshots and stored packages are served"
+        fields.append(Field("network", text))
+    return fields
+
+
+def _location_fields(facts: _Facts) -> list[Field]:
+    """Return the addresses and folders of the node, and its process."""
+    locations: dict[str, str | None] = {
         "url": facts["url"],
         "https": facts.get("https"),
         "upstream": facts.get("upstream"),
         "state": facts.get("state"),
         "home": facts["home"],
     }
-    lines += [f"{label}: {place}" for label, place in places.items() if place]
+    fields = [Field(title, location) for title, location in locations.items() if location]
     if secondary := facts.get("guest"):
-        lines.append(
-            "shared: {keeper} is the primary; downloads here go to {folder}".format(**secondary)
-        )
+        text = "{keeper} is the primary; downloads here go to {folder}".format(**secondary)
+        fields.append(Field("shared", text))
     name = f"{facts['name']}, " if facts.get("name", "dpip") != "dpip" else ""
     version: str = facts.get("version", "unknown")
-    lines.append(f"node: {name}version {version}, process {facts['pid']}")
-    return [line.rstrip() for line in lines]
+    fields.append(Field("node", f"{name}version {version}, process {facts['pid']}"))
+    return fields
 
 
 def is_alone(facts: Health, loaded: settings.Settings) -> bool:
@@ -178,27 +191,25 @@ def is_alone(facts: Health, loaded: settings.Settings) -> bool:
     return not (seeks_peers or facts.get("peers", 0) > 0)
 
 
-def _stranger_lines(access: StrangerAccess | None) -> list[str]:
-    if access is None:
-        return []
+def _stranger_field(access: StrangerAccess) -> Field:
     names = [
         f"{name} (opened by {opened_by})" if opened_by else name
         for name, opened_by in access["may_use"].items()
     ]
-    line = f"strangers: may use {', '.join(names) or 'nothing'}"
+    text = f"may use {', '.join(names) or 'nothing'}"
     if networks := access["reader_networks"]:
-        line += f"; clients in {', '.join(networks)} may also read private packages"
-    return [line]
+        text += f"; clients in {', '.join(networks)} may also read private packages"
+    return Field("strangers", text)
 
 
-def _store_lines(store: StoreUse) -> list[str]:
+def _store_field(store: StoreUse) -> Field:
     size, limit = format_size(store["size"]), format_size(store["limit"])
     free, protected = format_size(store["free"]), format_size(store["protected"])
     of_limit = f" of at most {limit}" if store["limit"] else ", no limit"
-    lines = [f"store: {size}{of_limit}; {free} free on the disk"]
+    details = []
     if store["protected"]:
-        lines += [
-            f"  {protected} are never removed, so other packages are kept only for minutes",
-            "    hint: they are prefetched, pinned, uploaded or mirrored; raise store_size",
+        details = [
+            f"{protected} are never removed, so other packages are kept only for minutes",
+            "  hint: they are prefetched, pinned, uploaded or mirrored; raise store_size",
         ]
-    return lines
+    return Field("store", f"{size}{of_limit}; {free} free on the disk", details)

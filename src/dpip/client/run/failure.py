@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 MAX_COMMAND = 1000
 """The most characters of a command line that are repeated in a hint."""
+_COMMAND_PLACEHOLDER = "{command}"
 _NOT_STORED = frozenset({"project-not-found", "not-stored"})
 _UNPRINTABLE = re.compile(r"[\x00-\x20\x7f-\x9f\u2028\u2029]+")
 
@@ -53,7 +54,7 @@ def missing_offline(began: float, command: ToolCommand) -> str:
         missing_lock = command.tool.lock_name
     # A command line may have secrets, and the query may end up in the node's log. So the node gets
     # a placeholder, which is replaced in its answer.
-    placeholder = "COMMAND" if command_line else ""
+    placeholder = _COMMAND_PLACEHOLDER if command_line else ""
     try:
         admin = control.admin(load_settings().home)
         line = admin.get(
@@ -61,7 +62,7 @@ def missing_offline(began: float, command: ToolCommand) -> str:
         )
     except DpipError:
         return ""
-    return _UNPRINTABLE.sub(" ", line.replace("-- COMMAND`", f"-- {command_line}`"))
+    return _UNPRINTABLE.sub(" ", line.replace(_COMMAND_PLACEHOLDER, command_line))
 
 
 def _has_to_lock(command: CommandLine) -> bool:

@@ -127,11 +127,13 @@ def go_without_node_or_raise(
     elif lost := _lost_without_node(settings, additions):
         # Name the option in the hint. Without it, a node that cannot start would leave the user no
         # way to install anything.
-        hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and so ignores {lost}"
+        hint = f"`{NO_NODE}` bypasses the node, and so ignores {lost}"
         if control.needs_port(settings.home):
             # After `dpip setup`, the tool's own settings lead to the node too.
             hint += ", after `dpip setup --undo`"
-        raise type(error)(error.message, hint=hint.removeprefix("; ")) from None
+        if error.hint:
+            hint = f"{error.hint}; {hint}"
+        raise type(error)(error.message, hint=hint) from None
     else:
         raise error
 

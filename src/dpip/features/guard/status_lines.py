@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.units import format_days
 from dpip.cli.additions import StatusReport
+from dpip.cli.output import Field
 from dpip.features.guard.answers import GUARD_STATUS, GuardStatus
 
 if TYPE_CHECKING:
@@ -17,21 +18,22 @@ MAX_ALARMS = 10
 def guard_status(admin: Admin) -> StatusReport:
     """Ask a node for its `alarms`, `blocks` and `cooldown`."""
     facts = admin.get(GUARD_STATUS)
-    return StatusReport(facts, guard_lines(facts))
+    return StatusReport(facts, guard_fields(facts))
 
 
-def guard_lines(facts: GuardStatus) -> list[str]:
-    """Return the lines for those facts; none in a home without rules."""
-    lines = []
+def guard_fields(facts: GuardStatus) -> list[Field]:
+    """Return the fields for those facts; none in a home without rules."""
+    fields = []
     if alarms := facts.get("alarms"):
-        lines.append(f"alarms: {len(alarms):,} (see `dpip rules explain NAME`; --json lists all)")
-        lines += [f"  {alarm['kind']}: {alarm['message']}" for alarm in alarms[:MAX_ALARMS]]
-        lines.append("    hint: once you have dealt with one, run `dpip rules dismiss NAME`")
+        details = [f"{alarm['kind']}: {alarm['message']}" for alarm in alarms[:MAX_ALARMS]]
+        details.append("  hint: once you have dealt with one, run `dpip rules dismiss NAME`")
+        text = f"{len(alarms):,} (see `dpip rules explain NAME`; --json lists all)"
+        fields.append(Field("alarms", text, details))
     if blocks := facts["blocks"]:
-        lines.append(f"blocks: {blocks:,} (see `dpip rules`)")
+        fields.append(Field("blocks", f"{blocks:,} (see `dpip rules`)"))
     quarantines: int = facts.get("quarantines", 0)
     if quarantines:
-        lines.append(f"quarantines: {quarantines:,} (see `dpip rules`)")
+        fields.append(Field("quarantines", f"{quarantines:,} (see `dpip rules`)"))
     if cooldown := facts.get("cooldown"):
-        lines.append(f"cooldown: {format_days(cooldown)}")
-    return lines
+        fields.append(Field("cooldown", format_days(cooldown)))
+    return fields

@@ -202,7 +202,7 @@ class PackPlanner:
             # Hints take time, so they are sought only now that packing fails.
             outcome = self._resolver.solve(cause.unsolved)
             if not isinstance(outcome, Solution):
-                message = outcome.explanation.text().removeprefix("error: ").rstrip()
+                message = outcome.explanation.message()
         return CannotPack(f"cannot pack for {target}: {message}", hint=cause.hint, **cause.context)
 
     def _minors(

@@ -61,6 +61,8 @@ class Concern:
     """Of an unbuilt package: the SHA-256 of its archive, its commit, or its place."""
     newer_release: str = ""
     """Of an outdated trial: the name and version that the tool may take now."""
+    needs_build: bool = False
+    """Of a problem: whether `dpip prefetch --build` can end it, on the target's platform."""
 
     @property
     def is_problem(self) -> bool:
@@ -82,9 +84,9 @@ def missing(reason: str, remedy: str = "") -> Concern:
     return Concern(ConcernKind.MISSING, reason, remedy)
 
 
-def unsolved(reason: str) -> Concern:
+def unsolved(reason: str, *, needs_build: bool = False) -> Concern:
     """Return the concern for a requirement that dpip cannot meet."""
-    return Concern(ConcernKind.UNSOLVED, reason)
+    return Concern(ConcernKind.UNSOLVED, reason, needs_build=needs_build)
 
 
 def unbuilt(reason: str, package: str, source: str) -> Concern:

@@ -91,12 +91,12 @@ def refuse_if_incomplete(
 def _hints_about_builds(problems: Sequence[tuple[InstallTask, Concern]]) -> list[str]:
     hints = []
     for task, concern in problems:
-        # For a source archive at a URL, only the resolver's report says so.
-        if "known only after a build" in concern.reason and not concern.remedy:
+        if not concern.needs_build:
+            continue
+        # The resolver names no remedy, as for a source archive at a URL.
+        if not concern.remedy:
             command = task.project.build_command([task.python])
             hints.append(f"`{command}` finds the dependencies, by running their code")
-        elif "--build" not in concern.remedy:
-            continue
         platform = platform_of(task.target)
         if platform != platform_of(current_target()):
             hints.append(

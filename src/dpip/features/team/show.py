@@ -17,7 +17,7 @@ from dpip.base.quantities import parse_duration
 from dpip.base.units import format_ago
 from dpip.cli.arguments import add_json
 from dpip.cli.commands import config
-from dpip.cli.output import Table, print_result
+from dpip.cli.output import Table, lines_of, print_result
 from dpip.cli.text import printable
 from dpip.client import changes, control
 from dpip.client.servers import note_on_member
@@ -25,7 +25,7 @@ from dpip.features.private.commands import pointing_to_server
 from dpip.features.team.overview import TEAM_OVERVIEW, about_members
 from dpip.features.team.recovery import pending, resume_team
 from dpip.features.team.removals import readmit_person, remove_person
-from dpip.features.team.status import attention_lines, team_lines
+from dpip.features.team.status import attention_fields, team_field
 from dpip.features.team.stored_rules import forget_server
 from dpip.home import Home
 from dpip.ipc.admin import Admin, AdminQuery
@@ -88,10 +88,10 @@ def run(args: argparse.Namespace) -> int:
         print_result(admin.get(AdminQuery[object](TEAM_OVERVIEW.name)), as_json=True)
         return 0
     team = admin.get(TEAM_OVERVIEW)
-    lines = team_lines(team.member_of) if team.member_of else []
+    lines = lines_of([team_field(team.member_of)]) if team.member_of else []
     if team.recovery:
         hint = "check this list, and then run `dpip team resume`"
-        lines += attention_lines({"recovery": team.recovery.as_dict()}, hint)
+        lines += lines_of(attention_fields({"recovery": team.recovery.as_dict()}, hint))
         lines += [*team.recovery.details(), ""]
     if team.members:
         lines.append(f"members: {about_members(team.members)}")

@@ -1,7 +1,7 @@
 """What commands say about the team of a home.
 
 The facts are a `TeamStatus`, which the member's node makes from `Membership.describe`. The
-commands `status` and `doctor` print all of it with `--json`, and else the lines of `team_lines`.
+commands `status` and `doctor` print all of it with `--json`, and else a `team_field`.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.units import moment
 from dpip.cli.additions import DoctorReport, StatusReport
+from dpip.cli.output import Field, lines_of
 from dpip.client import control
 from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
 from dpip.home import Home
@@ -81,7 +82,7 @@ def team_status(admin: Admin) -> StatusReport:
     if _is_waiting(facts):
         # For `/readyz` it is only degraded: a load balancer must let members return their rules.
         status = "waiting"
-    return StatusReport(facts, status_lines(facts), status, has_team=bool(facts["team"]))
+    return StatusReport(facts, status_fields(facts), status, has_team=bool(facts["team"]))
 
 
 def _is_waiting(facts: TeamAttention) -> bool:
@@ -89,18 +90,18 @@ def _is_waiting(facts: TeamAttention) -> bool:
     return recovery is not None and recovery["is_waiting"]
 
 
-def status_lines(facts: TeamFacts) -> list[str]:
-    """Return the lines of `dpip status` about the team."""
-    lines = team_lines(facts["team"]) if facts["team"] else []
+def status_fields(facts: TeamFacts) -> list[Field]:
+    """Return the fields of `dpip status` about the team."""
+    fields = [team_field(facts["team"])] if facts["team"] else []
     # A server that waits is among the known problems, which both commands show anyway.
-    lines += attention_lines(facts | {"recovery": None} if _is_waiting(facts) else facts)
+    fields += attention_fields(facts | {"recovery": None} if _is_waiting(facts) else facts)
     servers: str | None = facts.get("servers")
     if servers:
-        lines.append(f"servers: {servers} (see `dpip team`)")
+        fields.append(Field("servers", f"{servers} (see `dpip team`)"))
     members: str | None = facts.get("members")
     if members:
-        lines.append(f"members: {members} (see `dpip team`)")
-    return lines
+        fields.append(Field("members", f"{members} (see `dpip team`)"))
+    return fields
 
 
 def examine_team(settings: Settings) -> DoctorReport:
@@ -115,40 +116,41 @@ def examine_team(settings: Settings) -> DoctorReport:
     if Home(settings.home).has_state():
         with Databases(settings.home) as databases:
             facts = {**facts, **attention(databases.state, settings)}
-    has_failed = bool(attention_lines(facts))
+    has_failed = bool(attention_fields(facts))
     if team and (team["problem"] or team.get("unloaded_feeds")):
         has_failed = True
-    return DoctorReport(dict(facts), status_lines(facts), failed=has_failed)
+    return DoctorReport(dict(facts), lines_of(status_fields(facts)), failed=has_failed)
 
 
-def attention_lines(facts: TeamAttention, resume_hint: str = RESUME_HINT) -> list[str]:
-    """Return the lines about the facts of `recovery.attention`; none if nothing was lost."""
-    lines = []
+def attention_fields(facts: TeamAttention, resume_hint: str = RESUME_HINT) -> list[Field]:
+    """Return the fields about the facts of `recovery.attention`; none if nothing was lost."""
+    fields = []
     lacks_setting: bool = facts.get("lacks_team_setting", False)
     if lacks_setting:
-        lines += [f"team: {SETTING_LOST}", f"  hint: {SETTING_LOST_HINT}"]
+        fields.append(Field("team", SETTING_LOST, [f"hint: {SETTING_LOST_HINT}"]))
     if recovery := facts.get("recovery"):
         message = WAITING if recovery["is_waiting"] else "a member has returned more lost rules"
-        lines += [f"restored: {message}", f"  hint: {resume_hint}"]
-    return lines
+        fields.append(Field("restored", message, [f"hint: {resume_hint}"]))
+    return fields
 
 
-def team_lines(team: TeamStatus) -> list[str]:
+def team_field(team: TeamStatus) -> Field:
     """Return the team server, the age of its rules and any problem, for `status` and `doctor`."""
-    lines = [f"team: {team['url']} ({rules_age(team)})"]
+    details = []
     problem = team["problem"]
     is_refused = problem and problem["error"] == "invitation-refused"
     if (person := team.get("signed_in")) and not is_refused:
         until = moment(person["expires"])
-        lines.append(f"  signed in as {person['name']}; without a renewal, until {until}")
+        details.append(f"signed in as {person['name']}; without a renewal, until {until}")
     if problem:
-        lines += [f"  {problem['message']}", f"    hint: {problem['hint']}"]
+        details += [problem["message"], f"  hint: {problem['hint']}"]
     if team.get("unloaded_feeds"):
-        lines += [
-            "  the server has not loaded its malware feed, so that feed blocks nothing",
-            "    hint: ask its owner to run `dpip status` there",
+        details += [
+            "the server has not loaded its malware feed, so that feed blocks nothing",
+            "  hint: ask its owner to run `dpip status` there",
         ]
-    return lines + [f"  {line}" for line in overridden_lines(team["overridden"])]
+    details += overridden_lines(team["overridden"])
+    return Field("team", f"{team['url']} ({rules_age(team)})", details)
 
 
 def overridden_lines(names: Sequence[str]) -> list[str]:

@@ -13,11 +13,12 @@ index, it starts again with that name in `wanted`.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, ClassVar, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from dpip.base.errors import DpipError, UsageError
+from dpip.base.errors import UsageError
+from dpip.resolver.errors import BadDirect
 from dpip.resolver.locations import same_place, without_password
 from dpip.resolver.search.environment import Forked
 from dpip.resolver.search.facts import (
@@ -35,13 +36,6 @@ if TYPE_CHECKING:
     from dpip.resolver.search.environment import Environment
     from dpip.resolver.search.facts import Facts
     from dpip.resolver.search.request import ResolveRequest, UserRequirement
-
-
-class BadDirect(DpipError):
-    """A direct reference or a source cannot be read, or contains another project."""
-
-    slug = "bad-direct-requirement"
-    side: ClassVar = "theirs"
 
 
 class Gathered(NamedTuple):
@@ -158,9 +152,11 @@ class _Walk:
             self.unread[source.url] = None
             return
         if isinstance(direct, UnavailableFact):
-            raise BadDirect(
+            error = BadDirect(
                 f"cannot use {_shown(source)} ({source.origin}): {_why(direct, source)}"
             )
+            error.lacks_build = direct.cause == "build-failed"
+            raise error
         if source.name not in {"", direct.name}:
             raise BadDirect(
                 f"{_shown(source)} contains {direct.name}, not {source.name} ({source.origin})"

@@ -82,6 +82,9 @@ class Explanation(msgspec.Struct, frozen=True):
     """The marker of the environments without a solution; empty: all."""
     further: tuple[Explanation, ...] = ()
     """Independent conflicts, which would remain if this one were removed."""
+    cause: str = ""
+    """The last step's premises as one clause for another message, such as "lib has no files". It
+    does not address the user, so it also suits the requirements of a build."""
 
     def text(self) -> str:
         """Return the message for the terminal."""
@@ -89,8 +92,15 @@ class Explanation(msgspec.Struct, frozen=True):
 
     def first_conflict(self) -> str:
         """Return the beginning of `text`, which is known as soon as the search has failed."""
+        return f"error: {self._steps()}"
+
+    def message(self) -> str:
+        """Return `text` for the message of an error: without "error: " and the last line break."""
+        return (self._steps() + self.advice()).rstrip()
+
+    def _steps(self) -> str:
         where = f" for {self.environment}" if self.environment else ""
-        return _paragraph(f"error: no solution found{where}", self.lines)
+        return _paragraph(f"no solution found{where}", self.lines)
 
     def advice(self) -> str:
         """Return the rest of `text`: the hints, and the further conflicts with theirs."""
@@ -122,9 +132,9 @@ def explain(proof: Incompatibility, provider: IndexProvider) -> Explanation:
     shorter = proofs.shorten(proof, universes)
     facts = proofs.leaves(shorter)
     wording = Wording(provider, facts)
-    return Explanation(
-        tuple(_ProofText(wording).render(shorter)), _bounds(facts, wording, provider)
-    )
+    text = _ProofText(wording)
+    lines = tuple(text.render(shorter))
+    return Explanation(lines, _bounds(facts, wording, provider), cause=text.cause(shorter))
 
 
 def _bounds(
@@ -189,6 +199,23 @@ class _ProofText:
         if omitted > 0:
             return [f"({omitted} earlier steps omitted.)", *self.lines[omitted:]]
         return self.lines
+
+    def cause(self, proof: Incompatibility) -> str:
+        """Return `Explanation.cause`. Call this after `render`, which folds the steps."""
+        premises = self._premises(proof) if proof.parents else [proof]
+        grouped = self._group_similar(premises)
+        required, clauses = [], []
+        for premise in premises:
+            match premise.fact:
+                case Requires(parent="") as reason:
+                    required.append(str(reason.requirement))
+                    if remark := self.wording.why_unmatched(reason):
+                        clauses.append(remark)
+                case _:
+                    clauses.append(grouped.get(premise) or self.wording.fact(premise))
+        if not clauses:
+            return f"{_and(required)} exclude each other"
+        return _and(clauses)
 
     def _premises(self, step: Incompatibility) -> list[Incompatibility]:
         """Return the premises of a step, with merged steps replaced by their own premises."""
@@ -316,12 +343,7 @@ class Wording:
                 return f"your constraint says {given.requirement} ({given.origin})"
             case Unusable() as reason:
                 package, versions = next(iter(incompatibility.terms.items()))
-                # Here the range must be exact: "1 to 3 were yanked" would be untrue if 2 is
-                # unusable for another reason.
-                text = self.versions(package, versions, bridged=False)
-                if reason.obstacle == "platform":
-                    return self._without_wheel(text, package, versions)
-                return self._obstacle(reason, text)
+                return self._obstacle(reason, package, versions)
         return self.conclusion(incompatibility)
 
     def _requires(self, reason: Requires, incompatibility: Incompatibility) -> str:
@@ -343,7 +365,9 @@ class Wording:
         overrides = self.provider.finder.overrides.get(requirement.name)
         if overrides:
             where += f" (your override, {overrides[0].origin})"
-        return f"{verb} {line}{where}{self._unmatched(reason)}"
+        if remark := self.why_unmatched(reason):
+            return f"{verb} {line}{where}, but {remark}"
+        return f"{verb} {line}{where}"
 
     def _subject(self, incompatibility: Incompatibility) -> tuple[Package, Package] | None:
         """Return (parent, child) for a requirement of a version on a project."""
@@ -370,41 +394,50 @@ class Wording:
             parents |= fact.terms[parent]
             # The term of the child has the versions that the requirement forbids.
             admitted |= self.provider.universe(child) & ~fact.terms[child]
-        who, what = self.versions(parent, parents), _any_of(self.versions(child, admitted))
+        who, what = self.versions(parent, parents), self.versions(child, admitted, is_choice=True)
         return f"{who} requires {what} ({len(facts)} requirements, each version its own)"
 
-    def _unmatched(self, reason: Requires) -> str:
-        """Return a remark if no existing version matches a requirement."""
+    def why_unmatched(self, reason: Requires) -> str:
+        """Return why no existing version matches a requirement; "" if one does."""
         name = reason.requirement.name
         candidates = self.provider.finder.candidates(name)
         if candidates is None:
             return ""
         if unavailable := candidates.missing:
             if unavailable.cause == "not-found":
-                return f", but no index has a project {name}"
+                return f"no index has a project {name}"
             detail = unavailable.detail or unavailable.cause
-            return f", but the page of {name} cannot be read: {detail}"
+            return f"the page of {name} cannot be read: {detail}"
         if candidates.matching(reason.requirement):
             return ""
         if not len(candidates.universe):
-            return f", but {name} has no files"
+            return f"{name} has no files"
         newest = candidates.universe.newest_first[0]
-        return f", but no version of {name} matches (the newest is {newest})"
+        return f"no version of {name} matches (the newest is {newest})"
 
-    def _obstacle(self, reason: Unusable, versions: str) -> str:
+    def _obstacle(self, reason: Unusable, package: Package, unusable: Versions) -> str:
+        # Here the range must be exact: "1 to 3 were yanked" would be untrue if 2 is unusable for
+        # another reason.
+        versions = self.versions(package, unusable, bridged=False)
+        released = self.provider.universe_of(package).released
+        # "lib 2 was" and "every version of lib was", but "lib 1 to 3 were".
+        is_plural = 1 < (unusable & released).bit_count() < released.bit_count()
+        were = "were" if is_plural else "was"
         match reason.obstacle:
+            case "platform":
+                return self._without_wheel(versions, package, unusable)
             case "yanked":
-                return f"{versions} {_were(versions)} yanked{_in_parentheses(reason.detail)}"
+                return f"{versions} {were} yanked{_in_parentheses(reason.detail)}"
             case "python":
                 return f"{versions} needs Python {reason.detail} (you solve for {self._python()})"
             case "date":
-                return f"{versions} {_were(versions)} not uploaded before {self._cutoff()}"
+                return f"{versions} {were} not uploaded before {self._cutoff()}"
             case "format":
                 return f"{versions} has no allowed files ({reason.detail})"
             case "early":
                 return f"{versions} is a pre-release (--only-final)"
             case "hash":
-                which = versions.removeprefix("every version of ")
+                which = self.versions(package, unusable, bridged=False, is_choice=True)
                 return f"no file of {which} matches the hashes that you gave"
             case "url":
                 return f"{versions} requires {reason.detail}, a URL that you did not name"
@@ -465,7 +498,7 @@ class Wording:
                 continue  # It is always installed.
             if versions & ABSENT:
                 others = self.provider.universe(package) & ~versions
-                needed.append(_any_of(self.versions(package, others)))
+                needed.append(self.versions(package, others, is_choice=True))
             else:
                 installed.append(self.versions(package, versions))
         who, what = " and ".join(installed), " or ".join(needed)
@@ -483,11 +516,14 @@ class Wording:
         universe = self.provider.universe_of(package)
         return tuple(universe.text(number) for number in universe.members(versions))
 
-    def versions(self, package: Package, versions: Versions, *, bridged: bool = True) -> str:
+    def versions(
+        self, package: Package, versions: Versions, *, bridged: bool = True, is_choice: bool = False
+    ) -> str:
         """Return a set of versions of a package as text, such as "lib ≥ 3, 1.2 to 1.4".
 
         With `bridged`, ranges go on across unusable versions. Their requirements were never read,
         so each yanked release would otherwise cut "every version of app requires lib" in two.
+        With `is_choice`, any one of the versions is meant: "requires lib", not "every version".
         """
         key, universe = self.provider.keys[package], self.provider.universe_of(package)
         versions &= universe.released
@@ -498,7 +534,7 @@ class Wording:
         if not others:
             if len(universe) == 1:
                 return f"{key} {universe.text(1)}"
-            return f"every version of {key}"
+            return str(key) if is_choice else f"every version of {key}"
         runs = list(_runs(versions, ignored))
         written = [self._run(package, low, high) for low, high in runs[:MAX_RANGES]]
         more = f" and {len(runs) - MAX_RANGES} more ranges" if len(runs) > MAX_RANGES else ""
@@ -529,16 +565,6 @@ def _runs(versions: Versions, ignored: Versions) -> Iterable[tuple[int, int]]:
         yield low, high
         # What is left lies below this range.
         versions &= (1 << low) - 1
-
-
-def _any_of(versions: str) -> str:
-    """Return the text for "any of these versions": "requires lib", not "every version of lib"."""
-    return versions.removeprefix("every version of ")
-
-
-def _were(versions: str) -> str:
-    """Return the verb for a string from `Wording.versions`: the plural for ranges and lists."""
-    return "were" if any(sign in versions for sign in ("≥", "≤", " to ", ",")) else "was"
 
 
 def _in_parentheses(detail: str) -> str:

@@ -94,10 +94,10 @@ def _plan_unlisted(view: IndexView, file: RecordedFile, task: InstallTask) -> Pl
     """Plan an archive by URL, or a file of a repository. No index can send these again."""
     if view.stored.routes.source_of(file.name) not in {file.route, DEFAULT_SOURCE}:
         reason = f"{file.filename} was recorded, but {file.name} is private or routed now"
-        return Plan(concerns=(missing(reason, _remedy(task)),))
+        return _plan_without_file(reason, task)
     stored = file.by_hash()
     if view.stored.missing([stored]):
-        return Plan(concerns=(missing(f"{file.filename} is no longer stored", _remedy(task)),))
+        return _plan_without_file(f"{file.filename} is no longer stored", task)
     if file.repository:
         return Plan((PlannedPackage(file.name, file.version, frozenset()),), (stored,))
     return Plan((PlannedPackage(file.name, file.version, frozenset([stored])),))
@@ -110,7 +110,7 @@ def _plan_listed(
     listed = _entry_of(file, page)
     if listed is None or isinstance(page, UnavailableFact):
         reason = f"{file.filename} was recorded, but {_why_gone(view, file, page)}"
-        return Plan(concerns=(missing(reason, _remedy(task)),))
+        return _plan_without_file(reason, task)
 
     # A trial with 3.9.18 also counts for 3.9.1, but some of its files may not.
     is_tried = not task.project.is_additions and any(
@@ -172,6 +172,13 @@ def _why_gone(view: IndexView, file: RecordedFile, page: ProjectPage | Unavailab
     if isinstance(page, UnavailableFact) and page.detail:
         return f"is no longer offered: {page.detail}"
     return "its index no longer has it"
+
+
+def _plan_without_file(reason: str, task: InstallTask) -> Plan:
+    """Return the plan for a recorded file that cannot be had. A new recording would end that."""
+    is_from_build = not task.project.is_additions
+    concern = Concern(ConcernKind.MISSING, reason, _remedy(task), needs_build=is_from_build)
+    return Plan(concerns=(concern,))
 
 
 def _remedy(task: InstallTask) -> str:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from dpip.features.prefetch.concerns import Concern
 from dpip.features.prefetch.planning.required import all_requirements, combined, is_prerelease
 from dpip.resolver import Solution, UserRequirement
 from dpip.resolver.search.facts import Requirement
@@ -35,15 +36,15 @@ class SearchAsPip:
     """One request. `search` runs the resolver, and returns a solution or why there is none."""
 
     request: ResolveRequest
-    search: Callable[[ResolveRequest], Solution | str]
+    search: Callable[[ResolveRequest], Solution | Concern]
     pip: PipRules
 
-    def solve(self) -> Solution | str:
+    def solve(self) -> Solution | Concern:
         """Return a solution that pip would accept, or why there is none."""
         lenient, strict = replace(self.request, tries_yanked=True), self.request
         for _ in range(MAX_SEARCHES):
             solution = self.search(lenient)
-            if isinstance(solution, str):
+            if isinstance(solution, Concern):
                 break
             with_named = _with_named_prereleases(lenient, solution.pins, self.pip)
             if with_named != lenient:

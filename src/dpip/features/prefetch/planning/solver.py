@@ -18,6 +18,7 @@ from msgspec.structs import astuple, replace
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root
+from dpip.features.prefetch.concerns import Concern, unsolved
 from dpip.features.prefetch.planning.pip_releases import SearchAsPip
 from dpip.features.prefetch.planning.required import (
     all_requirements,
@@ -28,6 +29,7 @@ from dpip.features.prefetch.planning.required import (
 from dpip.features.prefetch.reading.index_rules import PIP_RULE
 from dpip.features.prefetch.reading.pythons import without_stand_ins
 from dpip.resolver import Solution, UserRequirement
+from dpip.resolver.errors import BadDirect
 from dpip.resolver.inputs import parse_dependency
 from dpip.resolver.markers.environment import Target, admits_exactly
 from dpip.resolver.search.facts import Requirement, UnavailableFact
@@ -59,13 +61,13 @@ class ToolSolver:
 
     def __init__(self, view: IndexView) -> None:
         self._view = view
-        self._solved: dict[tuple[str, IndexOrder], Solution | str] = {}
+        self._solved: dict[tuple[str, IndexOrder], Solution | Concern] = {}
         self._required_from_git: set[str] = set()
         """The names that any metadata which was read requires from a git repository."""
 
     def solve(
         self, request: ResolveRequest, order: IndexOrder, task: InstallTask, pip: PipRules
-    ) -> Solution | str:
+    ) -> Solution | Concern:
         """Return the solution without what is required from git, or why there is none.
 
         `pip` counts only if the tool is pip.
@@ -75,14 +77,14 @@ class ToolSolver:
         amended = request
         for _ in range(MAX_AMENDMENTS):
             solution = self._by_rule(request_without(amended, task.excluded), order, pip)
-            if isinstance(solution, str):
+            if isinstance(solution, Concern):
                 return solution
             tried = amended
             shown = _shown_by_builds(tried, solution.pins, task)
             amended = replace(tried, requirements=(*request.requirements, *shown))
             if amended == tried:
                 return solution
-        return f"dpip has found no solution in {MAX_AMENDMENTS} attempts"
+        return unsolved(f"dpip has found no solution in {MAX_AMENDMENTS} attempts")
 
     def lists_final_release(self, wanted: Requirement, order: IndexOrder, target: Target) -> bool:
         """Return whether a final release meets a requirement, even one that is not stored."""
@@ -91,31 +93,34 @@ class ToolSolver:
             return False
         return not all(map(is_prerelease, matching_versions(wanted, page, target)))
 
-    def _by_rule(self, request: ResolveRequest, order: IndexOrder, pip: PipRules) -> Solution | str:
+    def _by_rule(
+        self, request: ResolveRequest, order: IndexOrder, pip: PipRules
+    ) -> Solution | Concern:
         if order.rule == PIP_RULE:
             return SearchAsPip(request, partial(self._without_git, order=order), pip).solve()
         return self._without_git(request, order)
 
-    def _without_git(self, request: ResolveRequest, order: IndexOrder) -> Solution | str:
+    def _without_git(self, request: ResolveRequest, order: IndexOrder) -> Solution | Concern:
         # Each solution may reach metadata that requires more from git.
         left_out: set[str] = set()
         solved = self._as_given(request, order)
         while self._required_from_git - left_out:
             left_out = set(self._required_from_git)
             solved = self._as_given(request_without(request, left_out), order)
-        if isinstance(solved, str):
+        if isinstance(solved, Concern):
             return self._as_given(request, order)
         # A name may have been from a release that was not chosen, or from another project.
         needed = {each.name for each in git_requirements(solved.pins, request.target)}
         return self._as_given(request_without(request, needed), order)
 
-    def _as_given(self, request: ResolveRequest, order: IndexOrder) -> Solution | str:
+    def _as_given(self, request: ResolveRequest, order: IndexOrder) -> Solution | Concern:
         key = repr(request), order
         if key not in self._solved:
             self._solved[key] = self._search(request, order)
         return self._solved[key]
 
-    def _search(self, request: ResolveRequest, order: IndexOrder) -> Solution | str:
+    def _search(self, request: ResolveRequest, order: IndexOrder) -> Solution | Concern:
+        needs_build = False
         try:
             result = self._view.solve(request, order, self._note_git_requirements)
             if isinstance(result, Solution):
@@ -123,9 +128,10 @@ class ToolSolver:
             reason = _conclusion(result)
         except DpipError as error:
             reason = " ".join(error.message.split())
+            needs_build = isinstance(error, BadDirect) and error.lacks_build
         if why := self._view.why_withheld(reason):
             reason = f"{reason.removesuffix('.')}; {why}"
-        return without_stand_ins(reason, request.target)
+        return unsolved(without_stand_ins(reason, request.target), needs_build=needs_build)
 
     def _note_git_requirements(self, records: Iterable[Dependencies]) -> None:
         for record in records:

@@ -12,7 +12,7 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.base.units import short_list
 from dpip.features.prefetch import platforms
-from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
+from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain
 from dpip.features.prefetch.planning.pip_releases import SearchAsPip
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage
 from dpip.features.prefetch.planning.required import (
@@ -182,7 +182,7 @@ class RequirementsPlanner:
         required = {each.name for each in (*all_requirements(for_indexes, pins), *from_git)}
         plan = Plan(
             packages=tuple(map(self._package_of, pins)),
-            concerns=tuple(unsolved(each) for each in results if isinstance(each, str)),
+            concerns=tuple(each for each in results if isinstance(each, Concern)),
             # A package with a source is looked for there alone.
             looked_up=tuple(pin.name for pin in pins if not (pin.written or pin.url)),
             left_out=tuple(sorted(self.task.excluded & required)),
@@ -191,9 +191,9 @@ class RequirementsPlanner:
             return _Resolved(of_git + plan, (), is_solved=False)
         return _Resolved(of_git + plan, solutions[-1].pins, is_solved=True)
 
-    def _on_all_systems(self, request: ResolveRequest, pip: PipRules) -> list[Solution | str]:
+    def _on_all_systems(self, request: ResolveRequest, pip: PipRules) -> list[Solution | Concern]:
         """Return the results for each version of the system, the oldest last."""
-        results: list[Solution | str] = []
+        results: list[Solution | Concern] = []
         if self.task.machines.all_versions:
             results += self._on_newer_systems(request, pip)
         own = self._solve(request, pip)
@@ -210,14 +210,14 @@ class RequirementsPlanner:
         target: Target | None = platforms.with_version(request.target)
         while target is not None and platforms.system_of(target).version > own_version:
             solution = self._solve(structs.replace(request, target=target), pip)
-            if isinstance(solution, str):
+            if isinstance(solution, Concern):
                 return
             yield solution
             target = platforms.just_too_old((pin.file for pin in solution.pins), target)
 
     def _line_by_line(
-        self, request: ResolveRequest, why_not: str, pip: PipRules
-    ) -> list[Solution | str]:
+        self, request: ResolveRequest, why_not: Concern, pip: PipRules
+    ) -> list[Solution | Concern]:
         """Return why some lines of a request have no solution, and the solutions of the others."""
         if not 1 < len(request.requirements) <= MAX_LINES:
             return [why_not]
@@ -226,7 +226,7 @@ class RequirementsPlanner:
             # One line does not have the hashes of its dependencies, which are on other lines.
             alone = structs.replace(request, requirements=(line,), require_hashes=False)
             result = self._solve(alone, pip)
-            if isinstance(result, str):
+            if isinstance(result, Concern):
                 reasons.append(result)
             else:
                 good.append(line)
@@ -241,7 +241,7 @@ class RequirementsPlanner:
             return [*reasons, together]
         return [*reasons, *solutions]
 
-    def _solve(self, request: ResolveRequest, pip: PipRules) -> Solution | str:
+    def _solve(self, request: ResolveRequest, pip: PipRules) -> Solution | Concern:
         return self.solver.solve(request, self.order, self.task, pip)
 
     def _package_of(self, pin: Pin) -> PlannedPackage:

@@ -175,6 +175,5 @@ def _hidden_dependencies(project: LocalProject, target: Target, reason: str) -> 
         yield Concern(ConcernKind.NO_LOCK, "there is no lock file", remedy)
     else:
         command = project.build_command([minor(target.python)])
-        yield Concern(
-            ConcernKind.HIDDEN_DEPENDENCIES, reason, f"run `{command}`, which runs its code"
-        )
+        remedy = f"run `{command}`, which runs its code"
+        yield Concern(ConcernKind.HIDDEN_DEPENDENCIES, reason, remedy, needs_build=True)
