@@ -119,22 +119,25 @@ def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str])
     """Read the files of a command. The tool reports those that are invalid, so this does not."""
     contents = CommandFiles()
     parsed = command_line(command, folder, environ)
-    # A relative path is tried in both the working directory and the project's folder.
+    # A relative path is tried in both the working directory and the project's folder. The two
+    # dictionaries serve as sets that keep their order.
     folders = dict.fromkeys((folder, parsed.project))
     paths = dict.fromkeys(base / name for name in _possible_file_names(parsed) for base in folders)
     # Whatever is read from a pipe or from standard input would be missing for the tool.
     regular = [path for path in paths if os.path.isfile(path) and not is_stream(path)]  # noqa: PTH113
+    # pdm can be told to use a lock file of another name, by which its format cannot be recognized.
     pdm_locks = {Path(name).name for name in named_locks(parsed)}
     for path in regular[:MAX_FILES]:
         files = ProjectFiles()
         with suppress(UsageError):
-            if format_of(path.name):
+            if format_of(path.name):  # the name of a lock file, such as uv.lock
                 contents.locks.append(LockText(path.name, files.text(path)))
             elif path.suffix == ".lock" and path.name in pdm_locks:
                 contents.locks.append(LockText(PDM.lock_name, files.text(path)))
             elif path.suffix == ".py":
                 contents.scripts.append(path)
             elif path.suffix != ".toml":
+                # A requirements file can have any name, but a TOML file is certainly none.
                 _add_requirements(contents, path, files, folder, environ)
     return contents
 

@@ -60,9 +60,9 @@ def pins_of_command(command: ToolCommand, indexes: Sequence[str] = ()) -> Pins:
     for summary in command.summaries(locks):
         foreign_hashes: set[str] = set()
         if not summary.indexes:
-            # A file from `pip lock` names no index. The node would mistake a file of an unknown
-            # index for one that a known index on the same host has deleted. It would then warn of
-            # that, and share the file.
+            # A lock file from `pip lock` names no index, so it may list files of an index that dpip
+            # does not know. Their hashes are left out. Otherwise the node would take such a file
+            # for one that a known index on the same host has deleted, warn of that, and share it.
             foreign_hashes = _hashes_of_other_indexes(summary.files, indexes)
         for name, hashes in summary.index_hashes.items():
             yield name, [sha256 for sha256 in hashes if sha256 not in foreign_hashes]
@@ -77,6 +77,7 @@ def _hashes_of_other_indexes(files: Iterable[tuple[str, str]], indexes: Sequence
     The index at https://host/main/simple/ is taken to have its files below https://host/main/.
     """
     roots = list(filter(None, map(index_root, indexes)))
+    # For that index, these are the prefixes for https://host/ and for https://host/main/.
     hosts = tuple(decoded_location(urljoin(root, "/")) for root in roots)
     repositories = tuple(decoded_location(urljoin(root, "..")) for root in roots)
     hashes = set()

@@ -67,9 +67,11 @@ def _split_url(url: str) -> tuple[str, str]:
     paths differently, and send credentials in a header. The query is left out because it may be a
     signature that has been renewed. `urlsplit` would take too long for a large lock file.
     """
-    scheme, _, rest = url.partition("#")[0].partition("?")[0].partition("://")
-    host, _, path = rest.partition("/")
-    return f"{scheme}://{host.rpartition('@')[2]}", unquote(path)
+    without_query = url.partition("#")[0].partition("?")[0]
+    scheme, _, rest = without_query.partition("://")
+    authority, _, path = rest.partition("/")
+    _credentials, _, host = authority.rpartition("@")
+    return f"{scheme}://{host}", unquote(path)
 
 
 @lru_cache(maxsize=64)
@@ -79,7 +81,10 @@ def _parse_origin(base_url: str) -> Origin | None:
 
 
 class NamedFiles:
-    """The files of a command by their URL, and its pages of `--find-links`."""
+    """The files of a command by their URL, and its pages of `--find-links`.
+
+    `named_files` fills it before the tool starts. The proxy then calls `get` with requested URLs.
+    """
 
     def __init__(self) -> None:
         self._files: dict[tuple[Origin, str], NamedFile] = {}
@@ -162,6 +167,7 @@ class NamedFiles:
 
 
 def _up_to_path(url: str) -> str:
+    """Return "https://files.example/" for "https://files.example/lamp-1.0.tar.gz"."""
     slash = url.find("/", len("https://"))
     return url if slash == -1 else url[: slash + 1]
 
@@ -206,8 +212,10 @@ def lock_texts(command: ToolCommand, files: CommandFiles) -> list[LockText]:
     """Return the lock files of a command: those it names, and those of its scripts and project."""
     script_locks = [Path(f"{script}.lock") for script in files.scripts]
     locks = [*files.locks, *(LockText(path.name, read_text(path)) for path in script_locks)]
-    # The lock file of a stranger's repository must not choose the files for `uv pip install`.
-    if command.uses_project and (command.tool.reads_uv_settings or not command.tool.is_known):
+    # uv.lock counts only for a command that may install from it. The lock file of a stranger's
+    # repository must not choose the files for `uv pip install`, which uses no project.
+    may_be_uv = command.tool.reads_uv_settings or not command.tool.is_known
+    if command.uses_project and may_be_uv:
         locks.append(command.uv_lock())
     return locks
 

@@ -13,7 +13,7 @@ Arguments are checked for each pip that can be found, and settings for any comma
 
 This is no parser of pip's command line: it does not know which options take a value. So where an
 argument can be read in two ways, it takes the one that reports an option. The caller decides what
-follows (`without_node.py`).
+follows (`run/without_node.py`).
 """
 
 from __future__ import annotations
@@ -84,6 +84,7 @@ _LOCAL_COMMANDS = frozenset(
 )
 """The commands of pip that ask no index, whatever their options are."""
 _SUBSTITUTION = r"\$\(([^()]*)\)|`([^`]*)`"
+"""A command substitution of the shell. The inner command is in the first or the second group."""
 _HANDLED_VARIABLES = frozenset({"PIP_PROXY", "PIP_CONFIG_FILE"})
 """Variables that are no bypass: dpip replaces PIP_PROXY, and checks the configuration file."""
 _FALSE = frozenset({"0", "n", "no", "f", "false", "off"})
@@ -93,6 +94,7 @@ class PipOption(NamedTuple):
     """An option of pip. `name` is its long name without dashes.
 
     `shown` tells the user where it is set, as in "--proxy" or "proxy in /etc/pip.conf".
+    `is_argument` says that it is on the command line, and not in a variable or a file.
     """
 
     name: str
@@ -113,17 +115,17 @@ def unsafe_options(command: ToolCommand) -> list[PipOption]:
         for option in _options_in_arguments(arguments)
     ]
     options += _options_in_settings(pips, command)
-    # In requirements files, including those named with -r in others, options are on lines that
-    # begin with a dash, up to any comment.
-    for text in command.files.texts if pips else ():
-        for line in re.findall(r"(?m)^[ \t]*(-[^#\n]*)", text):
-            names = re.findall(r"(?<!\S)--([\w-]+)", line)
-            options += [PipOption(name, f"--{name} in a requirements file") for name in names]
+    if pips:
+        for text in command.files.texts:
+            options += _options_in_requirements(text)
     return [option for option in options if option.name not in SAFE]
 
 
 def first_unknown(options: Sequence[PipOption], command: ToolCommand) -> PipOption | None:
-    """Return the first of these unknown options that pip may really have. Raises PipMissing."""
+    """Return the first of `options`, which dpip does not know, that pip may really have.
+
+    Raises PipMissing.
+    """
     # An argument is certainly meant for pip.
     if argument := next((option for option in options if option.is_argument), None):
         return argument
@@ -189,14 +191,19 @@ def _shell_commands(text: str) -> list[list[str]]:
     except ValueError:
         # A quote is not closed. The argument may be no script, but a string such as "it's done".
         arguments = text.split()
-    # The lexer joins adjacent punctuation, so `(a); b` has the token `);`.
-    groups = groupby(arguments, lambda arg: bool(re.fullmatch(r"[;&|\n]+", arg.strip("()"))))
+    groups = groupby(arguments, _is_separator)
     return [list(group) for is_separator, group in groups if not is_separator]
+
+
+def _is_separator(token: str) -> bool:
+    """Return whether a token of a shell script ends a command, as `;` and `&&` do."""
+    # The lexer joins adjacent punctuation, so `(a); b` has the token `);`.
+    return bool(re.fullmatch(r"[;&|\n]+", token.strip("()")))
 
 
 def _is_local(arguments: Sequence[str]) -> bool:
     """Return whether a command of pip certainly asks no index."""
-    # Either argument may be a value, as in `pip --log show install six`.
+    # The name of a local command is not enough: in `pip --log show install six`, it is a value.
     return _COMMANDS.isdisjoint(arguments) and not _LOCAL_COMMANDS.isdisjoint(arguments)
 
 
@@ -224,11 +231,22 @@ def _options_in_arguments(arguments: Sequence[str]) -> Iterator[PipOption]:
             yield PipOption(name, shown, is_argument=True)
 
 
+def _options_in_requirements(text: str) -> Iterator[PipOption]:
+    """Yield the long options in the text of a requirements file."""
+    # They are on lines that begin with a dash, up to any comment.
+    for line in re.findall(r"(?m)^[ \t]*(-[^#\n]*)", text):
+        for name in re.findall(r"(?<!\S)--([\w-]+)", line):
+            yield PipOption(name, f"--{name} in a requirements file")
+
+
 def _options_in_settings(pips: Sequence[Sequence[str]], command: ToolCommand) -> list[PipOption]:
-    """Return the options in pip's configuration files and variables."""
+    """Return the options in pip's configuration files and variables.
+
+    `pips` has the arguments of each pip that was found in the command, and may be empty.
+    """
     environ = command.environ
     pythons = [python for arguments in pips for python in _pythons(arguments, environ)]
-    # Any other command may start the pip of the project.
+    # If no Python of a pip is known, the command may still start the pip in the folder's `.venv`.
     environments = [*map(environment_of, pythons)] or [Path(venv_in(command.folder))]
     environment_files = [environment / PIP_FILE for environment in environments]
     # With this option pip ignores its variables, including the PIP_PROXY that dpip sets.

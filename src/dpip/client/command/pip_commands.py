@@ -23,7 +23,10 @@ INSTALLS = frozenset({"download", "install"})
 
 
 def is_command(argv: Sequence[str]) -> bool:
-    """Return whether pip's arguments name a command that the environment's pip has, or none."""
+    """Return whether the environment's pip has the command that pip's arguments name.
+
+    The result is also True if they name no command, as in `--version`.
+    """
     name = command_name(argv)
     if not name or name in LOCAL | REMOTE:
         return True

@@ -50,6 +50,8 @@ def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
 
     Finding too many does no harm: an index is asked only when the tool asks it.
     """
+    # The same index under another name, or in another file, is listed only once. So each key is an
+    # index without the fields that tell those apart.
     indexes: dict[NamedIndex, NamedIndex] = {}
     for index in _all_indexes(command):
         if index.name.startswith(PROXIED_INDEX):
@@ -58,7 +60,6 @@ def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
             continue
         if root := index_root(index.url):
             normalized = index._replace(url=root, file_origin=index_root(index.file_origin) or "")
-            # The same index under another name, or in another file, is listed only once.
             indexes.setdefault(normalized._replace(name="", read_by=""), normalized)
     return list(indexes.values())[:MAX_INDEXES]
 
@@ -72,7 +73,9 @@ def find_links(command: ToolCommand) -> list[str]:
     uv_settings = possible_settings(command.argv, command.folder, environ)
     for document in uv_settings.files.values():
         sections += [document, table(document, "pip")]
+    # uv calls a page with links a flat index.
     strings += [str(row.get("url")) for row in uv_settings.indexes if row.get("format") == "flat"]
+    # A value may be a string, a list or missing. `_URL` finds the URLs in the `str` of any of them.
     strings += [str(section.get("find-links")) for section in sections]
     return [url for url in _URL.findall(" ".join(strings)) if index_root(url)]
 
@@ -144,7 +147,9 @@ def _all_indexes(command: ToolCommand) -> Iterator[NamedIndex]:
         yield from tool.indexes(command)
     for option, value in _INDEX_OPTION.findall(" ".join(command.argv)):
         for url in _URL.findall(value):
-            yield NamedIndex(url, for_all_names=option == "--index" or "extra" in option)
+            # uv's `--index` and `--extra-index-url` add an index. The others replace the default.
+            is_additional = option == "--index" or "extra" in option
+            yield NamedIndex(url, for_all_names=is_additional)
     yield from (NamedIndex(url, for_all_names=True) for url in command.files.index_urls)
     for script in command.scripts().values():
         yield from _indexes_in_script(script)
@@ -161,9 +166,13 @@ def _indexes_in_script(document: TomlDocument) -> Iterator[NamedIndex]:
 
 def _indexes_in_document(document: TomlDocument, filename: str) -> Iterator[NamedIndex]:
     for index in declared_indexes(document, filename):
+        # An explicit index is only for the packages that name it, and pdm's `include_packages`
+        # lists the packages of an index.
         is_restricted = index.is_explicit or index.row.get("include_packages")
         if index.url:
-            yield NamedIndex(index.url, index.tool.name, not is_restricted, name=index.name)
+            yield NamedIndex(
+                index.url, index.tool.name, for_all_names=not is_restricted, name=index.name
+            )
 
 
 def project_indexes(folder: Path) -> Iterator[NamedIndex]:

@@ -57,15 +57,14 @@ def _caches_with_trust(command: ToolCommand) -> Iterator[tuple[Path, bool]]:
     """Yield the caches of a command, each with whether dpip may delete in it."""
     if not command.may_start(UV):
         return
+    # A relative path may start in any folder to which an option such as `--directory` sends uv.
     bases = possible_folders(command.argv, command.folder, command.environ)
     for name, settings_file in _cache_settings(command):
         path = Path(os.path.expanduser(name))  # noqa: PTH111
         for base in _real_paths(bases):
             cache = Path(os.path.realpath(base / path))
-            if settings_file is not None and cache.is_relative_to(
-                os.path.realpath(settings_file.parent)
-            ):
-                # The cache is inside the folder of the file that names it.
+            if settings_file is not None and _is_in_folder_of(settings_file, cache):
+                # The cache is in the project that names it.
                 yield cache, True
             elif not path.is_absolute() and _escapes_by_symlink(cache, base, path):
                 # With `UV_CACHE_DIR=.uv-cache`, a repository can have a symlink of that name.
@@ -77,7 +76,12 @@ def _caches_with_trust(command: ToolCommand) -> Iterator[tuple[Path, bool]]:
                 yield cache, _is_chosen_by_user(cache, settings_file, command)
 
 
+def _is_in_folder_of(file: Path, cache: Path) -> bool:
+    return cache.is_relative_to(os.path.realpath(file.parent))
+
+
 def _escapes_by_symlink(cache: Path, base: Path, path: Path) -> bool:
+    """Return whether `cache`, the real path of `base / path`, is outside `base` through a link."""
     return not cache.is_relative_to(base) and cache != Path(os.path.normpath(base / path))
 
 
@@ -92,19 +96,24 @@ def _cache_settings(command: ToolCommand) -> Iterator[tuple[str, Path | None]]:
     for path, script in command.scripts().items():
         if in_script := table(script.data, "tool", "uv").get("cache-dir"):
             yield str(in_script), folder / path
-    # A script may run uv a second time, without that option. So the usual cache counts as well.
+    # The command may run uv a second time, without `--cache-dir` or the other choices above. So the
+    # cache in the variables or the settings counts as well.
     if environ.get("UV_NO_CACHE", "").lower() in {"1", "true"}:
         return
     if environ.get(VARIABLE):
         yield environ[VARIABLE], None
         return
+    # There are two readings of the settings if uv runs a program, which may start a second uv.
     for settings in readings(argv, folder, environ):
         files = (path for path, values in settings.files.items() if values.get("cache-dir"))
         yield _configured_cache(settings, environ), next(files, None)
 
 
 def _is_chosen_by_user(cache: Path, file: Path, command: ToolCommand) -> bool:
-    """Return whether the user's own settings have a cache, or the command line names its file."""
+    """Return whether the user, and not a project, has chosen the `cache` that `file` sets.
+
+    That is so if uv uses the same cache outside of any project, or if `--config-file` names `file`.
+    """
     config_files = _real_paths(command.folder / name for name in command.values("--config-file"))
     user_caches = (*caches_of_user(command.environ), *_real_paths([default_cache(command.environ)]))
     return cache in user_caches or Path(os.path.realpath(file)) in config_files
@@ -112,6 +121,7 @@ def _is_chosen_by_user(cache: Path, file: Path, command: ToolCommand) -> bool:
 
 def caches_of_user(environ: Mapping[str, str]) -> list[Path]:
     """Return the caches that uv uses outside of any project, in this shell and in others."""
+    # Seen from the root of the file system, the current project and its settings do not count.
     settings = settings_of_uv((), Path(Path.cwd().anchor), environ)
     names = (environ.get(VARIABLE), _configured_cache(settings, environ))
     return _real_paths(Path(os.path.expanduser(name)) for name in names if name)  # noqa: PTH111
@@ -152,8 +162,8 @@ def known_caches(home: Path) -> list[Path]:
     records = {path.name: path for folder in _record_folders(home) for path in folder.glob("*")}
     caches = []
     for _, record in sorted(records.items()):
-        # A record without its NUL byte was cut off by a full disk. In older records, the path of
-        # a uv follows that byte, which is no longer used.
+        # A record without its NUL byte was cut off by a full disk, and raises ValueError. Older
+        # records have the path of a uv after that byte, and that path is ignored.
         with contextlib.suppress(OSError, ValueError):
             folder, _ = os.fsdecode(record.read_bytes()).split("\0")
             # Only real paths are recorded. A `git pull` may have put a link there since.

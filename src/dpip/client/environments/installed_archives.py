@@ -7,6 +7,9 @@ An installed package does not record its file, unless it was installed by URL. S
 of its release are used. If there are none, pip's cache is searched. That cache names files by a
 hash of their URL, so each cached file with the right size is hashed, and compared with the hashes
 on the project's page. Those pages are in the *catalog*, dpip's database of what indexes list.
+
+A parameter `contents` is the store, which has two layers. `contents.files` holds the complete files
+as they were downloaded. `contents` itself lists the archives that have been given a root.
 """
 
 from __future__ import annotations
@@ -56,6 +59,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.file_records import FileRecord
 
     FilterUpstream = Callable[[ConfiguredIndex, Path, Catalog], PageFetcher]
+    """Takes the default index, the home and its catalog, and applies a mirror's rules to pages."""
 
 
 class InstalledArchives(NamedTuple):
@@ -127,13 +131,16 @@ def archives_of(
         to_import = []
         for files in files_by_release.values():
             if not any(_is_stored(contents, file) for file in files):
-                # Files of other indexes may be private, and only dpip's server can mark them so.
+                # `OWN_INDEX` is the index that dpip's server offers. Files of other indexes may be
+                # private, and only the server can mark them so.
                 to_import += [file for file in files if file.index_url == OWN_INDEX]
         if to_import:
             result.taken.extend(_import_cached(to_import, contents.files, catalog))
 
         stored_roots = _stored_roots_by_release(contents)
         for release, sha256 in releases.items():
+            # A root is found by the hash that pip has recorded, by the files on the project's
+            # pages, or by the name of a stored file. The key is the SHA-256, so each counts once.
             roots: dict[str, CID] = {}
             if sha256 and (archive := contents.find(sha256)):
                 roots[sha256] = archive.root
@@ -149,7 +156,8 @@ def archives_of(
 def files_named_by(text: str) -> tuple[str, Callable[[str], bool]] | None:
     """Return the project of a file name or a requirement, and a test for the names of its files."""
     if release := release_of(text):
-        return release[0], text.__eq__
+        project, _ = release
+        return project, lambda filename: filename == text
     try:
         requirement = Requirement(text)
     except InvalidRequirement:
@@ -182,7 +190,8 @@ def matching_archives(home: Path, contents: Contents, text: str) -> list[CID]:
 
 def _files_of_release(catalog: Catalog, release: Release) -> list[FileRecord]:
     """Return the files of a release that have a SHA-256 in any index."""
-    files = catalog.files_of_all_indexes(release[0])
+    project, _ = release
+    files = catalog.files_of_all_indexes(project)
     return [file for file in files if file.sha256 and release_of(file.filename) == release]
 
 
@@ -227,7 +236,8 @@ def _import_cached(
     files_by_hash = {file.sha256: file for file in files}
     sizes = {file.size for file in files}
     # If the size of any file is unknown, all files in the cache have to be hashed.
-    for body in _cached_files(cache, None if None in sizes else sizes):
+    wanted_sizes = None if None in sizes else sizes
+    for body in _cached_files(cache, wanted_sizes):
         sha256 = hashlib.sha256(body).hexdigest()
         if (file := files_by_hash.pop(sha256, None)) is None:
             continue

@@ -48,10 +48,9 @@ _NO_ENVIRONMENT_OPTIONS = frozenset({"-h", "--help", "-t", "--target", "--path"}
 """Options with which these commands leave the environment alone."""
 _VERSION = r"(?m)^(?:version(?:_info)?\s*=\s*|python-)(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
 """The version of Python in pyvenv.cfg, or in the name of one of conda's records."""
-_PYTHON_PATH = rb"(?:/|[A-Za-z]:\\)%s*(?:python|pypy)[\w.]*"
-_INTERPRETER = re.compile(
-    rb"""(?:#! ?|'''exec' )(?:"(%s)"|(%s))\s""" % (_PYTHON_PATH % rb'[^"\n]', _PYTHON_PATH % rb"\S")
-)
+_QUOTED_PYTHON = rb'"((?:/|[A-Za-z]:\\)[^"\n]*(?:python|pypy)[\w.]*)"'
+_UNQUOTED_PYTHON = rb"((?:/|[A-Za-z]:\\)\S*(?:python|pypy)[\w.]*)"
+_INTERPRETER = re.compile(rb"(?:#! ?|'''exec' )(?:%s|%s)\s" % (_QUOTED_PYTHON, _UNQUOTED_PYTHON))
 """The Python that a script names: in its first line, in the second if the path is long or has a
 space, and on Windows after the launcher."""
 _ENVIRONMENT_MARKERS = ("pyvenv.cfg", "conda-meta")
@@ -86,7 +85,7 @@ def pip_command(
             # Asking for help is no reason to run a program that has come with the folder.
             if python is None or is_chosen(python, environ):
                 return pip_command(name, arguments, environ)
-        return [str(environment_python({})), "-m", "pip", *arguments]
+        return [str(_own_python()), "-m", "pip", *arguments]
     options = {arg.partition("=")[0] for arg in arguments}
     if "--python" in options or environ.get("PIP_PYTHON"):
         return _for_named_python(name, arguments, environ)
@@ -103,15 +102,20 @@ def pip_command(
     _require_python_3(python, version_from_files(python))
     if name == "lock" and _cannot_lock(python):
         # Debian 12 puts pip 23.0 into a new environment. dpip's own pip then works on it.
-        if _cannot_lock(environment_python({})):
+        if _cannot_lock(_own_python()):
             raise PipMissing("`pip lock` needs pip 25.1 or later", hint="run `dpip install -U pip`")
     elif has_pip(python):
         return [str(python), "-m", "pip", *arguments]
     # The environment has no suitable pip, so dpip's own works on it.
-    own_python, version = environment_python({}), version_from_files(python)
+    own_python, version = _own_python(), version_from_files(python)
     if version and version < _oldest_python_for_pip_of(own_python):
         raise _no_usable_pip(python, version)
     return [str(own_python), "-m", "pip", "--python", str(python), *arguments]
+
+
+def _own_python() -> Path:
+    """Return the Python of dpip's own pip, whichever environment is active. Raises PipMissing."""
+    return environment_python({})
 
 
 def _for_named_python(name: str, arguments: Sequence[str], environ: Mapping[str, str]) -> list[str]:
@@ -121,9 +125,10 @@ def _for_named_python(name: str, arguments: Sequence[str], environ: Mapping[str,
     python_option, other_arguments = _without_python_option(name, arguments)
     python_option = python_option or environ.get("PIP_PYTHON", "")
     # Like pip, take the folder of an environment too.
-    python = (
-        environment_program(python_option) if Path(python_option).is_dir() else Path(python_option)
-    ).absolute()
+    if Path(python_option).is_dir():
+        python = environment_program(python_option).absolute()
+    else:
+        python = Path(python_option).absolute()
     if not python_option or not python.is_file():
         return unchanged_command  # pip says what is wrong
     version = version_from_files(python) or _version_by_running(python)
@@ -168,7 +173,8 @@ def pip_process(
     """
     python, _, _, *arguments = command
     target = named_python(arguments)
-    # Of several `--python`, which may be abbreviated, pip takes the last.
+    # `target` is from the first two arguments, `--python PROGRAM`. But of several `--python`, which
+    # may be abbreviated, pip takes the last.
     later_options = {arg.partition("=")[0] for arg in arguments[2:]}
     is_last = later_options.isdisjoint({"--py", "--pyt", "--pyth", "--pytho", "--python"})
     if target and is_last and python == sys.executable:
@@ -259,8 +265,9 @@ def target_python(
 
     `for_pip` says that one of pip's commands is to run. Only then does any `pip` on PATH count;
     otherwise it must be in a virtual environment. The reason is that finding the Python of another
-    `pip` may mean starting a shim of pyenv or asdf, which a file in the current folder can make run
-    any program. If `starts_shims` is false, the shim itself is returned.
+    `pip` may mean starting a *shim*: a script of pyenv or asdf that chooses the real program. A
+    file in the current folder can make a shim run any program. If `starts_shims` is false, the shim
+    itself is returned.
 
     Returns None if only dpip's tool environment is left. Raises NoEnvironment for a broken one.
     """
@@ -315,7 +322,8 @@ def _first_on_path(environ: Mapping[str, str]) -> Path | None:
     # A relative entry would let the current folder choose.
     for folder in filter(os.path.isabs, users_path(environ.get("PATH", "")).split(os.pathsep)):
         names = ["pip", "pip3"]
-        # While pip is being replaced, or after a kill at that moment, its scripts are missing.
+        # In an environment, its Python will do if it has no pip. The staging folder counts too:
+        # while dpip replaces pip, or after a kill at that moment, the scripts of pip are missing.
         marks = (*_ENVIRONMENT_MARKERS, STAGING_FOLDER)
         if any(os.access(Path(folder).parent / mark, os.F_OK) for mark in marks):
             names += ["python", "python3"]
@@ -332,16 +340,20 @@ def _python_of(program: Path, environ: Mapping[str, str], *, starts_shims: bool)
     with suppress(OSError, subprocess.SubprocessError):
         with program.open("rb") as file:
             script = file.read(2**18)
-        shebang = _INTERPRETER.search(script)
-        if shebang and (python := Path(os.fsdecode(shebang[1] or shebang[2]))).is_file():
-            return python
-        if not shebang and (shim := _python_command(program, script, environ)):
+        if shebang := _INTERPRETER.search(script):
+            quoted, unquoted = shebang.groups()
+            python = Path(os.fsdecode(quoted or unquoted))
+            if python.is_file():
+                return python
+        elif shim := _python_command(program, script, environ):
             if not starts_shims:
                 return Path(shim)
             # Only the shim knows which Python it starts, so that Python is asked for its path.
             code = "import os, sys; os.write(1, os.fsencode(sys.executable))"
             output = subprocess.check_output([shim, "-Ic", code], env=environ, timeout=60)
-            if (python := Path(os.fsdecode(output.rpartition(b"\n")[2]))).is_file():
+            _, _, last_line = output.rpartition(b"\n")
+            python = Path(os.fsdecode(last_line))
+            if python.is_file():
                 return python
     raise NoEnvironment(f"cannot find the Python of {program}, which is the first pip on PATH")
 
@@ -392,8 +404,9 @@ def is_chosen(python: Path, environ: Mapping[str, str]) -> bool:
     is_local = python == environment_program(venv_in("")).absolute()
     if not is_local or python in active:
         return True
-    # The two checks below prove nothing if `.venv` is a file, because that can name any
-    # environment: also dpip's own, or one that is further back on PATH.
+    # `./.venv` also counts as chosen if dpip runs in it, or if it is on PATH. But that proves
+    # nothing if `.venv` is a file, because a file can name any environment: also dpip's own, or one
+    # that is further back on PATH.
     if Path(".venv").is_file():
         return False
     if python == Path(sys.executable):

@@ -43,7 +43,8 @@ def is_tracked(path: Path) -> bool:
     git = find_program("git", path=absolute_search_path(os.environ))
     if git is None or not os.path.lexists(path):
         return False
-    # git knows a folder only by its real path, and /proc/self/cwd would be another one for it.
+    # git knows a folder only by its real path. A path through a link, such as /proc/self/cwd, would
+    # also lead to another folder in git's process than in this one.
     path = path.parent.resolve() / path.name
     for root in path.parents:
         if not os.path.lexists(root / ".git"):
@@ -57,13 +58,16 @@ def is_tracked(path: Path) -> bool:
             "-C",
             str(path.parent),
         ]
+        # The name has no wildcards, and any case: on some file systems, `.VENV` is also `.venv`.
         pattern = f":(icase,literal){path.name}"
         try:
             result = _run_git(git, *repository_options, *_NO_PROGRAMS, "ls-files", "--", pattern)
             if result.returncode == 0:
                 return bool(result.stdout)
             if _NO_REPOSITORY.match(result.stderr) and not _is_unreadable(root / ".git"):
-                continue  # Such as a submodule that was copied into an image without its parent.
+                # This `.git` is no repository, as in a submodule that was copied into an image
+                # without its parent. A folder further up may still be one.
+                continue
             if _run_git(git, "--version").returncode != 0:
                 return False  # macOS has a program of this name even if git is not installed.
             reason = re.sub(rb"[^!-~]+", b" ", result.stderr).decode().strip()[-300:]
