@@ -43,7 +43,7 @@ def change(home: Path, function: Callable[..., T], /, **arguments: object) -> T:
     restart_if_outdated(home)
     role = role_of(home)
     result = _make_change(home, role, function, arguments)
-    if role is Role.SERVER:
+    if role is Role.SERVER:  # one of a team's servers, which share their state in PostgreSQL
         warn_of_missed_servers(home)
     return result
 
@@ -56,11 +56,11 @@ def _make_change(
     is_shared = role in {Role.PRIMARY, Role.SECONDARY}
     if not is_shared and (admin := Admin.find(home)) is not None:
         return admin.post(AdminCommand[T](function.__name__), **arguments)
-    with (
-        Databases(home) as databases,
-        databases.state.passing_on() if role is Role.SECONDARY else nullcontext(),
-    ):
-        result = databases.state.run_command(lambda: function(databases, **arguments))
+    with Databases(home) as databases:
+        # A secondary has only a copy of the database, so it passes its change on to the others.
+        passing_on = databases.state.passing_on() if role is Role.SECONDARY else nullcontext()
+        with passing_on:
+            result = databases.state.run_command(lambda: function(databases, **arguments))
     # A running node has to be told of a change that it has not made itself.
     if (admin := Admin.find(home)) is not None:
         if is_shared:

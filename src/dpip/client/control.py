@@ -190,6 +190,10 @@ def admin(home: Path) -> Admin:
 def ensure_running(settings: Settings) -> RunningNode:
     """Return a node that has the settings of this command, starting it if necessary.
 
+    There are three cases, in this order. An automatic node with this command's variables is used as
+    it is. A shared node is used too, but the command is refused if its `DPIP_*` variables differ
+    from the node's settings. In any other case a node is started, in place of an unused old one.
+
     If the configured port is taken, for example by another user's node, a free port is used. But
     after `dpip setup`, pip and uv would still ask the configured port, so PortTaken is raised. Also
     raises NodeInUse, SettingsDiffer, and the errors of `start` and `stop`.
@@ -197,12 +201,13 @@ def ensure_running(settings: Settings) -> RunningNode:
     home, variables = settings.home, _variable_digests(os.environ)
     with _register_and_lock(home) as has_other_users:
         node = _usable_node(home)
-        if node and Home(home).has_secondaries():
+        if node and Home(home).has_secondaries():  # Other machines use the same home.
             node = _wait_until_caught_up(home, node, with_pages=not has_other_users)
-        has_our_variables = node is not None and node.variables == variables
-        # After an upgrade of dpip, the old node will do while another install depends on it.
-        if node and has_our_variables and (has_other_users or node.has_our_code()):
-            return node
+        if node and node.variables == variables:
+            # After an upgrade of dpip, the old node will do while another install depends on it.
+            may_keep_node = has_other_users or node.has_our_code()
+            if may_keep_node:
+                return node
         is_shared = (node is not None and node.variables is None) or serves_others(home)
         if node and is_shared:
             if not has_other_users and is_outdated(node):
@@ -238,24 +243,33 @@ def _usable_node(home: Path) -> RunningNode | None:
 
 
 def _wait_until_caught_up(home: Path, node: RunningNode, *, with_pages: bool) -> RunningNode | None:
-    """Return the node once it has applied the changes of other machines that use the same home."""
+    """Return the node once it has applied the changes of other machines that use the same home.
+
+    `with_pages` also lets the node copy newer index pages from the home's primary machine. It has
+    to restart for that, so no other command may be using it. Returns None if the node has ended.
+    """
     record_path = str(Home(home).node_record)
     old_fingerprint = state(record_path)
     # A node that does not answer may have begun to restart by itself.
     with contextlib.suppress(NotRunning):
-        if not Admin(home, node).post(CATCH_UP, with_pages=with_pages):
-            return node  # It needs no restart for the changes.
+        is_restarting = Admin(home, node).post(CATCH_UP, with_pages=with_pages)
+        if not is_restarting:
+            return node
     # A node that restarts itself keeps its process and its lock, but writes a new record.
     timeouts = Timeouts.from_environment()
     for _ in attempts(timeouts.node_stop + timeouts.node_start, 0.02):
-        if state(record_path) not in {old_fingerprint, ""} or not is_locked(home):
+        fingerprint = state(record_path)  # "" while there is no record
+        has_new_record = fingerprint not in {old_fingerprint, ""}
+        if has_new_record or not is_locked(home):
             break
     return _wait_for_answer_or_exit(home)
 
 
 def _in_use_error(node: RunningNode, variables: Mapping[str, str]) -> DpipError:
     """Return the error for a node that has other variables, and cannot be restarted now."""
-    differing = sorted({name for name, _ in (node.variables or {}).items() ^ variables.items()})
+    of_node = node.variables or {}
+    all_names = of_node.keys() | variables.keys()
+    differing = sorted(name for name in all_names if of_node.get(name) != variables.get(name))
     dpip_names = [name for name in differing if name.startswith(ENVIRONMENT_PREFIX)]
     message = f"another command is using the node with another {', '.join(dpip_names or differing)}"
     # The class of the error decides whether pip may run without the node. pip obeys HTTPS_PROXY by
@@ -403,6 +417,7 @@ def node_with_pips_index(settings: Settings) -> Iterator[RunningNode]:
 
 
 def _start_on_any_port(settings: Settings, environ: Mapping[str, str]) -> RunningNode:
+    """Start an automatic node: on the configured port, or on a free one if that is taken."""
     # The node copies the digests into its record, which marks it as not shared.
     environ = {**environ, STARTED_WITH: json.dumps(_variable_digests(os.environ))}
     try:
@@ -440,7 +455,11 @@ def needs_port(home: Path) -> bool:
 
 
 def prepare_to_serve(settings: Settings) -> None:
-    """Call before creating an invitation or a trust rule. Raises the errors of `ensure_running`."""
+    """Give an automatic node this command's variables, before it begins to serve other machines.
+
+    Call this before creating an invitation or a trust rule, by which others can join the node's
+    team. Raises the errors of `ensure_running`.
+    """
     node = read_record(settings.home)
     if node is not None and node.variables is not None:
         # An install has started the node. Its variables must not become the team's settings, and
@@ -558,8 +577,9 @@ def stop_for_restart(
 ) -> Callable[[], RunningNode]:
     """Stop a node, and return a function that starts it again with its flags and variables.
 
-    `network` replaces the node's network variables. Raises the errors of `stop`. Before stopping
-    the node, it may raise NotRestartable, or UsageError if the settings are invalid.
+    `network` replaces the node's network variables, such as HTTPS_PROXY. Raises the errors of
+    `stop`. Before stopping the node, it may raise NotRestartable, or UsageError if the settings are
+    invalid.
     """
     if (launch := _flags_and_environ_of(home, admin)) is None:
         raise NotRestartable(
@@ -568,7 +588,8 @@ def stop_for_restart(
     flags, environ = launch
     if network is not None:
         if STARTED_WITH in environ and not needs_port(home):
-            # PIP_TRUSTED_HOST has no digest, so it would stay for commands that do not set it.
+            # An automatic node must not get a variable without a digest, such as PIP_TRUSTED_HOST.
+            # It would keep that variable for later commands that do not set it.
             network = pip_config.user_environment(network)
         environ = {**pip_config.without_network_variables(environ), **network}
         if STARTED_WITH in environ:  # an automatic node, whose digests must match its variables
@@ -597,7 +618,8 @@ def _flags_and_environ_of(home: Path, admin: Admin) -> tuple[list[str], Mapping[
     if argv[: len(_RUN_ARGUMENTS)] != _RUN_ARGUMENTS or "--home" not in argv:
         return None
     # `start` puts the flags after `--home DIR`.
-    return argv[argv.index("--home") + 2 :], environ
+    first_flag = argv.index("--home") + 2
+    return argv[first_flag:], environ
 
 
 def stop(home: Path) -> RunningNode:
@@ -610,7 +632,8 @@ def stop(home: Path) -> RunningNode:
         resume_if_suspended(home, node)
         request_stop(node.pid)
     else:
-        # The recorded ID may belong to another process. On a connection, the node proves who it is.
+        # The recorded ID may belong to another process, so no signal is sent. A request is safe,
+        # because the node proves who it is on each connection.
         Admin(home, node).post(STOP)
     # `node_stop` allows for the default `stop_timeout`, the time that downloads get to finish.
     extra_time = max(0.0, (node.stop_timeout or 0.0) - Settings(home).stop_timeout)
@@ -680,7 +703,10 @@ def indexes(home: Path, url: str) -> NodeIndexes:
 
 
 def proxy_plan(home: Path, url: str, headers: Mapping[str, str]) -> ProxyPlan:
-    """Return the JSON of `/upstream/` for dpip's proxy. `headers` come from `plan_headers`."""
+    """Return the JSON of `/upstream/` for dpip's proxy, with the node's rules and snapshots.
+
+    `headers` name the command's indexes, and come from `plan_headers` in `ipc/relay_protocol.py`.
+    """
     answer: ProxyPlan = _get_json(url, "/upstream/", 30.0, home, headers)
     _require_key(answer, "has_rules")
     return answer
@@ -762,6 +788,7 @@ def _first_line(child: subprocess.Popen[bytes], timeout: float) -> str | None:
 
 def _start_error(output: str, exit_code: int) -> DpipError:
     """Return the error that the child reported as JSON in its last line, or why it crashed."""
+    # After a crash, dpip prints a notice on how to report it, which is not the reason.
     output = output.replace(FAULT_NOTICE.format(version=__version__), "")
     # Python may go on to complain about the objects that the failure has left half built.
     lines = output.partition("\nException ignored")[0].strip().splitlines()

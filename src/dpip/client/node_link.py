@@ -44,8 +44,9 @@ class NodeLink:
         self._unsaved_settings: list[str] = []
         """The settings, such as `offline`, that the node has and a restarted one would lack."""
         if node.variables is None:
-            # No command has started this node for itself, so it may have options of its own, as
-            # after `dpip node start --offline`.
+            # Only a node that a command has started automatically has `variables`. Any other may
+            # have options of its own, as after `dpip node start --offline`. `SELECT_PACKAGES` names
+            # the settings that decide which packages a node offers.
             of_command = comparable(settings)
             of_node = Admin(settings.home, node).get(NODE_SETTINGS)
             self._unsaved_settings = [
@@ -70,7 +71,8 @@ class NodeLink:
         return None if self._has_given_up else self._connect(self.node)
 
     def _connect(self, node: RunningNode) -> socket.socket:
-        # Another command may have started a node with other settings on the same port.
+        # The process ID is checked, because another command may have started a node with other
+        # settings on the same port.
         return connect(node.url, self.token, pid=node.pid)
 
     def _restart(self) -> None:

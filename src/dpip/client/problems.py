@@ -48,11 +48,12 @@ def _check_without_node(home: Path) -> HomeProblems:
     with Databases(home) as databases:
         state = databases.state
         losses = current_losses(state, open_uploads(home))
-        if not losses.state and findings.recorded(state):
+        state_damage = losses.state  # what is wrong with `state.db`; "" if nothing is
+        if not state_damage and findings.recorded(state):
             # Damage that an earlier check has recorded may have been repaired since.
             with contextlib.suppress(DpipError, OSError), opened(home) as archives:
                 damage.forget_mended(databases, archives)
-        problems = problems_of_home(databases.home, state, losses.state)
+        problems = problems_of_home(databases.home, state, state_damage)
     return {
         "status": status_of(problems),
         "problems": [problem.as_dict(detailed=True) for problem in problems],

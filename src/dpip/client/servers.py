@@ -56,6 +56,7 @@ def warn_of_missed_servers(home: Path) -> None:
     missed = [server for server in missed if is_first(f"missed by {server.id}")]
     for server in missed:
         reason = f"its rules are {server.age} old"
+        # A server is ahead if the database was restored from a backup that is older than its copy.
         if server.is_ahead and server.is_answering:
             reason = "it keeps its rules from before the restore until you run `dpip team resume`"
         sys.stderr.write(f"warning: the server {server.name} has missed this change; {reason}\n")
@@ -77,8 +78,9 @@ def note_only_here(home: Path, what: str) -> None:
 def warn_if_mirror_seems_to_bind(home: Path) -> None:
     """Warn that a mirror's rules do not restrict team members, if a home has a mirror and members.
 
-    An administrator could take the mirror's allow list for a policy. The warning is printed once
-    for each version of the rules, and not at every invitation or hourly sync.
+    The rules in `mirror.toml` select the packages that the home mirrors, and an administrator could
+    take them for a policy of the team. The warning is printed once for each version of the rules,
+    and not at every invitation or hourly sync.
     """
     try:
         rules = toml.parse(Home(home).mirror_config.read_text("utf-8")).get("mirror")

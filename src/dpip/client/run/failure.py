@@ -32,6 +32,7 @@ MAX_COMMAND = 1000
 """The most characters of a command line that are repeated in a hint."""
 _COMMAND_PLACEHOLDER = "{command}"
 _NOT_STORED = frozenset({"project-not-found", "not-stored"})
+"""The errors with which an offline node answers a request for something that it lacks."""
 _UNPRINTABLE = re.compile(r"[\x00-\x20\x7f-\x9f\u2028\u2029]+")
 
 
@@ -70,7 +71,8 @@ def _has_to_lock(command: CommandLine) -> bool:
     tool = command.tool
     if not (tool.lock_name and tool.project_file and tool.uses_project(command)):
         return False
-    if tool.lock_files(command) == [] or "--no-project" in command.argv:
+    writes_no_lock = tool.lock_files(command) == []  # None would mean that dpip cannot tell.
+    if writes_no_lock or "--no-project" in command.argv:
         return False
     has_project = nearest(tool.project_file, command.project) is not None
     return has_project and nearest(tool.lock_name, command.project) is None
@@ -85,8 +87,10 @@ def command_to_prefetch(command: ToolCommand) -> str:
     packages = named_packages(command.argv)
     is_unknown_program = not command.tool.is_known and not packages.requirements
     must_be_run = (
+        # With an option such as `--index-url`, the names alone do not identify the packages.
         packages.may_be_elsewhere
         or is_unknown_program
+        # Programs such as tox and pre-commit install packages by settings of their own.
         or environment_managers_in(command.argv)
         # A script with inline metadata has requirements of its own, and ignores the project.
         or command.scripts()
@@ -121,10 +125,11 @@ def _reasons(began: float, *, says_offline: bool) -> Iterator[str]:
     try:
         node = control.running(home)
         recent = Admin(home, node).get(REFUSAL, since=began)
-        refusal = recent["refusal"]
+        refusal = recent["refusal"]  # an error with which the node has answered a request, if any
         is_offline = control.is_offline(node.url)
-        if is_offline and not says_offline and (not refusal or refusal["error"] in _NOT_STORED):
-            return
+        has_other_refusal = refusal and refusal["error"] not in _NOT_STORED
+        if is_offline and not says_offline and not has_other_refusal:
+            return  # `missing_offline` has said all that there is to say.
         # The tool itself reports a project that does not exist, so only a hint would add anything.
         if refusal and (refusal["error"] != "project-not-found" or refusal["hint"]):
             yield "; ".join(filter(None, (refusal["message"], refusal["hint"])))

@@ -128,6 +128,7 @@ def open_node_session(
     raise the error instead.
     """
     settings = load_settings(for_node=True)
+    # A pip reads the pip.conf of its own environment, even if that environment is not active.
     user_environ = as_activated(argv[0], {**os.environ, **variables})
     home = Home(settings.home.absolute())
     command = ToolCommand(argv, Path.cwd(), user_environ, home.lock_summaries)
@@ -186,7 +187,7 @@ def open_node_session(
                 routing, certificate_folder, user_environ, proxy_options, at_end, may_fork=may_fork
             )
             environ = stack.enter_context(proxy)
-            _add_tool_variables(environ, command, access.url, node.plan["urls"][0])
+            _add_tool_variables(environ, command, access.url, upstream_url=node.plan["urls"][0])
             environ |= stack.enter_context(_git_variables(command, settings, node, report))
             return environ | run.variables
 
@@ -218,6 +219,7 @@ def _note_snapshots(command: ToolCommand, node: _NodeFacts, report: ProxyReport)
     path `FOLLOWED_FILES`. A lock file with such a URL does not work on other machines.
     """
     report.has_snapshots = node.plan["has_snapshots"]
+    # Only uv has `uses_proxy_indexes`: it may ask the node in the place of a host.
     if report.has_snapshots and command.tool.uses_proxy_indexes and command.uses_project:
         # `uv sync` may have written the lock file outside of dpip, where the node could not warn.
         report.has_made_up_urls = FOLLOWED_FILES in command.uv_lock().text
@@ -294,7 +296,8 @@ def _takes_all_hosts(
     """Return whether the node also answers for hosts that dpip has not found in the command.
 
     A script may name such a host as its index. `is_recorded` means that `dpip prefetch` is
-    recording the command, or may have done so. `_is_relayed` explains the first four cases.
+    recording the command, or may have done so. Routes, rules and certificates count for the same
+    reasons as in `_is_relayed`.
     """
     if node.plan["has_routes"]:
         return True
@@ -357,9 +360,11 @@ def _hosts_of_files(
 
 
 def _node_access(argv: Sequence[str], node: _NodeFacts) -> NodeAccess:
+    """Return what the proxy and dpip's own installer need for their requests to the node."""
+    # With `started`, a page that the index has confirmed since that time counts as current, however
+    # often the command's builds ask for it. That suits only `pip install` and `pip download`: any
+    # other command may run for hours, or upload a release and then install it.
     started = None
-    # For one run of `pip install`, a page that was confirmed after its start is current, however
-    # often its builds ask. Any other command may run for hours, or upload a release and install it.
     if is_run_as_module(argv) and not INSTALLS.isdisjoint(argv):
         started = time.time()
     link, plan = node.link, node.plan
@@ -402,6 +407,7 @@ def _locked_hashes(run: ToolRun, node: _NodeFacts, find_links: Sequence[str]) ->
     """Return the hashes that the command's lock files and `--hash` options allow."""
     extra_indexes = [index.url for index in node.extra_indexes]
     read_pins = partial(pins_of_command, run.command, [*node.plan["urls"], *extra_indexes])
+    # The node may ask its peers for a hash only if the file cannot be from a private source.
     sources = [*find_links, *extra_indexes]
     if not sources:
         return LockedHashes(read_pins, are_public=True)
@@ -432,6 +438,7 @@ def _add_tool_variables(
     user_environ = command.environ
     pip_command = next((arg for arg in command.argv if arg in REMOTE), "")
     # `dpip setup` writes the node's URL into pip.conf, and that URL must stay out of lock files.
+    # `without_setup` returns variables that replace pip.conf if it has that URL, and else none.
     # Variables that are set already, by the user or for the proxy, take precedence.
     if command.tool.copies_pip_settings:
         for name, value in without_setup(node_url, upstream_url, user_environ).items():
@@ -445,6 +452,7 @@ def _add_tool_variables(
         # Without its cache, pip gets each page fresh from the index. Its requests do not say so,
         # and the node would answer from its own cache.
         environ |= REFRESH_ALL
+    # Through the proxy, `uv sync` would open too many connections at once.
     environ |= fewer_downloads(command)
     # REQUESTS_CA_BUNDLE makes pdm forget its client certificates. So if it has some, the variable
     # is removed again, unless the user had set it.

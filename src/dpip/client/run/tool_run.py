@@ -54,7 +54,7 @@ def run_through_node(
         report: Receives the notes about the node's answers, for a caller that needs them.
     """
     parsed = ToolCommand(command, Path.cwd(), os.environ)
-    tool_variables = parsed.tool.variables
+    tool_variables = parsed.tool.variables  # The tool gets these with and without the node.
     # With `--cert`, pip would not trust the proxy. So the option becomes a variable.
     arguments, cert_variables = without_cert_option(command)
     variables = {**(variables or {}), **cert_variables, **tool_variables}
@@ -74,7 +74,8 @@ def run_through_node(
         reason = mirror_hint(report) or failure_reason(began, says_offline=not report.missing)
         if report.missing_commits:
             _print_missing_commits(parsed, report)
-    # `report.followed` leads to a warning that a lock file may now have URLs that work only through
+    # `report.followed` has the projects with files from a snapshot or another published index, for
+    # which the node makes up URLs. It leads to a warning that a lock file may now work only through
     # dpip. The warning is dropped in the three cases where that cannot have happened.
     if "--locked" in command or "--frozen" in command:
         # With these options uv writes no lock file.

@@ -11,8 +11,8 @@ Otherwise the tool might install what the rules forbid, or a stranger's package 
 of the company's, so dpip refuses. The option `--no-node` runs a command without the node in any
 case. The rules belong to dpip's features, so this module asks for them through `ToolAdditions`.
 
-Root never uses the node of another user's home (`cli/as_root.py`), so a similar question decides
-whether `sudo -E dpip install` may go on.
+Root never uses the node of another user's home (`cli/as_root.py`). So `sudo -E dpip install` may go
+on only if root can get the same packages without that home: see `inherited_settings`.
 """
 
 from __future__ import annotations
@@ -145,7 +145,7 @@ def may_go_without_node(settings: Settings, additions: ToolAdditions, error: Dpi
     # tool alone would ignore.
     if isinstance(error, PortTaken | control.SettingsDiffer):
         return False
-    # This error would recur for every command, and a warning would not show the hint that fixes it.
+    # A home of another user fails every command, and a warning would lack the hint that fixes it.
     if isinstance(error, HomeOfAnotherUser):
         return False
     # After `dpip setup`, the user's own settings lead to the very node that has not started.
@@ -174,6 +174,7 @@ def inherited_settings(home: Path, owner: int, additions: ToolAdditions) -> Inhe
         # Root's own variables apply to its command in any case, so only saved settings count.
         settings = saved(home)
         if settings.team:
+            # Root inherits the setting `team`, and so gets the team's rules from the team's server.
             has_rules = additions.has_rules_besides_team(settings)
         else:
             has_rules = additions.rules_in_force(settings).forbids_bypass
@@ -183,18 +184,18 @@ def inherited_settings(home: Path, owner: int, additions: ToolAdditions) -> Inhe
     try:
         # Read in a child process that runs as the owner, because even reading a database creates
         # files beside it, and those must not belong to root.
-        lost, *values = json.loads(users.call_as(owner, read_as_json))
+        lost, index_url, team, node_url = json.loads(users.call_as(owner, read_as_json))
     except ChildProcessError as error:
         problem = f"root cannot tell whether it has rules: {error}"
     else:
-        inherited = InheritedSettings(*values)
-        has_own_index = inherited.index_url and not is_public_index(inherited.index_url)
-        if (has_own_index or inherited.team) and not users.is_in_session_of(owner):
-            # The owner is merely another account, such as that of a service. It must not choose
-            # the code that root installs. With that user's HOME, their pip.conf does so anyway.
+        has_own_index = index_url and not is_public_index(index_url)
+        # An index or a team chooses the code that root installs. The owner may choose it if they
+        # have run sudo, or if root has their HOME, whose pip.conf would choose it anyway. Any other
+        # account, such as that of a service, may not.
+        if (has_own_index or team) and not users.is_in_session_of(owner):
             lost = lost or "its index"
         if not lost:
-            return inherited
+            return InheritedSettings(index_url, team, node_url)
         problem = f"root would ignore {lost}"
     name = users.name_of(owner)
     raise HomeOfAnotherUser(
@@ -221,8 +222,9 @@ def _lost_without_node(settings: Settings, additions: ToolAdditions) -> str:
 def _lost_and_index_url(settings: Settings, *, has_rules: bool) -> tuple[str, str]:
     """Return what a tool would ignore without the node, and the home's setting `index_url`.
 
-    The first value is a phrase for messages, such as "its rules", and leaves `index_url` out of
-    account. The URL is returned only if that phrase is empty.
+    The first value is a phrase for messages, such as "its rules", or "" if nothing is lost. It is
+    never about `index_url`, which each caller judges for itself: root can inherit that setting,
+    but a tool without the node ignores it. The URL is "" whenever there is a phrase.
     """
     if has_rules:
         return "its rules", ""
@@ -238,11 +240,13 @@ def _lost_and_index_url(settings: Settings, *, has_rules: bool) -> tuple[str, st
 def update_no_rules_mark(home: Path, additions: ToolAdditions) -> None:
     """Record for new shells whether uv may bypass the node once dpip has been uninstalled.
 
-    The *mark* is a file in the home, which the script of `setup/shell_check.py` looks for.
+    After `dpip setup`, uv fails without the node. The *mark* is a file in the home which says that
+    no rule depends on the node. If dpip is gone and the mark exists, the script that each new shell
+    runs (`setup/shell_check.py`) lets uv use its index directly.
     """
-    rules = None
     # None removes the mark. A home that cannot be read may have rules, and a home without `dpip
     # setup` needs no mark.
+    rules = None
     with contextlib.suppress(DpipError):
         if control.needs_port(home) and not _needs_node(saved(home), additions):
             rules = RulesInForce.NONE
