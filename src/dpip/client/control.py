@@ -421,14 +421,15 @@ def _start_on_any_port(settings: Settings, environ: Mapping[str, str]) -> Runnin
     # The node copies the digests into its record, which marks it as not shared.
     environ = {**environ, STARTED_WITH: json.dumps(_variable_digests(os.environ))}
     try:
-        return start(settings, environ=environ)
-    except PortTaken:
-        if needs_port(settings.home) and not _is_port_used_by_same_home(settings):
-            raise
-        # Commands find the port in the record, so any free one will do.
-        return start(settings, ["--port", "0"], environ)
+        try:
+            return start(settings, environ=environ)
+        except PortTaken:
+            if needs_port(settings.home) and not _is_port_used_by_same_home(settings):
+                raise
+            # Commands find the port in the record, so any free one will do.
+            return start(settings, ["--port", "0"], environ)
     except AlreadyRunning:
-        # Another process is starting the node at this moment.
+        # Another process is starting the node at this moment. Either attempt may meet it.
         if (node := wait_for(settings.home)) is None:
             raise
         return node
