@@ -61,6 +61,8 @@ def _possible_mirror() -> str:
     settings = load_settings()
     node = control.running(settings.home)
     upstream = Admin(settings.home, node).get(NODE_UPSTREAM)
+    # The advice would not help if `index_url` is set already, if the node is told to stay offline,
+    # or if it gets its packages from a team's server.
     if upstream["index_url"] or upstream["offline"] or settings.team:
         return ""
     # A node that was started automatically does not know this command's PIP_INDEX_URL.

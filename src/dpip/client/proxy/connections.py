@@ -7,7 +7,9 @@ dpip's caching server, and all others to their hosts. There are three kinds of c
 - `serve_tunnel`: any other CONNECT. The proxy only copies bytes.
 - `serve_plain`: plain HTTP requests, each with a whole URL.
 
-The node may decline a request with the status `PASS_THROUGH`, and the host then gets it.
+The node may decline a request with the status `PASS_THROUGH`, and the host then gets it. Below, a
+*server* is whichever of the two gets a request. The *user's proxy* is the one that the tool would
+have used without dpip, such as a company's.
 
 Each connection has a thread that waits in system calls, so that a large file costs little Python.
 Bodies of responses are not parsed: a client sends nothing before it has the whole response, so data
@@ -39,9 +41,7 @@ from dpip.client.proxy.node_requests import (
     note_status,
     request_for_node,
 )
-from dpip.ipc.relay_protocol import (
-    PASS_THROUGH,
-)
+from dpip.ipc.relay_protocol import PASS_THROUGH
 from dpip.tools import package_tool, user_agent
 
 if TYPE_CHECKING:
@@ -82,7 +82,7 @@ def serve_index(
 ) -> None:
     """Answer in place of a host, with a certificate of the proxy's own."""
     client.sendall(CONNECTED)
-    with context.wrap_socket(client, True, do_handshake_on_connect=False) as secure:
+    with context.wrap_socket(client, server_side=True, do_handshake_on_connect=False) as secure:
         try:
             secure.do_handshake()
         except ssl.SSLError as error:
@@ -95,6 +95,7 @@ def serve_index(
         try:
             request = ProxiedRequest.read(secure)
         finally:
+            # A connection without any request may also mean that the certificate was rejected.
             proxy.note_use(origin, has_request=request is not None)
         _Requests(proxy, secure, origin).serve(request)
 
@@ -161,18 +162,10 @@ class _Requests:
         agent = request.header(b"user-agent").decode("latin-1")
         settings = proxy.routing.settings.of(agent)
 
-        url = origin.url + path
         is_for_node = self._is_for_node(origin, request)
         # The node only reads. An upload, as by `uv publish`, goes to the host itself.
         if is_for_node and request.only_reads:
-            with debug_log.TimedRequest(request.method, url, debug_log.THROUGH_NODE) as logged:
-                response = self._ask(None, _node_request(proxy, origin, path, request, settings))
-                if not (response.status or response.data):
-                    # The node was killed before it could answer. Connecting again starts a new one.
-                    repeated = _node_request(proxy, origin, path, request, settings)
-                    response = self._ask(None, repeated)
-                logged.status = response.status
-                logged.note = describe_source(response.status, response.headers)
+            response = self._ask_node(request, origin, path, settings)
             if response.status != PASS_THROUGH:
                 answer = NodeAnswer(request.method, agent, response.status, response.headers)
                 note_answer_of_node(proxy.routing, origin, path, answer)
@@ -181,6 +174,7 @@ class _Requests:
             # The rest of the node's response is not read, so the connection cannot be used again.
             self._close()
 
+        url = origin.url + path
         outgoing = _host_request(origin, path, request, settings)
         try:
             route = _describe_route(settings, origin)
@@ -203,6 +197,20 @@ class _Requests:
             else:
                 note_answer_of_host(proxy.routing, origin, was_for_node=is_for_node)
         return self._relay(request, response.data)
+
+    def _ask_node(
+        self, request: ProxiedRequest, origin: Origin, path: str, settings: ConnectionSettings
+    ) -> ResponseStart:
+        """Send a request to the node and log it; return the beginning of the response."""
+        proxy, url = self._proxy, origin.url + path
+        with debug_log.TimedRequest(request.method, url, debug_log.THROUGH_NODE) as logged:
+            response = self._ask(None, _node_request(proxy, origin, path, request, settings))
+            if not (response.status or response.data):
+                # The node was killed before it could answer. Connecting again starts a new one.
+                response = self._ask(None, _node_request(proxy, origin, path, request, settings))
+            logged.status = response.status
+            logged.note = describe_source(response.status, response.headers)
+        return response
 
     def _is_for_node(self, origin: Origin, request: ProxiedRequest) -> bool:
         proxy = self._proxy
@@ -236,12 +244,7 @@ class _Requests:
                     return response
         self._close()
 
-        if host and not self._proxy.routing.node.is_at(host[0]):
-            self._server = _connect(*host)
-        else:
-            # Also if the tool names the node as its host: whoever listens on that port must
-            # prove to be the node.
-            self._server = self._proxy.routing.connect_to_node()
+        self._server = self._open_connection(host)
         if self._server is None:
             if host:
                 raise ConnectionRefusedError("the node does not run")
@@ -254,10 +257,24 @@ class _Requests:
             if only_reads:
                 return ResponseStart.read(self._server, PIECE)
         except ConnectionError:
-            # After an empty response of the node, `_answer` asks once more.
+            # For the node, the error becomes an empty response, and `_ask_node` asks once more.
             if host:
                 raise
         return ResponseStart(0, {}, b"")
+
+    def _open_connection(
+        self, host: tuple[Origin, ConnectionSettings] | None
+    ) -> socket.socket | None:
+        """Connect to a host, or with None to the node. Returns None if the node is gone."""
+        routing = self._proxy.routing
+        if host is None:
+            return routing.connect_to_node()
+        origin, settings = host
+        if routing.node.is_at(origin):
+            # The tool names the node as its host. Whoever listens on that port must still prove to
+            # be the node.
+            return routing.connect_to_node()
+        return _connect(origin, settings)
 
     def _relay(self, request: ProxiedRequest, piece: bytes) -> bool:
         """Pass on the rest of a request, and the response that begins with `piece`.
@@ -274,14 +291,16 @@ class _Requests:
             client.sendall(piece)
             while True:
                 if server in _wait_readable(client, server):
-                    # During an upload the proxy must not wait for the server, which waits for
-                    # the rest of the body. With TLS 1.3, it sends session tickets meanwhile.
+                    # The socket may be readable only for a session ticket of TLS 1.3. During an
+                    # upload, `recv` would then block forever, because the server is waiting for the
+                    # rest of the body.
                     received = server.recv(PIECE) if request.is_complete else _receive_now(server)
                     if received == b"":
                         return False
                     send_together(client, received or b"")
                 elif request.is_complete:
-                    # The client sends its next request, or leaves. So it has the whole response.
+                    # The client is readable: it sends its next request, or leaves. So it has the
+                    # whole response.
                     return True
                 elif sent := client.recv(PIECE):
                     # More of an upload. Its end must be found, or the next request would reach
@@ -289,7 +308,7 @@ class _Requests:
                     request.note_body(sent)
                     server.sendall(sent)
                 else:
-                    return False
+                    return False  # The client has left in the middle of its upload.
         return False
 
     def _close(self) -> None:

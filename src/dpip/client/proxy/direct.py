@@ -33,7 +33,12 @@ if TYPE_CHECKING:
 
 
 class NodeRelay:
-    """Implements `HttpRelay`, by which dpip's HTTP client (`Transport`) diverts its requests."""
+    """Implements `HttpRelay`, by which dpip's HTTP client (`Transport`) diverts its requests.
+
+    For each request, the client calls `request_for`, sends the result over a connection from
+    `connect`, and passes the response to `accepts`. If the request is not for the node, or the
+    node declines it, the client asks the host itself, and then calls `note_answer_of_host`.
+    """
 
     def __init__(self, routing: Routing) -> None:
         self._routing = routing
@@ -41,7 +46,10 @@ class NodeRelay:
     def request_for(
         self, url: str, target: str, headers: Mapping[str, str]
     ) -> tuple[str, list[tuple[str, str]]] | None:
-        """Return the path and headers for the node; None if the request goes to its host."""
+        """Return the path and headers for the node; None if the request goes to its host.
+
+        `target` is the path and the query of `url`.
+        """
         routing, origin = self._routing, origin_of(url)
         if not self._is_for_node(url):
             return None
@@ -58,6 +66,7 @@ class NodeRelay:
         except DpipError as error:
             raise ConnectionError(error.message) from None
         if connection is None:
+            # The command may go on without a node, so the client asks the hosts themselves.
             raise RelayGone
         return connection
 

@@ -76,11 +76,13 @@ def running_proxy(
 ) -> Iterator[dict[str, str]]:
     """Run a proxy, and yield a copy of `environ` in which tools use it.
 
-    `directory` is where certificates are stored. For `at_end` and `may_fork` see `serving`.
+    `directory` is where certificates are stored. If `at_end` is given, its exit waits for the
+    proxy's process to end. Without `may_fork`, the proxy runs in threads of this process.
     """
     pip_config = settings_on(("proxy", "cert"), environ)
     bundles = _ca_bundles(environ, pip_config.get("cert"))
-    # Variables that name the same CA bundle, as most do, share one copy, named after the first.
+    # A *bundle* is a file of trusted certificates. Variables that name the same bundle, as most do,
+    # share one copy. In reverse order, the first of these variables wins, and names the copy.
     copy_names = {bundle: name for name, bundle in reversed(bundles.items())}
     # With `proxy` in pip.conf, pip ignores HTTPS_PROXY. Only PIP_PROXY overrides that setting.
     is_in_pip_config = any(section.get("proxy") for section in pip_config.values.values())
@@ -88,7 +90,8 @@ def running_proxy(
 
     def prepare(folder: Path) -> ProxyCertificates:
         hosts = {index.host for index in routing.index_origins}
-        # A cached certificate saves time at the start, but cannot be renewed.
+        # A cached certificate saves time at the start. But the key that has signed it is gone, so
+        # it cannot be renewed, and no further host can get a certificate.
         cache = None if routing.takes_all_hosts or options.may_run_long else directory
         certificates = ProxyCertificates(
             hosts, folder, cache, for_all_hosts=routing.takes_all_hosts
@@ -99,7 +102,8 @@ def running_proxy(
 
     folder, certificates, remove = _in_new_folder(directory, prepare)
     try:
-        # pip repeats its setting `proxy`, with the password, on the command lines of its builds.
+        # pip repeats its setting `proxy`, with the password, on the command lines of its builds,
+        # where other users can read it. So the proxy then also checks which user connects.
         proxy = Proxy(routing, expects_tools=options.expects_tools, checks_user=has_pip_proxy)
     except OSError:
         remove()
@@ -117,10 +121,10 @@ def running_proxy(
             changed["PIP_PROXY"] = proxy.url
         if routing.has_rules:
             # pip's cache may have a page from a run without dpip: one with a blocked release, or
-            # the public page of a private name.
+            # the public page of a private name. This makes pip ask again for each page.
             changed |= REFRESH_ALL
-        # The command may run dpip again, as in `dpip run -- make`. That one restores the variables,
-        # so that a node which it starts does not depend on this proxy.
+        # The command may run dpip again, as in `dpip run -- make`. The inner dpip restores the
+        # variables, so that a node which it starts does not depend on this proxy.
         former_values = {name: environ.get(name) for name in changed}
         yield {**environ, **changed, OUTSIDE: json.dumps(former_values)}
 
@@ -138,7 +142,8 @@ def _in_new_folder(
         # ours have been.
         return _in_folder_below(parent, prepare)
     except (DiskFull, HomeNotWritable):
-        # A full or read-only home still has packages to serve.
+        # `parent` is in dpip's data directory, which has packages to serve even if it is full or
+        # read-only.
         return _in_folder_below(None, prepare)
 
 
@@ -169,8 +174,9 @@ def _remove_abandoned(parent: Path) -> None:
         with contextlib.suppress(OSError):
             # Only old folders are tried, because a new one may not be locked yet.
             if folder.stat().st_mtime < time.time() - DAY:
-                # Lock and release it. If its proxy still runs, that raises, and it stays.
-                try_lock(folder / _IN_USE)()
+                # If the folder's proxy still runs, `try_lock` raises, and the folder stays.
+                release = try_lock(folder / _IN_USE)
+                release()
                 shutil.rmtree(folder)
 
 
@@ -203,7 +209,8 @@ def with_file_hosts(
 ) -> list[NamedIndex]:
     """Return `indexes` with a further entry for each origin on which one has its files.
 
-    `origins` has those by index URL. The proxy's certificate must name these hosts too.
+    `origins` maps the URL of an index to the origins of its files, such as "https://files.example".
+    The proxy's certificate must name these hosts too.
     """
     result = list(indexes)
     for index in indexes:
@@ -262,11 +269,14 @@ def as_activated(program: str, environ: Mapping[str, str]) -> Mapping[str, str]:
     path = Path(find_program(program) or program).absolute()
     folder = environment_of(path)
     is_configured = any((folder / name).is_file() for name in ("pip.conf", "pip.ini"))
-    # For other tools, the variable would also change where they install.
+    # For other tools than pip, VIRTUAL_ENV would also change where they install.
     is_pip = may_use_own_pip(program)
-    if is_pip and is_configured and (folder / "pyvenv.cfg").is_file():
+    if not (is_pip and is_configured):
+        return environ
+    if (folder / "pyvenv.cfg").is_file():
         return {**environ, "VIRTUAL_ENV": str(folder)}
-    if is_pip and is_configured and path.name.startswith("python"):
+    if path.name.startswith("python"):
+        # This is no virtual environment, so a variable of dpip's own tells `pip_config.py` of it.
         return {**environ, CONFIGURED_PYTHON: str(path)}
     return environ
 
@@ -275,6 +285,7 @@ def without_setup(node_url: str, upstream: str, environ: Mapping[str, str]) -> d
     """Return variables that replace pip's configuration, if `dpip setup` has put the node there.
 
     pipenv and pip-compile copy settings into their files, even those that a variable overrides.
+    These files must not name the node, so the tools get the index `upstream` in its place.
     """
     pip_config = settings_on(["index-url"], environ)
     if index_root(pip_config.get("index-url") or "") not in own_index_urls(node_url):

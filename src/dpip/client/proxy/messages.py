@@ -71,15 +71,18 @@ class ProxiedRequest:
         A header is left out if `drops` returns true for its name in lower case.
         """
         head = self._head
-        kept = [field for field in head.headers.raw_items() if not drops(field[0].lower())]
+        fields = head.headers.raw_items()
+        kept = [(name, value) for name, value in fields if not drops(name.lower())]
         lines = [b"%b %b HTTP/%b" % (head.method, target.encode(), head.http_version)]
         lines += [b"%b: %b" % field for field in kept]
         lines += [f"{name}: {value}".encode("latin-1") for name, value in added]
         return b"\r\n".join([*lines, b"", self.body])
 
     def _parse_body(self) -> None:
-        while isinstance(event := _next_event(self._parser), h11.Data):
-            pass
+        """Find out whether the body has ended. Its data is skipped: the caller passes that on."""
+        event = _next_event(self._parser)
+        while isinstance(event, h11.Data):
+            event = _next_event(self._parser)
         self.is_complete = isinstance(event, h11.EndOfMessage)
         if self.is_complete and self._parser.trailing_data[0]:
             # A pipelined request would be passed on to this request's server without any check.

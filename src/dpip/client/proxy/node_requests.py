@@ -73,14 +73,16 @@ def request_for_node(
     if node.is_at(origin):
         return path, headers
 
-    # The URL counts as unanswered until `note_status` is called, which a time-out prevents.
+    # `note_status` removes the URL when a response arrives. If the request times out, the URL
+    # stays in the report, which helps to explain a failed command (`blocked_pypi.py`).
     routing.report.awaited_urls.setdefault(_without_query(origin, path), time.monotonic())
-    # What the node needs to ask the host as the tool would have done travels in headers.
-    # For a file: the indexes whose pages the tool has read for it, and the hash that it expects.
+    # To check a file, the node needs the indexes on which the tool has read the project's page,
+    # and the hash that the command gives for this URL.
     read_from, named_file = routing.expected(origin.url + path)
     # The indexes that this host serves. The explicit ones are asked only for certain projects.
     indexes_of_host = routing.extra.get(origin, {})
     explicit_indexes = [url for url, for_all_names in indexes_of_host.items() if not for_all_names]
+    # With this context, which travels in a header, the node asks the host as the tool would have.
     context = RelayContext(
         scheme=origin.scheme,
         connection=settings,
@@ -94,11 +96,12 @@ def request_for_node(
         is_direct=named_file.is_direct,
         link_pages=routing.named_files.link_pages,
         are_hashes_public=routing.locked.are_public,
-        # On any host, and not only on this one.
+        # Unlike `indexes`, this includes the indexes on other hosts.
         extra_indexes=routing.indexes_for_all_names(),
     )
     headers.append((RELAY, json.dumps(context)))
     if debug_log.is_on():
+        # The node then says in its response which servers it has asked (`describe_source`).
         headers.append((ASKED_SERVERS, "1"))
     if credentials:
         headers.append((INDEX_AUTHORIZATION, credentials))
@@ -134,7 +137,10 @@ def note_answer_of_node(routing: Routing, origin: Origin, path: str, answer: Nod
 def note_status(
     routing: Routing, origin: Origin, path: str, status: int, *, is_own_error: bool = False
 ) -> None:
-    """Note whether a response of the node or of a host may mean that the host is blocked."""
+    """Note whether a response of the node or of a host may mean that a firewall blocks the host.
+
+    `is_own_error` means that the node has made the error itself, and has not just passed it on.
+    """
     report, url = routing.report, _without_query(origin, path)
     report.awaited_urls.pop(url, None)
     # A 403 may be from a firewall. But if it is the node's own, as for a blocked release, it says
@@ -143,7 +149,8 @@ def note_status(
     if status < 400 or status == 404 or is_refused_by_node:
         report.failed_urls.discard(url)
     else:
-        # This includes PASS_THROUGH, until the host itself has answered.
+        # A request that the node has declined (PASS_THROUGH) also counts as failed, until the host
+        # itself has answered.
         report.failed_urls.add(url)
 
 
@@ -153,7 +160,8 @@ def _without_query(origin: Origin, path: str) -> str:
 
 def _note_warnings(report: ProxyReport, host: str, headers: Mapping[str, str]) -> None:
     if _STALE in headers:
-        # Do not say that a team server was not reached: it may have refused the node.
+        # With OWN_SOURCE, the page is from a source of the node's own, such as a team's server. The
+        # warning must not call the host unreachable then: that source may have refused the node.
         report.stale.add(OWN_NODE if OWN_SOURCE in headers else host)
     notes_by_header = {
         WITHHELD_RELEASES: report.withheld,

@@ -51,7 +51,8 @@ class HomeNode:
 
     def __init__(self, settings: Settings, node: RunningNode) -> None:
         self.settings = settings
-        # If the node ends, the command must not go on without it, and mix in other answers.
+        # If the node ends, the command must not go on without it: it would mix the node's answers
+        # with those of the hosts.
         self.link = NodeLink(settings, node, may_go_without=lambda _error: False)
         self.url = self.link.node.url
         self.index_url = f"{self.url}/simple/"
@@ -62,14 +63,15 @@ class HomeNode:
         """The node's upstream, with its credentials; empty if the node has found none."""
         # A node of an older version does not send it.
         self.sources_digest = self._upstream.get("sources_digest", "")
-        """Identifies who may answer in the place of an index, see `Index.sources_digest`."""
+        """A hash of all who may answer in the place of an index, such as a team's server. It is
+        part of the key under which a command caches what it cannot verify."""
 
     def has_default_index(self) -> bool:
         """Return whether upstream is the index of a command that names none."""
         return is_upstream(self.settings, self.url, self._upstream)
 
     def answers_for(self) -> set[str | None]:
-        """Return the indexes that are not extra indexes for this node, each as its `index_root`."""
+        """Return the node's own indexes, such as upstream, each normalized by `index_root`."""
         urls = control.indexes(self.settings.home, self.url)["urls"]
         return set(map(index_root, (*urls, self.index_url)))
 
@@ -83,19 +85,22 @@ class HomeNode:
             return self.index_url
         source = self.routes.source_of(name)
         if self.routes.extends(name):
-            # A lock file has one index for all files of a package, and some may be uploads.
+            # The project comes from upstream, but files may have been uploaded to it. A lock file
+            # has one index for all files of a package, so the source of the uploads decides.
             source = self.routes.source_of(uploads_of(name))
             if source == PRIVATE:
                 return self.index_url
         if source == TEAM:
             if not self.settings.team:
-                return self.index_url  # the setting is lost, and the node serves what it has stored
+                # The team's invitation is lost, so the node serves only what it has stored.
+                return self.index_url
             team = Invitation.parse(self.settings.team)
             if index_root(file.index) == team.private_url:
                 return team.private_url
             return team.index_url
         if source in {DEFAULT_SOURCE, PRIVATE}:
             return file.index
+        # Any other source is the URL of an index.
         return without_credentials(source)
 
 
@@ -133,7 +138,7 @@ class OwnRelay(NodeRelay):
         """Add extra indexes. The node trusts only declared indexes to describe their files."""
         roots = set(map(index_root, urls)) - {index_root(self._node.upstream_url)}
         indexes = [NamedIndex(root, for_all_names=True) for root in roots if root]
-        # To answer this query, the node may ask its upstream.
+        # An offline command does without the plan, because the node may ask its upstream for it.
         if not offline:
             plan = self._ask_for_plan(index.url for index in indexes)
             self._upstream_hosts = set(map(origin_of, plan["origins"]))
@@ -143,6 +148,8 @@ class OwnRelay(NodeRelay):
     def set_locked(self, pins: Pins, links: Iterable[str]) -> None:
         """Tell the node which hashes the command allows. `links` are its `--find-links`."""
         sources = [*links, *(url for urls in self._routing.extra.values() for url in urls)]
+        # A hash from a private source may be that of a company's file. The node must not ask its
+        # peers for such a hash.
         are_public = all(map(PublicHosts(self._node.settings.public_hosts).lists, sources))
         self._routing.set_locked(LockedHashes(lambda: pins, are_public=are_public))
 
@@ -167,9 +174,11 @@ class OwnRelay(NodeRelay):
 
     def wait_for_pages(self) -> None:
         """Wait until the node has stored the pages that it has sent, which it does afterwards."""
+        # The node answers this query only when that is done.
         self._ask_for_plan(())
 
     def _ask_for_plan(self, indexes: Iterable[str]) -> ProxyPlan:
+        """Ask the node for its *plan*: the origins of upstream, and of the files of `indexes`."""
         # The node may have been restarted on another port.
         url = self._node.link.node.url
         return control.proxy_plan(self._node.settings.home, url, plan_headers(indexes))

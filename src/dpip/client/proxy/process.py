@@ -8,6 +8,14 @@ A program may use the proxy if it holds a pipe that the command has inherited, o
 with the proxy's password in its environment. Either alone would miss some: Python closes unknown
 descriptors for its children, and servers overwrite their environment to change their title.
 
+The two processes take these steps:
+
+1. dpip forks the proxy's process, and runs the command.
+2. After the command, dpip asks that process for its report: the notes for the user (`report.py`).
+3. dpip looks for programs that may still use the proxy, and tells the process whether to stay.
+4. If the process stays, it waits for the end of those programs, and then cleans up. Otherwise it
+   ends at once, and dpip cleans up.
+
 Only Linux has /proc, and only there do the system's libraries work after a fork. Elsewhere the
 proxy runs in threads, and ends with the command.
 """
@@ -65,7 +73,9 @@ def serving(
     with contextlib.ExitStack() as stack:
         stack.callback(clean_up)
         stack.callback(proxy.listener.close)
-        if sys.platform == "linux" and HAS_PROC and may_fork and threading.active_count() == 1:
+        # A fork copies only one thread, so a lock that another thread holds would never be freed.
+        can_fork = HAS_PROC and may_fork and threading.active_count() == 1
+        if sys.platform == "linux" and can_fork:
             # The channel carries the report. The command's programs inherit the pipe's write end,
             # so the read end shows when the last of them has ended.
             channel, child_channel = socket.socketpair()
@@ -75,21 +85,13 @@ def serving(
                 try:
                     channel.close()
                     os.close(write_end)
-                    debug_log.use_copy_of_stderr()
-                    _detach()
-                    with in_threads(proxy, certificates):
-                        stays = _report_at_end(proxy, child_channel)
-                        debug_log.stop()
-                        if stays:
-                            _wait_for_programs(proxy, read_end)
-                    if stays:
-                        clean_up()
+                    _run_detached(proxy, certificates, clean_up, child_channel, read_end)
                 finally:
                     os._exit(0)
-            # This is dpip's process. Unlike the original, a duplicate is inherited by programs.
-            inherited = fcntl.fcntl(
-                write_end, fcntl.F_DUPFD, min(_FIRST_DESCRIPTOR, os.sysconf("SC_OPEN_MAX") // 2)
-            )
+            # This is dpip's process. Programs do not inherit the descriptors of `os.pipe`, but they
+            # do inherit a duplicate that F_DUPFD has made.
+            lowest_descriptor = min(_FIRST_DESCRIPTOR, os.sysconf("SC_OPEN_MAX") // 2)
+            inherited = fcntl.fcntl(write_end, fcntl.F_DUPFD, lowest_descriptor)
             os.close(write_end)
             child_channel.close()
             proxy.listener.close()  # the port stays open in the other process
@@ -99,8 +101,8 @@ def serving(
                 os.close(inherited)
                 with contextlib.suppress(OSError):
                     channel.sendall(_REPORT)
-                # The search is made here. In the proxy's process it would be slowed down by a
-                # thread that may still be loading libraries.
+                # dpip searches for remaining programs itself. In the proxy's process, the search
+                # would be slowed down by a thread that may still be loading libraries.
                 stays = _is_used(proxy, read_end)
                 os.close(read_end)
                 if report := _read_report(channel, _STAYS if stays else _ENDS):
@@ -112,6 +114,25 @@ def serving(
         else:
             with in_threads(proxy, certificates):
                 yield
+
+
+def _run_detached(
+    proxy: Proxy,
+    certificates: ProxyCertificates,
+    clean_up: Callable[[], None],
+    channel: socket.socket,
+    read_end: int,
+) -> None:
+    """Do the work of the forked process: serve until no program needs the proxy any longer."""
+    debug_log.use_copy_of_stderr()
+    _detach()
+    with in_threads(proxy, certificates):
+        stays = _report_at_end(proxy, channel)
+        debug_log.stop()
+        if stays:
+            _wait_for_programs(proxy, read_end)
+    if stays:
+        clean_up()
 
 
 @contextlib.contextmanager
@@ -174,7 +195,9 @@ def _is_used(proxy: Proxy, read_end: int) -> bool:
     with selectors.DefaultSelector() as selector:
         # Nobody writes to the pipe: it becomes readable when the last program has closed it.
         selector.register(read_end, selectors.EVENT_READ)
-        return not selector.select(0) or any(started_with(proxy.url))
+        is_pipe_held = not selector.select(0)
+        # `started_with` finds the processes that have the URL in their environment.
+        return is_pipe_held or any(started_with(proxy.url))
 
 
 def _detach() -> None:

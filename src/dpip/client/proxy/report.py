@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 MAX_NAMED = 5
 """The most hosts or releases that one line names."""
 MAX_OLDER = 20
-"""The same limit for `older_releases`. It is higher because most of those are pinned anyway, and
-must not crowd out one that is not."""
+"""The most releases that the line about `older_releases` names. It is higher than MAX_NAMED,
+because pinned releases, which are most of them, must not crowd out a release that is not pinned."""
 LONG_WAIT = 0.9
 """Seconds after which a request counts as unanswered. A tool may have a time-out of one second."""
 OWN_NODE = "the node"
@@ -81,13 +81,13 @@ class ProxyReport:
         self.older_releases: set[str] = set()
         """The newest releases offered during an outage, as in "lamp 1.0 (the index has 2.0)"."""
         self.not_stored: set[str] = set()
-        """What the node has failed to store meanwhile and why, as in "storing a page failed: …"."""
+        """What the node has failed to store, and why, as in "storing a page failed: …"."""
         self.withheld: set[str] = set()
         """Releases that rules have removed from pages, such as "flask 3.1 (cooldown)"."""
         self.followed: set[str] = set()
         """Projects with files that only a followed index has, and which a tool may have locked."""
         self.has_made_up_urls = False
-        """Whether the uv.lock of the command already had the URL of such a file."""
+        """Whether the command's uv.lock already had a URL that the node has made up."""
         self.routed: set[str] = set()
         """Projects that a tool has requested from another index than the one of their route."""
 
@@ -263,6 +263,9 @@ class ProxyReport:
 
 
 def _join(names: set[str], limit: int = MAX_NAMED) -> str:
-    """Return a list such as "a, b and 3 more", with "?" for all that is not printable ASCII."""
+    """Return a list such as "a, b and 3 more", with "?" for all that is not printable ASCII.
+
+    A single text from outside is passed as a set of one, only to make it safe to print.
+    """
     shown = ", ".join(re.sub("[^ -~]", "?", name) for name in sorted(names)[:limit])
     return f"{shown} and {len(names) - limit} more" if len(names) > limit else shown

@@ -8,7 +8,15 @@ The node answers for the hosts of the command's indexes. If the user has rules, 
 private names, it answers for all hosts, because a script may name an index that dpip has not found.
 
 The node's *upstream* is its main index, and an *extra index* is any other index of the command. A
-*page* is the list of a project's files on an index.
+*page* is the list of a project's files on an index. An *origin* is a scheme, a host and a port.
+
+A tool's request for a file says neither where the tool has found the URL, nor which hash it
+expects. So the `Routing` also keeps these facts, and `node_requests.py` sends them along:
+
+1. pip asks for https://index.example/simple/lamp/. `guards` says that the node answers for that
+   origin, and `note_page` remembers that the page of lamp came from this index.
+2. pip asks for lamp-1.0.tar.gz. `expected` returns that index, in whose page the node can look up
+   the file's hash. If the command has a lock file, `locked_for` adds what that allows.
 """
 
 from __future__ import annotations
@@ -55,7 +63,8 @@ class NodeAccess(NamedTuple):
     replaced_origins: frozenset[Origin] = frozenset()
     """The origins of PyPI, if the node answers for them from another index."""
     sources_digest: str = ""
-    """Identifies who may answer in the place of an index, see `Index.sources_digest`."""
+    """A hash of all who may answer in the place of an index, such as a team's server. It is part
+    of the key under which a command caches what it cannot verify."""
 
     def is_at(self, origin: Origin) -> bool:
         """Return whether an origin is the node's. A node on 0.0.0.0 is also on loopback."""
@@ -108,13 +117,13 @@ class Routing:
         self.named_files = named_files or NamedFiles()
         self.locked = locked or LockedHashes()
         self.extra: dict[Origin, dict[str, bool]] = {}
-        """For each host with pages or files of extra indexes: the URLs of those indexes, and
-        whether tools ask each for all project names."""
+        """The extra indexes that have pages or files on each origin: {origin: {index URL: bool}}.
+        The bool is True if tools ask the index for every project, and not only for chosen ones."""
         self.add_extra(extra, {*map(origin_of, indexes)})
         self.index_origins = {*map(origin_of, indexes), *self.extra}
         """The origins of the indexes that are known at the start of the command."""
-        self.indexes = {origin_of(node.url), *self.index_origins}
-        """The origins for which the node answers now."""
+        self.guarded_origins = {origin_of(node.url), *self.index_origins}
+        """The node's origin and `index_origins`, less those that `leave_to_tools` has removed."""
         self._left_to_tools: set[Origin] = {*map(origin_of, exempt or ())}
         """Origins that tools reach by themselves: exempt ones, and those of `leave_to_tools`."""
         self._read_from: dict[str, frozenset[str]] = {}
@@ -122,7 +131,11 @@ class Routing:
         self._noting = threading.Lock()
 
     def add_extra(self, extra: Iterable[NamedIndex], upstream: Collection[Origin]) -> None:
-        """Add indexes. Files that they link to on the hosts of `upstream` belong to upstream."""
+        """Add extra indexes, each under its own origin and under the origin of its files.
+
+        `upstream` are the origins of the node's upstream. A file there belongs to upstream, even if
+        an extra index links to it.
+        """
         for index in extra:
             file_origins = {origin_of(index.file_origin or index.url)}.difference(upstream)
             for origin in {origin_of(index.url), *file_origins}:
@@ -148,20 +161,20 @@ class Routing:
             # place of the company's. The command fails, and dpip says why.
             self.report.refused.add(origin.host)
             return False
-        self.indexes.discard(origin)
+        self.guarded_origins.discard(origin)
         self._left_to_tools.add(origin)
         return True
 
     def guards(self, origin: Origin) -> bool:
         """Return whether package tools reach a host through the node."""
-        return origin in self.indexes or (
-            self.takes_all_hosts and origin not in self._left_to_tools
-        )
+        if origin in self.guarded_origins:
+            return True
+        return self.takes_all_hosts and origin not in self._left_to_tools
 
     def note_page(self, url: str) -> str:
         """Note that a tool may now request the files on the page at `url`; return its project."""
-        # From https://host/simple/flask/ to https://host/simple. A script may name an index that
-        # dpip has not found.
+        # The index is the parent of the page: https://host/simple for https://host/simple/flask/.
+        # It is not looked up among the known indexes, because a script may name any other.
         parent, _, name = url.partition("?")[0].removesuffix("/").rpartition("/")
         project, index = normalize(unquote(name)), index_root(parent)
         with self._noting:
@@ -180,20 +193,21 @@ class Routing:
         """Return what the node needs to know in order to tell which file a URL must have.
 
         That is the indexes from which tools have read the page of the file's project, and what the
-        command itself says about the URL.
+        command itself says about the URL: its hash, and whether it is *direct*, which means that a
+        requirement names it, as in `lamp @ https://files.example/lamp-1.0.tar.gz`.
         """
         filename = unquote(url.partition("?")[0].rpartition("/")[2])
         project = project_from_filename(filename.removesuffix(".metadata"))
-        # If the tool cannot have the URL from a page, it is from a requirement, as in a tox.ini.
-        is_unlisted = (
-            self.expects_any_url
-            and filename.endswith(ARCHIVE_SUFFIXES)
-            and not (
+        is_unlisted = False
+        if self.expects_any_url and filename.endswith(ARCHIVE_SUFFIXES):
+            may_be_from_page = (
                 project in self._read_from
                 or self.named_files.link_pages
-                or origin_of(url) in self.indexes
+                or origin_of(url) in self.guarded_origins
             )
-        )
+            # If the tool cannot have the URL from a page, it is from a requirement that dpip has
+            # not found, as in a tox.ini.
+            is_unlisted = not may_be_from_page
         named_file = self.named_files.get(url) or NamedFile("", is_direct=is_unlisted)
         if project is None or named_file.is_direct:
             # If the command requires this very URL, no index page says what it must contain.

@@ -52,7 +52,8 @@ class ProxyServer:
                 # Until its thread runs, the client is closed here if anything fails.
                 with contextlib.ExitStack() as unserved:
                     client = unserved.enter_context(self._proxy.listener.accept()[0])
-                    # The limit is raised only now that the tool runs, or it would inherit it.
+                    # The limit on open files is raised only now that the tool runs, because the
+                    # tool would otherwise inherit the higher limit.
                     allow_open_files(3 * MAX_CONNECTIONS)
                     self._unauthenticated[client] = None
                     unserved.callback(self._unauthenticated.pop, client, None)
@@ -66,7 +67,10 @@ class ProxyServer:
                 self._proxy.closed.wait(ACCEPT_RETRY_DELAY)
 
     def _take_slot(self) -> bool:
-        """Wait until another connection is allowed. If none is, drop a client without password."""
+        """Wait until another connection is allowed, and return True.
+
+        If all slots are taken, first disconnect a client that has not sent the password.
+        """
         if self._free_slots.acquire(blocking=False):
             return True
         # Another user could open connections and send nothing, so the oldest such one is ended.
@@ -100,10 +104,11 @@ class ProxyServer:
             return
         proxy, origin = self._proxy, origin_of(f"https://{request.target}")
         # A company may have its npm registry on the host of its index, so the client matters too.
-        if not (proxy.routing.guards(origin) and is_tool(proxy, client, request)):
+        is_intercepted = proxy.routing.guards(origin) and is_tool(proxy, client, request)
+        if not is_intercepted:
             serve_tunnel(proxy, client, origin, request)
             return
-        if origin in proxy.routing.indexes or not proxy.routing.takes_all_hosts:
+        if origin in proxy.routing.guarded_origins or not proxy.routing.takes_all_hosts:
             context = self._certificates.context()
         else:
             # The command's certificate names only the hosts that were known at its start.
