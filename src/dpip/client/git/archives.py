@@ -15,6 +15,9 @@ An archive may come from an attacker. So no member is copied into the repository
 computes the id of each object in the pack, and the commit's id then proves all files and the
 history. It does not prove the names of tags.
 
+A *source* is a repository's URL with a revision (`GitSource`). `git` runs git without the user's
+configuration and credentials, unless it is given the variables of `as_user`.
+
 All functions raise RepositoryUnusable, and OSError for the local disk.
 """
 
@@ -69,6 +72,15 @@ class _TreeEntry(NamedTuple):
     path: str
 
 
+class FoundCommit(NamedTuple):
+    """What a revision names on its host."""
+
+    ref: str
+    """A full name such as "refs/heads/main", or "HEAD"; "" for the short id of a commit."""
+    commit: str
+    is_public: bool
+
+
 class NoSuchRevision(RepositoryUnusable):
     """A git repository has no branch, tag or commit of the name that a requirement gives."""
 
@@ -80,7 +92,8 @@ def make_archive(source: GitSource, archive: Path, *, may_be_public: bool, max_b
 
     A commit is public if `may_be_public` is set and the host has sent it without any credentials.
     The folder of the archive is used for temporary files, and git may fetch up to `max_bytes` into
-    it. The caller must have checked `source.location` and `source.commit`.
+    it. The caller must have checked that the URL is safe (`source.location` is not empty), and that
+    the revision is a full id (`source.commit` is not empty).
     """
     repository = archive.with_name("fetched.git")
     create_repository(repository)
@@ -88,7 +101,8 @@ def make_archive(source: GitSource, archive: Path, *, may_be_public: bool, max_b
     _, is_public = _ask_host(repository, source, fetch, may_be_public=may_be_public)
     _check_complete(repository, source.commit)
     tags = _tags(repository, source.commit)
-    object_ids = "".join(f"{line[:40]}\n" for line in (source.commit, *tags))
+    tag_ids = [line.partition(" ")[0] for line in tags]
+    object_ids = "".join(f"{object_id}\n" for object_id in (source.commit, *tag_ids))
     # With one thread and no reused objects, the same commit always gives the same pack.
     options = ("--quiet", "--revs", "--threads=1", "--no-reuse-object", "--delta-base-offset")
     pack_id = git(
@@ -107,45 +121,51 @@ def make_archive(source: GitSource, archive: Path, *, may_be_public: bool, max_b
 
 def find_commit(
     source: GitSource, folder: Path, *, may_be_public: bool, max_bytes: int
-) -> tuple[str, str, bool]:
-    """Ask a host what a revision names now; return the ref, its commit, and whether that is public.
+) -> FoundCommit:
+    """Ask a host which commit a revision names now.
 
-    The ref is "" for the short id of a commit. `folder` is for temporary files, and the rest is as
-    in `make_archive`.
+    `folder` is for temporary files. The other arguments are as in `make_archive`.
     """
     repository = folder / "asked.git"
     create_repository(repository)
-
-    def ask(environ: Mapping[str, str]) -> tuple[str, str]:
-        # For a tag with a message, `NAME^{}` has the commit, and `NAME` only the tag itself.
-        patterns = [name + suffix for name in source.ref_names for suffix in ("^{}", "")]
-        lines = git(repository, "ls-remote", "--", _url_of(source), *patterns, environ=environ)
-        ids_by_ref = {
-            name: object_id for object_id, name in re.findall(f"(?m)^({OBJECT_ID})\t(.+)", lines)
-        }
-        commits: dict[str, str] = {}
-        for name in source.ref_names:
-            if commit := ids_by_ref.get(f"{name}^{{}}") or ids_by_ref.get(name):
-                commits[name] = commit
-        if len(set(commits.values())) > 1:
-            # Tools disagree on whether the branch or the tag is meant. A project may say so with
-            # `tag = "…"`, but a `GitSource` does not keep that.
-            raise NoSuchRevision(
-                f"{source.ref!r} is both a branch and a tag; write {' or '.join(commits)}, or lock"
-                " the project"
-            )
-        if commits:
-            return next(iter(commits.items()))
-        if source.is_short_id:
-            # No server looks an abbreviation up, so all branches have to be fetched for it.
-            _fetch_refs(repository, source, _ALL_BRANCHES, max_bytes, environ)
-            with suppress(RepositoryUnusable):
-                commit = git(repository, "rev-parse", "--verify", f"{source.ref}^{{commit}}")
-                return "", commit.strip()
-        raise NoSuchRevision(f"it has no branch, tag or commit {source.ref!r}")
-
+    ask = partial(_look_up_revision, repository, source, max_bytes)
     (ref, commit), is_public = _ask_host(repository, source, ask, may_be_public=may_be_public)
-    return ref, commit, is_public
+    return FoundCommit(ref, commit, is_public)
+
+
+def _look_up_revision(
+    repository: Path, source: GitSource, max_bytes: int, environ: Mapping[str, str]
+) -> tuple[str, str]:
+    """Return the ref and the commit that the host has for a revision.
+
+    `source.ref_names` are the refs that the revision may mean: for "v1", a branch and a tag.
+    """
+    # For a tag with a message, `NAME^{}` has the commit, and `NAME` only the tag itself.
+    patterns = [name + suffix for name in source.ref_names for suffix in ("^{}", "")]
+    lines = git(repository, "ls-remote", "--", _url_of(source), *patterns, environ=environ)
+    ids_by_ref = {
+        name: object_id for object_id, name in re.findall(f"(?m)^({OBJECT_ID})\t(.+)", lines)
+    }
+    commits: dict[str, str] = {}
+    for name in source.ref_names:
+        if commit := ids_by_ref.get(f"{name}^{{}}") or ids_by_ref.get(name):
+            commits[name] = commit
+    if len(set(commits.values())) > 1:
+        # Tools disagree on whether the branch or the tag is meant. A project may say so with
+        # `tag = "…"`, but a `GitSource` does not keep that.
+        raise NoSuchRevision(
+            f"{source.ref!r} is both a branch and a tag; write {' or '.join(commits)}, or lock"
+            " the project"
+        )
+    if commits:
+        return next(iter(commits.items()))
+    if source.is_short_id:
+        # No server looks an abbreviation up, so all branches have to be fetched for it.
+        _fetch_refs(repository, source, _ALL_BRANCHES, max_bytes, environ)
+        with suppress(RepositoryUnusable):
+            commit = git(repository, "rev-parse", "--verify", f"{source.ref}^{{commit}}")
+            return "", commit.strip()
+    raise NoSuchRevision(f"it has no branch, tag or commit {source.ref!r}")
 
 
 def _ask_host(
@@ -245,6 +265,7 @@ def _tags(repository: Path, commit: str) -> list[str]:
 
 
 def _is_safe_tag(line: str) -> bool:
+    """Return whether a line is "ID refs/tags/NAME", with a NAME that is neither HEAD nor an id."""
     # pip prefers a tag to a commit of the same name, so such a tag could replace the locked code.
     return bool(re.fullmatch(rf"{OBJECT_ID} refs/tags/(?!({OBJECT_ID}|HEAD)$)[^\0- ]+", line))
 
@@ -276,8 +297,11 @@ def add_archive(repository: Path, archive: IO[bytes], commit: str) -> None:
         git(repository, "index-pack", "--stdin", stdin=pack)
     _check_history(repository, commit)
     tags = list(filter(None, tag_list.split("\n")))
-    # Each line is an id of 40 characters, a space, and the name of the tag.
-    updates = [f"update {line[41:]} {line[:40]}\n" for line in tags if _is_safe_tag(line)]
+    updates = []
+    for line in filter(_is_safe_tag, tags):
+        object_id, _, name = line.partition(" ")
+        updates.append(f"update {name} {object_id}\n")
+    # A clone gets only the commits that a ref leads to, so the commit gets a branch of its own.
     updates.append(f"update refs/heads/dpip-{commit} {commit}^{{commit}}\n")
     git(repository, "update-ref", "--stdin", stdin="".join(updates))
     if not set(tags) <= set(_tags(repository, commit)):
@@ -285,7 +309,7 @@ def add_archive(repository: Path, archive: IO[bytes], commit: str) -> None:
 
 
 def add_ref(repository: Path, name: str, commit: str) -> None:
-    """Point a ref, which is one of `GitSource.ref_names`, at a commit that the repository has."""
+    """Point a ref, such as "refs/heads/main" or "HEAD", at a commit that the repository has."""
     if name == "HEAD":
         # The default branch gets a made-up name, because only HEAD was asked for, and not the name
         # that the branch has on its host.

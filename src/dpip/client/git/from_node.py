@@ -78,7 +78,11 @@ class NodeRepositories:
         return StoredFile(**file) if file else None
 
     def find_valid(self, source: GitSource) -> StoredCommit:
-        """Return the first archive that really has a commit. Raises RepositoryUnusable if none."""
+        """Return the first archive that really has the commit of `source`.
+
+        Any snapshot may offer an archive under that name, so there can be several, and invalid
+        ones among them. Raises RepositoryUnusable if none is valid.
+        """
         problem = RepositoryUnusable(f"its commit {source.commit} is not stored")
         for skip in range(MAX_ARCHIVES):
             if (file := self.find(source.project, skip)) is None:
@@ -101,7 +105,10 @@ class NodeRepositories:
             return file, read_ref(record, source)
 
     def indirect_source(self, project: str) -> GitSource:
-        """Return the git dependency in the record that is stored under a `git-…-indirect` name."""
+        """Return the git dependency in the record that is stored under a `git-…-indirect` name.
+
+        An *indirect* dependency is one that a command's own files do not show, as in a tox.ini.
+        """
         if (file := self.find(project)) is None:
             raise RepositoryUnusable("its record is no longer stored")
         with self._opened(file) as record:
@@ -115,7 +122,11 @@ class NodeRepositories:
             yield file
 
     def store(self, project: str, path: Path, *, is_public: bool, commits: int = 0) -> StoredFile:
-        """Have the node move a new file into its store. For `commits` see `filename_for`."""
+        """Have the node move a new archive or record into its store.
+
+        For the record of a branch or a tag, `commits` is the number of commits in its history. The
+        version in the file's name begins with that number, so that it grows as a branch moves on.
+        """
         with path.open("rb") as file:
             sha256 = hashlib.file_digest(file, "sha256").hexdigest()
         stored = StoredFile(filename_for(project, sha256, commits), sha256)
@@ -155,7 +166,8 @@ class NodeRepositories:
 
     def unpacked(self, commits: Collection[StoredCommit]) -> Path:
         """Return a verified bare repository with some commits. An earlier one is reused."""
-        repository = self._folder / hashlib.sha256(repr(sorted(commits)).encode()).hexdigest()[:32]
+        digest = hashlib.sha256(repr(sorted(commits)).encode()).hexdigest()
+        repository = self._folder / digest[:32]
         with suppress(OSError):
             # This marks it as used, so that `temporary_folder` does not delete it.
             os.utime(repository)

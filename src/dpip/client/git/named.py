@@ -33,7 +33,8 @@ def git_sources(command: ToolCommand) -> list[GitSource]:
     for tool in TOOLS:
         if not tool.always_reads_lock:
             continue
-        if not command.tool.is_known or (command.tool is tool and not files.locks):
+        reads_usual_lock = command.tool is tool and not files.locks
+        if reads_usual_lock or not command.tool.is_known:
             locks.append(LockText(tool.lock_name, command.project_text(tool.lock_name)))
     if not command.tool.is_known:
         for pattern in ("*requirements*.txt", "requirements/*.txt"):
@@ -47,6 +48,6 @@ def git_sources(command: ToolCommand) -> list[GitSource]:
             if repositories is None:
                 # A summary leaves them out if a URL has credentials, so the lock file is parsed.
                 repositories = repositories_of(packages_in(lock))
-            sources += map(GitSource._make, repositories)
+            sources += [GitSource(url, commit) for url, commit in repositories]
     # A source has no `location` if its URL is not safe.
     return [source for source in dict.fromkeys(sources) if source.location]

@@ -35,7 +35,11 @@ _MEMBER = "repository/record.json"
 
 
 class RecordedRef(NamedTuple):
-    """A ref and its commit. `name` is one of `GitSource.ref_names`, or "" for a short id."""
+    """A ref and its commit.
+
+    `name` is a full name such as "refs/heads/main", or "HEAD" for the default branch. It is "" if
+    the revision is no ref, but the short id of a commit.
+    """
 
     name: str
     commit: str
@@ -62,10 +66,15 @@ def write_indirect(path: Path, source: GitSource) -> None:
 
 
 def read_indirect(file: IO[bytes], project: str) -> GitSource:
-    """Read the record of an indirect dependency, which is listed under `project`."""
+    """Read the record of an indirect dependency, which the node lists under `project`.
+
+    That name is made from the dependency's URL and revision, so the record must agree with it.
+    """
     source = GitSource(*_read(file, "url", "revision"))
-    # A "$" would get the value of one of the user's variables into a URL.
-    if not source.location or "$" in source.url or source.indirect_project != project:
+    # A URL that git must not be given has no `location`. And a "$" would get the value of one of
+    # the user's variables into the URL.
+    is_safe_url = bool(source.location) and "$" not in source.url
+    if not is_safe_url or source.indirect_project != project:
         raise RepositoryUnusable("its record is for another repository")
     return source
 

@@ -14,6 +14,13 @@ commit that was recorded for it, and all other branches are missing.
 
 A *source* here is a repository's URL with a revision (`GitSource`). Its *location* is the host and
 path alone, such as `git.example/lamp`, and its *project* is the name under which the node has it.
+
+`Redirects.variables` takes these steps around a command:
+
+1. Find the sources that the node has stored and whose host does not answer, and unpack them.
+2. Do the same for the git dependencies that the unpacked commits have in turn.
+3. Write the configuration, and put a script on PATH that logs the calls of git (`wrapper.py`).
+4. After the command, note for the user which repositories were replaced, and which were missing.
 """
 
 from __future__ import annotations
@@ -43,7 +50,9 @@ if TYPE_CHECKING:
     from dpip.client.proxy.report import ProxyReport
 
 ANSWER_SECONDS = 10.0
+"""A host that has not answered by then counts as unreachable."""
 MAX_REQUESTS = 16
+"""The most repositories whose hosts are asked at the same time."""
 MAX_SOURCES = 500
 _WANTS_CREDENTIALS = re.compile(
     r"could not read (Username|Password)|Authentication failed|Permission denied \(|Host key verif"
@@ -101,8 +110,9 @@ class Redirects:
     ) -> Iterator[dict[str, str]]:
         """Yield the environment variables to add while a command with these git dependencies runs.
 
-        `indirect` are the names of the node's indirect records (`records.py`). Each gives one more
-        git dependency, which this command may or may not need.
+        `indirect` are the projects of the node's *indirect* records (`records.py`). Each gives a
+        git dependency that dpip cannot see in advance, such as one in a tox.ini. This command may
+        or may not need it.
         """
         self._add_with_dependencies(sources)
         # The user is told only about the repositories that the command names or really uses.
@@ -114,7 +124,10 @@ class Redirects:
         self._add_with_dependencies(
             [source for source in indirect_sources if source.location not in own_remotes]
         )
-        if not (self._repositories or self._errors or self._report.is_recording):
+        # Even if nothing is redirected, the log of git's calls may be needed: it shows whether an
+        # error concerns this command, and which repositories `dpip prefetch` has to store.
+        needs_wrapper = self._repositories or self._errors or self._report.is_recording
+        if not needs_wrapper:
             self._add_to_report(relevant)
             yield {}
             return
@@ -143,6 +156,7 @@ class Redirects:
         for clone in sorted(folders_that_fetch(calls or ()))[:MAX_SOURCES]:
             if self._repositories.keys() - locations:
                 locations |= _remotes_of(Path(clone))
+        # Without a log, any source may have been used.
         possibly_used = self._sources if calls is None else fetched
         self._add_to_report(locations | {source.location for source in possibly_used})
         # git may have asked for more than was stored, such as another branch in a tox.ini.
@@ -153,15 +167,15 @@ class Redirects:
 
     def _write_settings(self, path: Path) -> dict[str, str]:
         """Write git's configuration for the repositories; return the setting that includes it."""
-        targets = {
-            url: self._repositories[source.location]
-            for source in self._sources
-            if source.location in self._repositories
-            for url in (
-                source.plain_url,
-                string.Template(source.url).safe_substitute(self._environ),
-            )
-        }
+        targets: dict[str, Path] = {}
+        for source in self._sources:
+            if source.location not in self._repositories:
+                continue
+            # git may get the URL without its credentials, or with variables such as ${TOKEN}
+            # replaced by their values.
+            expanded_url = string.Template(source.url).safe_substitute(self._environ)
+            for url in (source.plain_url, expanded_url):
+                targets[url] = self._repositories[source.location]
         path.with_name(_NO_PRUNING).write_text(
             '[fetch]\nprune = false\n[remote "origin"]\nprune = false\n', "utf-8"
         )
@@ -178,7 +192,8 @@ class Redirects:
     def _indirect_sources(self, projects: Sequence[str]) -> list[GitSource]:
         sources = []
         for project in projects[:MAX_SOURCES]:
-            # The command may have nothing to do with it. If it has, git's own error follows.
+            # An unusable record is skipped, because the command may not need its repository. If the
+            # command does need it, git reports its own error.
             with suppress(DpipError):
                 sources.append(self._node.indirect_source(project))
         return sources
@@ -189,7 +204,8 @@ class Redirects:
             new = [source for source in sources if source.location and source not in self._sources]
             if not new:
                 return
-            sources = self._add(new[: MAX_SOURCES - len(self._sources)])
+            room = MAX_SOURCES - len(self._sources)
+            sources = self._add(new[:room])
 
     def _add(self, sources: Collection[GitSource]) -> list[GitSource]:
         """Unpack the stored commits of those sources whose host is unreachable.
@@ -255,7 +271,9 @@ class Redirects:
             f"{location}: {self._errors[location]}" for location in self._errors.keys() & locations
         }
         for source, stored in self._sources.items():
-            if stored and source.location in report.stored_repositories and not source.commit:
+            if source.commit:
+                continue  # A pinned commit is the same with and without its host.
+            if stored and source.location in report.stored_repositories:
                 report.recorded_refs.add(source.describe(stored.commit))
 
 
@@ -290,10 +308,10 @@ def configuration(targets: Mapping[str, Path]) -> str:
     safe = [rule for rule in rules if not re.search(r'["\\\s]', rule.url)]
     sections = [f'[url "{target}"]\n{key} = "{url}"\n' for target, key, url in safe]
     # Pruning is turned off only in the clones that have a redirected remote.
+    redirected_urls = [rule.url for rule in safe if rule.target != rule.url]
     sections += (
         f'[includeIf "hasconfig:remote.*.url:{url}"]\npath = {_NO_PRUNING}\n'
-        for target, _, url in safe
-        if target != url
+        for url in redirected_urls
     )
     return "".join(sections)
 
@@ -321,15 +339,15 @@ def unreachable(sources: Collection[GitSource], environ: Mapping[str, str]) -> l
 def missing_lines(report: ProxyReport, advice: str) -> list[str]:
     """Return a message for each git dependency that is neither reachable nor stored."""
     fetched = {source.project for source in report.fetched_repositories}
-    # A project names a branch, and its lock file the commit. Only the latter matters then, unless
-    # git was asked for the branch.
+    # A pyproject.toml may name a branch, and its lock file the commit. Only the commit matters
+    # then, so the branch is reported only if git was asked for it.
     pinned = {source.location for source in report.missing_commits if source.commit}
     pinned |= report.stored_repositories
-    missing = [
-        source
-        for source in dict.fromkeys(report.missing_commits)
-        if source.commit or source.location not in pinned or source.project in fetched
-    ]
+    missing = []
+    for source in dict.fromkeys(report.missing_commits):
+        is_superseded = not source.commit and source.location in pinned
+        if not is_superseded or source.project in fetched:
+            missing.append(source)
     lines = []
     for source in unreachable(missing[:MAX_REQUESTS], os.environ):
         if source.commit:

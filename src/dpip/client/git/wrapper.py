@@ -104,6 +104,8 @@ class GitWrapper:
         log = shlex.quote(str(self._log))
         self._programs.mkdir()
         script = self._programs / "git"
+        # The settings also reach git in variables, numbered after the user's own. Going back to the
+        # user's GIT_CONFIG_COUNT makes git ignore them.
         count = shlex.quote(environ.get("GIT_CONFIG_COUNT", "0"))
         run_without_settings = f'export GIT_CONFIG_COUNT={count}; exec {shlex.quote(program)} "$@"'
         script.write_text(
@@ -147,7 +149,8 @@ def fetched_sources(calls: Iterable[GitCall]) -> list[GitSource]:
     """By folder, the remotes that were added, but from which nothing has been fetched yet."""
     for call in calls:
         folder, subcommand, operands, branch = _parse_call(call)
-        if subcommand == "fetch" and operands[:1] in ([], ["origin"]) and folder in remotes:
+        fetches_origin = subcommand == "fetch" and (not operands or operands[0] == "origin")
+        if fetches_origin and folder in remotes:
             awaiting_revision[folder] = remotes.pop(folder)
         match subcommand, operands:
             case "clone", [url, *rest]:
@@ -163,21 +166,23 @@ def fetched_sources(calls: Iterable[GitCall]) -> list[GitSource]:
                 "show-ref" | "checkout" | "switch" | "reset",
                 [revision],
             ):
+                # The first such call in a folder shows which revision the tool wants.
                 if source := awaiting_revision.pop(folder, None):
                     name = _revision_in(revision).removeprefix("origin/")
                     sources.append(source._replace(revision=name))
             case "fetch", ["origin", *_]:
-                pass
+                pass  # The cases below would mistake "origin" for a URL.
             case "fetch", [url, *refspecs] if "*" not in "".join(refspecs):
                 sources += (GitSource(url, _revision_in(refspec)) for refspec in refspecs)
             case "fetch", [url, *_]:
                 # For the short id of a commit, uv fetches all branches, and then looks it up.
                 awaiting_revision.setdefault(folder, GitSource(url, ""))
             case "rev-parse", [name] if name.endswith("^0") and folder in awaiting_revision:
-                sources.append(
-                    awaiting_revision.pop(folder)._replace(revision=name.removesuffix("^0"))
-                )
+                # This is uv's look-up: `ID^0` asks git for the commit with that id.
+                source = awaiting_revision.pop(folder)
+                sources.append(source._replace(revision=name.removesuffix("^0")))
     sources += awaiting_revision.values()
+    # A source has no `location` if its URL is a local path, or is not safe to pass to git.
     return [source for source in dict.fromkeys(sources) if source.location]
 
 
