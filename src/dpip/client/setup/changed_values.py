@@ -57,6 +57,7 @@ def original_text(path: Path, text: str, changed: Sequence[ChangedValue]) -> str
 
     If the file cannot be parsed, only the lines that are still marked are restored.
     """
+    # Restoring by the marks keeps the file's layout, so that is preferred if it undoes everything.
     restored = restore(text)
     try:
         if not changed or _is_undone(path, text, restored, changed):
@@ -67,8 +68,9 @@ def original_text(path: Path, text: str, changed: Sequence[ChangedValue]) -> str
 
 
 def _is_undone(path: Path, text: str, restored: str, changed: Sequence[ChangedValue]) -> bool:
-    """Return whether `restored` has the values that the file with `text` must have without dpip.
+    """Return whether the marks were enough to undo all changes.
 
+    `text` is the present content of the file, and `restored` is that text restored by its marks.
     Raises ValueError if `text` is invalid.
     """
     current = _parse(path, text)
@@ -110,8 +112,8 @@ def _value_without_dpip(settings: Mapping[str, Any], change: ChangedValue) -> An
         return change.before
     if isinstance(current, list) and isinstance(change.written, list):
         before = change.before if isinstance(change.before, list) else []
-        added = [item for item in change.written if item not in before]
-        kept = [item for item in current if item not in added]
+        added_by_dpip = [item for item in change.written if item not in before]
+        kept = [item for item in current if item not in added_by_dpip]
         if kept != current:
             # Bring back the items of the user that dpip had replaced.
             replaced = [item for item in before if item not in [*change.written, *kept]]

@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from dpip.base.http.pip_config import PipSettings
 
 SETUP = "run `dpip setup`"
-FIRST_UV = (0, 13, 13)
+FIRST_UV_WITH_PROXIES = (0, 13, 13)
 """The first uv with proxy indexes. Older ones stop at a configuration file that has one."""
-FIRST_UV_TEXT = ".".join(map(str, FIRST_UV))
+FIRST_UV_TEXT = ".".join(map(str, FIRST_UV_WITH_PROXIES))
 FIRST_UV_WITH_INDEXES = (0, 4, 23)
 """The first uv that can read the key `index` in a configuration file."""
 PROXY_VARIABLE = "UV_PROXY_INDEX"
@@ -63,7 +63,7 @@ class UvProgram(NamedTuple):
 
 def broken_uv(program: UvProgram, documents: Sequence[Mapping[str, Any]]) -> PlainTool | None:
     """Return the verdict on a uv that is too old for its parsed configuration files; else None."""
-    if not program.is_older_than(FIRST_UV):
+    if not program.is_older_than(FIRST_UV_WITH_PROXIES):
         return None
     if not any("proxy-index" in document for document in documents):
         return None
@@ -74,7 +74,7 @@ def broken_uv(program: UvProgram, documents: Sequence[Mapping[str, Any]]) -> Pla
     return PlainTool("uv", uses_node=False, reason=reason)
 
 
-def passing_uv(program: UvProgram) -> PlainTool:
+def bypassing_uv(program: UvProgram) -> PlainTool:
     """Return the verdict on a uv that is too old for proxy indexes, and so bypasses the node."""
     reason = (
         f"it is older than {FIRST_UV_TEXT}, so it works as before and bypasses the node and its"
@@ -140,24 +140,26 @@ def plain_uv(
         if _is_url_of_node(node_url, str(row.get("url")))
     }
     default_index = _default_index_of_uv(documents, environ)
-    if default_index is None or default_index.rstrip("/") in proxied_indexes:
-        if program is not None and program.is_older_than(FIRST_UV):
-            reason = f"{program.name}: {passing_uv(program).reason}"
-        elif proxied_indexes:
-            reason = ""
-        elif script:
-            reason = (
-                f"this shell lacks the variables of `dpip setup`: run `{script}`. If a new"
-                f" terminal lacks them too, its startup files have changed: {SETUP}"
-            )
-        else:
-            reason = f"it is not set up: {SETUP}, or use `dpip run -- uv`"
-        return PlainTool("uv", uses_node=not reason, reason=reason)
-    if _is_url_of_node(node_url, default_index):
-        reason = "its lock files will name the node: use `dpip run -- uv` instead"
-        return PlainTool("uv", uses_node=True, reason=reason)
-    reason = f"it uses {without_credentials(default_index)}: use `dpip run -- uv`"
-    return PlainTool("uv", uses_node=False, reason=reason)
+    if default_index is not None and default_index.rstrip("/") not in proxied_indexes:
+        # The user has chosen a default index for which the node is no proxy.
+        if _is_url_of_node(node_url, default_index):
+            reason = "its lock files will name the node: use `dpip run -- uv` instead"
+            return PlainTool("uv", uses_node=True, reason=reason)
+        reason = f"it uses {without_credentials(default_index)}: use `dpip run -- uv`"
+        return PlainTool("uv", uses_node=False, reason=reason)
+
+    if program is not None and program.is_older_than(FIRST_UV_WITH_PROXIES):
+        reason = f"{program.name}: {bypassing_uv(program).reason}"
+    elif proxied_indexes:
+        reason = ""
+    elif script:
+        reason = (
+            f"this shell lacks the variables of `dpip setup`: run `{script}`. If a new"
+            f" terminal lacks them too, its startup files have changed: {SETUP}"
+        )
+    else:
+        reason = f"it is not set up: {SETUP}, or use `dpip run -- uv`"
+    return PlainTool("uv", uses_node=not reason, reason=reason)
 
 
 def _default_index_of_uv(

@@ -41,7 +41,7 @@ _INDEX_VARIABLES = re.compile(r"(?i)NETRC|XDG_CONFIG_(HOME|DIRS)|PIP_(INDEX_URL|
 """Variables that say which index pip uses, and where its credentials are.
 
 A service inherits nothing from the user's shell, so these are copied into its file, together with
-the network variables.
+the variables for proxies and certificates (`is_network_variable`).
 """
 
 
@@ -130,7 +130,11 @@ def _shared_root(home: Path) -> Path:
 
 
 def _caches_to_sweep(home: Path, environ: Mapping[str, str]) -> list[Path]:
-    """Return the folders besides its home to which the node writes: the user's caches of uv."""
+    """Return the folders besides its home to which the node writes: the user's caches of uv.
+
+    The node *sweeps* them: it removes the releases that are blocked, which uv would otherwise
+    install without asking the node.
+    """
     recorded_caches = known_caches(home)
     folders = [folder for folder in caches_of_user(environ) if folder in recorded_caches]
     # The service's sandbox gives access only to folders that exist when it starts, and `uv cache
@@ -178,9 +182,10 @@ def runs(home: Path, admin: Admin) -> bool:
 def stop_for_restart(
     home: Path, admin: Admin, network: Mapping[str, str] | None = None
 ) -> Callable[[], RunningNode]:
-    """Like `control.stop_for_restart`, but the node may also be the home's service.
+    """Stop a running node, which may be the home's service; return a function that starts it again.
 
-    A service keeps the variables in its file, whatever `network` is.
+    `network` are new variables for proxies and certificates. A service ignores them, and keeps the
+    variables in its file.
     """
     if not runs(home, admin):
         return control.stop_for_restart(home, admin, network)

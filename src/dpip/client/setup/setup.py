@@ -17,7 +17,11 @@ uv, but an older uv stops with an error when it reads them.
 
 Two things need care throughout. The current folder may have come with a repository, so nothing in
 it is run. And `dpip setup` may have run before, so a file is judged by what the user has written:
-`restore` returns the text without dpip's lines (`base/config_lines.py`).
+`restore` returns the text without dpip's lines (`base/config_lines.py`). `add` and `add_line`
+replace the lines of an earlier run, while `add_more` and `prepend` keep what dpip has added.
+
+The module has a second job. `plain_tools` reads the present settings, and tells `dpip doctor`
+whether each *plain* tool, which is one that is run without dpip, does use the node.
 """
 
 from __future__ import annotations
@@ -55,14 +59,14 @@ from dpip.client.command.project_indexes import PROXIED_INDEX
 from dpip.client.environments.target_environment import is_ours
 from dpip.client.setup import shell_files
 from dpip.client.setup.plain_tools import (
-    FIRST_UV,
     FIRST_UV_TEXT,
     FIRST_UV_WITH_INDEXES,
+    FIRST_UV_WITH_PROXIES,
     PROXY_VARIABLE,
     PlainTool,
     UvProgram,
     broken_uv,
-    passing_uv,
+    bypassing_uv,
     plain_pip,
     plain_poetry,
     plain_uv,
@@ -219,7 +223,8 @@ def _uv_changes(
     path = uv_configuration(scope, environ)
     values = uv_values(url, scope, indexes)
     if way is not UvWay.FILE:
-        # The variables cannot replace the key `index`, but an older uv can read that key.
+        # The proxy indexes go into variables (`uv_variables`). The key `index` has to stay in the
+        # file, because variables cannot replace it. Unlike the other keys, an older uv can read it.
         values = {"index": values["index"]}
     text = add(read(path), "", values)
     yield toml_change("uv", path, text, f"{path} names indexes itself; use `dpip run -- uv`")
@@ -233,6 +238,9 @@ def shell_changes(
     tool_files: Sequence[Path],
 ) -> Iterator[ConfigChange]:
     """Yield the changes with which new shells set uv's `variables`, and check the node.
+
+    A shell's startup file, such as ~/.bashrc, runs the script dpip.sh. That exports the variables
+    and runs the *check script*, which starts the node if necessary (`shell_files.py`).
 
     `tool_files` are the configuration files that send tools to the node.
     """
@@ -269,7 +277,7 @@ def _why_uv_cannot_be_set_up(scope: str, environ: Mapping[str, str], way: UvWay)
     """Return why uv cannot be configured by `way`, and what to do instead; "" if it can."""
     # All uvs read the same file, and an old one stops at a key that it does not know ("unknown
     # field"). So one such uv is enough to leave the file alone, even with the user's consent.
-    minimum_version = FIRST_UV if way is UvWay.FILE else FIRST_UV_WITH_INDEXES
+    minimum_version = FIRST_UV_WITH_PROXIES if way is UvWay.FILE else FIRST_UV_WITH_INDEXES
     for uv in (*uv_programs(environ), *project_uvs(Path.cwd())):
         if uv.is_older_than(minimum_version):
             can_use_variables = way is UvWay.FILE and shell_files.startup_files(scope, environ)
@@ -297,8 +305,8 @@ def uv_values(url: str, scope: str, indexes: Mapping[str, str]) -> dict[str, str
     `url` is that of the node. `indexes` maps the URL of each index to the base URL of its files, as
     `PublicHosts.indexes` does. The result maps keys of uv.toml to their values, as TOML text.
     """
-    # uv merges the proxies from the files of all scopes and from the variables, and their names
-    # must differ. So the name includes the scope.
+    # uv merges the proxy indexes from the files of all scopes and from the variables, and their
+    # names must differ. So the name includes the scope.
     index_tables, proxy_tables = _uv_tables(url, f"dpip-{scope}", indexes)
     return {
         "preview-features": '["proxy-index"]',
@@ -393,11 +401,11 @@ def project_uvs(folder: Path) -> list[UvProgram]:
     """Return each version of uv that a project has in its `.venv` or its lock file, as for tox."""
     locked = packages_in(LockText("uv.lock", read_text(folder / "uv.lock")))
     versions = (package.version for package in locked if package.name == "uv")
-    sources = dict.fromkeys(map(_version_in, versions), "uv.lock")
+    found_in = dict.fromkeys(map(_version_in, versions), "uv.lock")
     for site_packages in _SITE_PACKAGES:
         for dist_info in Path(venv_in(folder)).glob(f"{site_packages}/uv-*.dist-info"):
-            sources[_version_in(dist_info.name)] = ".venv"
-    return [UvProgram(str(folder / name), version) for version, name in sources.items()]
+            found_in[_version_in(dist_info.name)] = ".venv"
+    return [UvProgram(str(folder / name), version) for version, name in found_in.items()]
 
 
 def _version_in(text: str) -> tuple[int, ...] | None:
@@ -466,7 +474,9 @@ def _overriding_index(environment: Path | None, environ: Mapping[str, str]) -> s
     """Return where pip has an index that running `dpip setup` again cannot replace; or ""."""
     if environ.get("PIP_INDEX_URL"):
         return "the variable PIP_INDEX_URL"
-    paths = [Path(name) for name in [environ.get("PIP_CONFIG_FILE")] if name]
+    paths = []
+    if config_file := environ.get("PIP_CONFIG_FILE"):
+        paths.append(Path(config_file))
     if environment is not None:
         paths.append(environment / PIP_FILE)
     for path in paths:
@@ -483,9 +493,10 @@ def home_of_shells(scope: str, environ: Mapping[str, str]) -> Path | None:
 
 
 def has_lost_team(settings: Settings, environ: Mapping[str, str]) -> bool:
-    """Return whether the tools were set up for a team that the home no longer knows of.
+    """Return whether the tools were set up for a team that dpip no longer knows of.
 
-    That is so after the data directory was deleted. The check script, which is elsewhere, tells.
+    That is so after dpip's data directory (the *home*) was deleted. The check script of new shells
+    lies outside the home, and still says that the user was a member.
     """
     home = Home(settings.home.absolute())
     if settings.team or home.setup_record.exists():
@@ -510,7 +521,7 @@ def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Itera
     verdict = plain_uv(documents, environ, node_url, program=shell_uv, script=script)
     yield verdict
     if verdict.uses_node:
-        yield from (passing_uv(uv) for uv in programs if uv.is_older_than(FIRST_UV))
+        yield from (bypassing_uv(uv) for uv in programs if uv.is_older_than(FIRST_UV_WITH_PROXIES))
 
 
 def _command_for_variables(environ: Mapping[str, str]) -> str:

@@ -161,6 +161,18 @@ say "If you have only removed dpip's Python, install dpip again: nothing else is
 node_runs && say "The node is still running. To stop it, run \`kill $pid\`."
 exit $result
 """
+"""The script below its variables, which `ShellCheck.lines` writes. Its main part begins at
+`test -O`, after the functions.
+
+`$node_record` is a line of JSON with the ID and the start time of the node's process. The script
+compares it with /proc/PID/stat, where the start time is field 22, or `${20}` after the process's
+name. The field after the name is the state: Z for a process that has ended, and T for a suspended
+one.
+
+Two files in the home (dpip's data directory) tell the script what it cannot ask dpip:
+`$no_rules_mark` exists while there are no rules, and `$renewal_refused_mark` when the member's
+access to the team could not be renewed.
+"""
 
 
 class ShellCheck(NamedTuple):
@@ -236,14 +248,19 @@ def exported_in(lines: Sequence[str]) -> dict[str, str]:
 
 
 def with_network_variables(lines: Sequence[str], variables: Mapping[str, str]) -> list[str]:
-    """Return the lines of a script with other values for the network variables."""
+    """Return the lines of a script with other network variables, such as HTTPS_PROXY."""
     if network_variables(exported_in(lines)) == variables:
         return list(lines)
     script = "\n".join(lines) + "\n"
     # Remove the old exports of those variables, and put the new exports first.
-    rest = _ASSIGNMENT.sub(lambda match: "" if is_network_variable(match[1]) else match[0], script)
+    rest = _ASSIGNMENT.sub(_unless_network_variable, script)
     exports = [f"{_EXPORT}{name}={shlex.quote(value)}\n" for name, value in variables.items()]
     return "".join([*exports, rest]).removesuffix("\n").split("\n")
+
+
+def _unless_network_variable(assignment: re.Match[str]) -> str:
+    name = assignment[1]
+    return "" if is_network_variable(name) else assignment[0]
 
 
 def _is_variable_name(text: str) -> bool:
