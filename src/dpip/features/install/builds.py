@@ -31,7 +31,7 @@ from dpip.features.install.wheels import read_wheel
 from dpip.resolver.installing import CoreMetadata, dependencies_in, wheel_metadata
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from dpip.features.install.environment import ExaminedCommand
     from dpip.features.install.with_pip import KeptBuilds
@@ -51,7 +51,7 @@ def archive_requirement(name: str, file: CandidateFile) -> GivenOption:
         algorithm, digest = "", ""
     fragment = f"#{algorithm}={digest}" if digest else ""
     line = format_line(f"{name} @ {file.url.partition('#')[0]}{fragment}")
-    return GivenOption("", line, "file")
+    return GivenOption.package(line, "file")
 
 
 class BuiltWheel(NamedTuple):
@@ -74,7 +74,9 @@ class PipBuilds:
     def __init__(self, examined: ExaminedCommand, kept: KeptBuilds) -> None:
         self._command = examined.command
         self._options = examined.options
+        self._is_verbose = examined.options.verbosity > 0
         self._kept = kept
+        """The command's temporary folder, which keeps the wheels in case pip has to take over."""
         self.warnings = ""
         """What pip has written to stderr, such as deprecation warnings."""
 
@@ -87,6 +89,7 @@ class PipBuilds:
             package = read_wheel(path, to_install=True)
             # This raises for an ambiguous zip archive, which installers would read differently.
             wheel_metadata(path, path.name)
+            # The hooks have written these two files beside the wheel.
             direct_url = path.with_suffix(".json").read_text("utf-8")
             spelling = path.with_suffix(".name").read_text("utf-8")
             built[package.record.name] = BuiltWheel(package, direct_url, spelling)
@@ -131,41 +134,48 @@ class PipBuilds:
             elif given.source == "argument":
                 arguments += given.argv()
         # With -v, pip shows what a build prints: that is how people watch a compiler.
-        is_verbose = self._options.verbosity > 0
-        arguments.append("--verbose" if is_verbose else "--quiet")
+        arguments.append("--verbose" if self._is_verbose else "--quiet")
         with tempfile.TemporaryDirectory(prefix="dpip-") as temporary:
             requirements_file = Path(temporary, "requirements.txt")
+            # The byte order mark makes pip read the file as UTF-8 in any locale.
             requirements_file.write_text("\n".join(lines), "utf-8-sig")
             arguments += ["--no-deps", "--ignore-installed", "--no-input"]
             arguments += ["--disable-pip-version-check", "-r", str(requirements_file)]
             arguments += extra_arguments
-            # If a hook has no effect and pip does install, it installs into the temporary folder,
-            # whatever its settings are.
+            # The hooks keep pip from installing. Should they have no effect, these options make pip
+            # install into the temporary folder, whatever its settings are.
             arguments += ["--no-user", "--target=", "--prefix", temporary]
             arguments.append("--root-user-action=ignore")
-            # A forked proxy would keep the install's lock and the pipes of its workers open.
+            # This starts the proxy through which pip reaches dpip's cache. The proxy must not be a
+            # forked process, which would keep the install's lock and its workers' pipes open.
             environ = self._command.session.environ_for_tools(may_fork=False)
             argv = self._kept.pip_argv(self._command, ["install", *arguments], output)
-            with (
-                progress(self._options, "building") as line,
-                Children() as children,
-                subprocess.Popen(
-                    argv,
-                    env=environ,
-                    stdout=subprocess.DEVNULL,
-                    stderr=subprocess.PIPE,
-                ) as pip,
-            ):
-                children.add(pip)
-                assert pip.stderr is not None
-                encoding = sys.getfilesystemencoding()
-                errors = (raw_line.decode(encoding, "replace") for raw_line in pip.stderr)
-                if is_verbose:
-                    for text in errors:
-                        sys.stderr.write(text)
-                else:
-                    line.show(0, 0, ", ".join(map(_display_name, requirements)))
-                    self.warnings += "".join(errors)
+            self._run_process(argv, environ, requirements)
+
+    def _run_process(
+        self, argv: Sequence[str], environ: Mapping[str, str], requirements: Sequence[GivenOption]
+    ) -> None:
+        """Start pip and wait for it. Its stderr is shown with -v, and else added to `warnings`."""
+        with (
+            progress(self._options, "building") as line,
+            Children() as children,
+            subprocess.Popen(
+                argv,
+                env=environ,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.PIPE,
+            ) as pip,
+        ):
+            children.add(pip)
+            assert pip.stderr is not None
+            encoding = sys.getfilesystemencoding()
+            errors = (raw_line.decode(encoding, "replace") for raw_line in pip.stderr)
+            if self._is_verbose:
+                for text in errors:
+                    sys.stderr.write(text)
+            else:
+                line.show(0, 0, ", ".join(map(_display_name, requirements)))
+                self.warnings += "".join(errors)
         if children.signals:
             raise Stopped(children.signals[0])
         if pip.returncode:
@@ -178,7 +188,7 @@ def _requirements_line(given: GivenOption) -> str:
     Raises UnsafeLine, also if it contains `${VARIABLE}`. The variables in the user's files have
     been expanded already, and pip must not get to expand a second time.
     """
-    if given.name:
+    if not given.is_package:
         option, *value = given.argv()
         return format_line(options=[(option, "".join(value))])
     requirement, marker = split_marker(given.value)

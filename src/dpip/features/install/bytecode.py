@@ -10,6 +10,10 @@ Python, except for two parts, which are filled in for each environment:
   the source instead (PEP 552). The workers always write the hash, and the time replaces it later.
 - The code has the path of its source. The workers compile with a placeholder instead of the path.
 
+A package takes two steps. `Compiler.bytecode` returns the bytecode of all its sources with the
+placeholder, from the cache or from the workers. `Compiler.for_source` then fills in both parts for
+one file, and the caller writes it. `Compiler.compile` does all that for what pip has installed.
+
 So the files are those that pip writes, with one exception: pip 26.3 cannot load codecs while it
 installs, and skips sources in rare encodings such as Big5.
 """
@@ -37,8 +41,9 @@ if TYPE_CHECKING:
     from dpip.features.install.workers import Workers
 
 RECORD, LEGACY_RECORD = "*.dist-info/RECORD", "*.egg-info/installed-files.txt"
+"""Patterns for the file that lists a distribution's files, relative to site-packages."""
 BYTES_PER_TASK = 2**17
-"""The bytes of source in one batch for a worker: compiling them takes longer than starting it."""
+"""The bytes of source in one batch: enough that compiling takes longer than starting a worker."""
 
 
 class InstalledFiles:
@@ -73,6 +78,7 @@ class InstalledFiles:
         scripts = set(re.findall(r"(?m)^(\S+\.py) *=", text))
         sources = {}
         for name in (row[0] for row in self._rows if row[0].endswith(".py")):
+            # Scripts are outside site-packages, with names such as "../../../bin/tool.py".
             is_generated = name.startswith("../../") and name.rpartition("/")[2] in scripts
             path = self.path(name)
             # pip keeps any row of a wheel's RECORD, also one that leads out of the environment.
@@ -152,8 +158,9 @@ class Compiler:
         it. Raises OSError.
 
         Args:
-            key: The cache key, a SHA-256 that covers all sources except `not_stored`. No module can
-                contain a hash of itself, so the key is also the placeholder for the source's path.
+            key: The cache key, a SHA-256 that covers all sources except `not_stored`. It also
+                serves as the placeholder for each source's path. That is safe because no module can
+                contain a hash of itself, so the text occurs nowhere else in the bytecode.
             paths: The path of each source, by name.
             not_stored: The names of the sources that are always compiled, and never cached.
             before_storing: Called before new bytecode is cached. It can raise to prevent that.
@@ -172,6 +179,7 @@ class Compiler:
             before_storing()
             self._cache.put_bytecode(key, self._facts.identity, stored | new)
         stored |= compiled
+        # The bytecode of a source with a syntax error is empty.
         return {name: stored[name] for name in paths if stored[name]}
 
     def for_source(self, code: bytes, placeholder: str, path: str, source: os.stat_result) -> bytes:
@@ -179,7 +187,8 @@ class Compiler:
         code = _with_path(code, placeholder, path)
         if not self.uses_timestamps:
             return code
-        # The header is the magic number, then flags (0: checked by time), the time and the size.
+        # The header has four fields of four bytes: the magic number, which is kept, the flags
+        # (0 means "checked by time"), the time and the size.
         mtime, size = int(source.st_mtime) & 0xFFFFFFFF, source.st_size & 0xFFFFFFFF
         return code[:4] + struct.pack("<III", 0, mtime, size) + code[16:]
 
@@ -227,14 +236,15 @@ def _with_path(code: bytes, placeholder: str, path: str) -> bytes:
     if not separator:
         # A wrong path in the file does no harm: Python corrects it when it imports the module.
         return code
+    # The placeholder is a short ASCII string, so the two bytes before it are its type and length.
+    start, old_type = before[:-2], before[-2]
     text = path.encode("utf-8", "surrogatepass")
     if path.isascii() and len(text) < 256:
-        return before[:-1] + bytes([len(text)]) + text + after
-    old_type = before[-2]
+        return start + bytes([old_type, len(text)]) + text + after
     ref_flag = old_type & 0x80
     is_interned = old_type & 0x7F == ord("Z")
     new_type = ref_flag | ord("t" if is_interned else "u")
-    return before[:-2] + struct.pack("<BI", new_type, len(text)) + text + after
+    return start + struct.pack("<BI", new_type, len(text)) + text + after
 
 
 def _write_or_remove(path: str, data: bytes) -> None:

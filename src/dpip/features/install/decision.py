@@ -41,15 +41,17 @@ _LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})
 def check_options(options: PipOptions) -> None:
     """Check that dpip obeys each option, wherever it is given."""
     for option in options.given:
-        if not option.name or option.is_turned_off:
-            continue  # A package to install has no option name.
+        if option.is_package or option.is_turned_off:
+            continue
         if option.is_invalid_flag:
             raise FallbackToPip(f"dpip does not handle the setting {option.name} = {option.value}")
-        handled, label = HANDLED[options.command], f"--{option.name}"
+        handled = HANDLED[options.command]
+        label = f"--{option.name}"
         if option.source == "file":
             handled = _HANDLED_IN_FILES
         elif option.source == "setting":
-            handled, label = handled - _NOT_HANDLED_IN_SETTINGS, f"the setting {option.name}"
+            handled = handled - _NOT_HANDLED_IN_SETTINGS
+            label = f"the setting {option.name}"
         if option.name not in handled:
             raise FallbackToPip(f"dpip does not handle {label}")
         if not option.has_known_value:
@@ -75,7 +77,7 @@ def check_environment(options: PipOptions, python: PythonFacts, pip: PipFacts) -
         raise FallbackToPip("a virtual environment is required")
     if options.command == "download":
         return
-    if any(map(options.get, FOR_TAGS)) and not options.get(Option.TARGET):
+    if options.names_platform and not options.get(Option.TARGET):
         raise FallbackToPip("an install for another platform needs --target")
     if python.version < OLDEST_PYTHON or python.compiler is None:
         raise FallbackToPip(
@@ -105,7 +107,7 @@ def check_sources(options: PipOptions, pip: PipFacts) -> None:
         if scheme != "https" and not is_trusted_http:
             raise FallbackToPip("an index is neither HTTPS nor a trusted host")
 
-    # Each of these two options can cancel the other, so their order matters.
+    # --only-binary and --no-binary can cancel each other, so their order matters.
     format_options = [
         option for option in options.given if option.name in {Option.ONLY_BINARY, Option.NO_BINARY}
     ]
@@ -119,5 +121,5 @@ def check_sources(options: PipOptions, pip: PipFacts) -> None:
     only_wheels = formats == {(Option.ONLY_BINARY, ":all:")}
     is_in_files = any(option.source == "file" for option in format_options)
     needs_no_builds = options.get(Option.NO_DEPS) or (only_wheels and not is_in_files)
-    if any(map(options.get, FOR_TAGS)) and not needs_no_builds:
+    if options.names_platform and not needs_no_builds:
         raise FallbackToPip("another platform needs --only-binary :all: or --no-deps")

@@ -32,9 +32,11 @@ class Destination(NamedTuple):
     root: Path
     """Spelled as pip would, with links unresolved, because bytecode has the paths of sources."""
     scheme: Scheme
+    """The folders for modules, scripts and headers, relative to `root`."""
 
     def sites(self) -> list[Path]:
         """Return the real paths of the folders that get modules and .dist-info folders."""
+        # With --target, modules go into the root itself.
         names = [""] if self.kind == "target" else [self.scheme.purelib, self.scheme.platlib]
         return list(dict.fromkeys((self.root / name).resolve() for name in names))
 
@@ -54,14 +56,14 @@ class Destination(NamedTuple):
         if old.path.suffix != ".dist-info" or not (old.path / "RECORD").is_file():
             raise FallbackToPip(f"{old.path.name} has to be replaced, and has no RECORD")
         if os.name == "nt":
-            # A program that has opened a file there could keep a change from being undone.
+            # On Windows, a file that a program has open cannot be moved, so an undo could fail.
             raise FallbackToPip(f"{old.record.name} has to be replaced, on Windows")
         return True
 
 
 def destination_of(examined: ExaminedCommand) -> Destination:
     """Return where a command installs. Raises FallbackToPip, also if pip would refuse."""
-    _, options, python, _ = examined
+    options, python = examined.options, examined.python
     kinds = [kind for kind, option in _OPTIONS.items() if options.get(option)]
     if len(kinds) > 1:
         raise FallbackToPip(f"--{kinds[0]} is combined with --{kinds[1]}")
@@ -78,6 +80,11 @@ def destination_of(examined: ExaminedCommand) -> Destination:
 
 
 def _destination(kind: Kind, examined: ExaminedCommand) -> Destination:
+    """Return the destination of one kind, from the schemes that the user's Python has reported.
+
+    For --prefix and --target, a scheme's root is relative to the option's value, so "." is that
+    folder itself. For the other kinds it is absolute.
+    """
     scheme = examined.pip.schemes.get(kind)
     if kind == "user" and (scheme is None or examined.python.is_virtual):
         raise FallbackToPip("the environment is not writable, or --user may not work in it")

@@ -27,6 +27,13 @@ _IGNORED_BY_PIP = frozenset({"python", "wsgiref", "argparse"})
 """Old Pythons had metadata for these, so pip never takes them to be installed."""
 
 
+class DirectUrl(NamedTuple):
+    """What the direct_url.json (PEP 610) of an installed distribution says."""
+
+    url: str
+    is_editable: bool
+
+
 class PackageMetadata(NamedTuple):
     """The metadata of an installed distribution or of a wheel."""
 
@@ -52,13 +59,13 @@ class PackageMetadata(NamedTuple):
         written = parse_metadata(text, path.name)
         return cls(written=written, record=dependencies_in(written, path.name), path=path)
 
-    def direct_url(self) -> tuple[str, bool]:
-        """Return the URL that it was installed from, if any, and whether it is editable."""
+    def direct_url(self) -> DirectUrl:
+        """Return where it was installed from. The URL is empty for a release from an index."""
         try:
             fields = json.loads((self.path / "direct_url.json").read_bytes())
-            return str(fields["url"]), bool(fields.get("dir_info", {}).get("editable"))
+            return DirectUrl(str(fields["url"]), bool(fields.get("dir_info", {}).get("editable")))
         except (OSError, ValueError, LookupError, TypeError, AttributeError):
-            return "", False
+            return DirectUrl("", is_editable=False)
 
 
 def installed_in(folders: Iterable[str]) -> dict[str, PackageMetadata]:
@@ -83,6 +90,7 @@ def installed_in(folders: Iterable[str]) -> dict[str, PackageMetadata]:
                 if not normalize(path.stem).startswith(name):
                     raise FallbackToPip(f"the installed {path.name} is not in order")
                 first = distributions.setdefault(name, package)
+                # `repaired` lists the invalid requirements that the parser has had to correct.
                 has_invalid_requirements = bool(first.record.repaired)
                 is_twice_in_folder = first.path != path and first.path.parent == folder
                 if has_invalid_requirements or is_twice_in_folder:

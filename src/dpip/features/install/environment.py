@@ -125,7 +125,7 @@ class PipCommand:
         self.session = session
         self.environ = session.environ
         self.start = list(argv[:3])
-        """The part of the command line before ARGUMENTS."""
+        """The words before ARGUMENTS: three, or five with `--python TARGET`."""
         self.arguments = list(argv[3:])
         self.python = argv[0]
         """The Python to install for: TARGET if it is given, else PYTHON."""
@@ -175,6 +175,7 @@ class PythonProbe:
             "impl": options.get(Option.IMPLEMENTATION) or None,
             "abis": options.values(Option.ABI) or None,
         }
+        # The docstring of `probe.py` explains this argument.
         question = json.dumps({"pip": command.pip_folder, "tags": json.dumps(tag_arguments)})
         code = Path(__file__).with_name("probe.py").read_text("utf-8") + "\nmain()"
         self._process = subprocess.Popen(
@@ -200,7 +201,7 @@ class PythonProbe:
 def python_version(options: PipOptions) -> tuple[int, ...]:
     """Return `--python-version` as (3, 12, 0) for "312" or "3.12"; () if it is not given."""
     match = re.fullmatch(r"(3)\.?(\d\d?)(?:\.(\d\d?))?", options.get(Option.PYTHON_VERSION))
-    return tuple(map(int, match.groups("0"))) if match else ()
+    return tuple(map(int, match.groups(default="0"))) if match else ()
 
 
 def read_settings(

@@ -14,7 +14,12 @@
 No result is printed before the end, and the last step can be undone. So any step may give up by
 raising FallbackToPip, and pip then runs the command from the start. `run` turns other errors into
 FallbackToPip too, with three exceptions: a full disk, where pip would stop half-way; a hostile
-wheel, which older pips would install; and an invalid hash in the user's own files.
+wheel, which would write outside the environment, and which older pips would install; and an invalid
+hash or an unsafe path in the user's own files.
+
+The resolver's result is one `PipChoice` for each project: its version and requirements (`record`),
+and the `file` to download. A choice has no file if its installed version stays, or if it is a
+direct requirement.
 """
 
 from __future__ import annotations
@@ -47,7 +52,7 @@ from dpip.features.install.destination import Destination, destination_of
 from dpip.features.install.distributions import installed_in
 from dpip.features.install.environment import python_version
 from dpip.features.install.fetching import PipFetcher, progress
-from dpip.features.install.option_names import FOR_TAGS, Option
+from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.order import installation_order
 from dpip.features.install.placing import place_in_environment, place_in_target
@@ -89,6 +94,9 @@ VERBOSE, INFO, WARNING, ERROR = 1, 0, -1, -2
 def run(examined: ExaminedCommand, kept: KeptBuilds) -> None:
     """Carry out a command that `decision.py` has accepted.
 
+    `examined` has the command's options, and the facts about the user's Python and its pip. `kept`
+    keeps the wheels that pip builds, so that a fallback to pip need not build them again.
+
     Raises FallbackToPip, CannotWrite, RepairFailed, UnsafeWheel, InvalidHash and UnsafePath.
     """
     start_time = time.monotonic()
@@ -105,11 +113,15 @@ def run(examined: ExaminedCommand, kept: KeptBuilds) -> None:
         decision.check_sources(wanted.options, examined.pip)
         examined = examined._replace(options=wanted.options)
         builds = PipBuilds(examined, kept)
-        # The destination may be inside a project, whose build must not find dpip's folders there.
+        # The builds come before the staging folder is created. The destination may be inside a
+        # project, whose build must not find that folder among its files.
         built = _build_direct(examined, wanted, builds) if destination and wanted.direct else {}
 
         def attempt(*, may_keep: bool) -> tuple[_Job, int]:
-            """Do the job in one transaction; return it and the number of packages."""
+            """Do the job in one transaction; return it and the number of packages.
+
+            `may_keep` says whether unpacked wheels may be added to the cache.
+            """
             # This line is shown for as long as `staging` waits for the destination's lock.
             waiting = progress(options, "waiting")
             waiting.show(0, 0, f"another install into {target}")
@@ -158,21 +170,22 @@ def _build_direct(
 
     Builds take long, so the reasons to fall back to pip are checked first.
     """
-    _, options, python, pip = examined
-    if options.get(Option.REQUIRE_HASHES) or any(map(options.get, FOR_TAGS)):
+    options, python, pip = examined.options, examined.python, examined.pip
+    if options.get(Option.REQUIRE_HASHES) or options.names_platform:
         raise FallbackToPip("a path or a URL is wanted with hashes, or for another platform")
     always_builds = any(
         map(options.get, (Option.TARGET, Option.IGNORE_INSTALLED, Option.FORCE_REINSTALL))
     )
-    remote_sources = [direct for direct, _ in packages.direct if _is_remote_source(direct)]
+    requirements = [direct.parsed for direct in packages.direct]
+    remote_sources = [direct for direct in requirements if _is_remote_source(direct)]
     if remote_sources and not always_builds:
         installed = installed_in(python.path)
         if any(_is_installed(direct, installed) for direct in remote_sources):
             raise FallbackToPip("a project from a URL is installed, so pip may need no build")
-    for direct, _ in packages.direct:
+    for direct in requirements:
         if direct.editable and not _makes_editable_wheel(direct.requirement.url, pip):
             raise FallbackToPip("an editable project is a repository, or has no pyproject.toml")
-    return builds.build([given for _, given in packages.direct])
+    return builds.build([direct.given for direct in packages.direct])
 
 
 def _is_remote_source(direct: UserRequirement) -> bool:
@@ -183,7 +196,7 @@ def _is_remote_source(direct: UserRequirement) -> bool:
 
 def _is_installed(direct: UserRequirement, installed: Mapping[str, PackageMetadata]) -> bool:
     """Return whether an installed package has the name or the URL of a direct requirement."""
-    installed_urls = [package.direct_url()[0] for package in installed.values()]
+    installed_urls = [package.direct_url().url for package in installed.values()]
     url = _url_of(direct).removeprefix("git+")
     # Only the beginning is compared, because `url` may end with a revision such as "@main".
     has_same_url = any(url.startswith(prefix) for prefix in installed_urls if prefix)
@@ -252,6 +265,7 @@ class _Job:
             if name not in self._built
         }
         self._record_metadata(choices, wheels)
+        # The files were downloaded into a staged folder, from which they now move into `target`.
         fetcher.chosen_folder.mkdir(exist_ok=True)
         self._transaction.add(fetcher.chosen_folder)
         for path in paths.values():
@@ -265,7 +279,11 @@ class _Job:
     def install(
         self, destination: Destination, built: Mapping[str, BuiltWheel], *, may_keep: bool
     ) -> int:
-        """Install what is missing or has to be replaced; return the number of packages."""
+        """Install what is missing or has to be replaced; return the number of packages.
+
+        `built` has the wheels of the direct requirements. `may_keep` says whether unpacked wheels
+        may be added to the cache.
+        """
         options = self._options
         self._check_destination(destination)
         environment = installed_in(self._python.path)
@@ -281,6 +299,7 @@ class _Job:
         ):
             requirements = [*self._wanted.named, *self._add_direct(built)]
             request = self._pip_request(requirements, fetcher.sources)
+            # Wheels that arrive during the next two steps are unpacked before they are chosen.
             preparation.start_early({required.requirement.name for required in requirements})
             fetcher.download_locked(request, preparation.is_prepared)
             choices = fetcher.choose(request, self._build_sdists)
@@ -295,8 +314,9 @@ class _Job:
                     f" in {location} ({choice.record.version})"
                 )
         if new:
+            # The link mode says whether files were copied, cloned or hard-linked from the cache.
             self._add_message(f"dpip: link mode: {preparation.describe_link_mode()}", VERBOSE)
-            if not options.get(Option.NO_DEPS) and options.get(Option.WARN_CONFLICTS, "1"):
+            if not options.get(Option.NO_DEPS) and options.get(Option.WARN_CONFLICTS, default="1"):
                 afterwards = environment | {name: self._packages[name] for name in new}
                 for line in messages.conflicts(afterwards, new, self._pip.markers):
                     self._add_message(line, ERROR)
@@ -361,7 +381,7 @@ class _Job:
     def _check_extras(self, choices: Sequence[PipChoice]) -> None:
         """Raise FallbackToPip if an older pip would stumble over the extras in a result."""
         if self._pip.release < pip_versions.FIRST_TO_NORMALIZE_EXTRAS:
-            direct = [given.value for _, given in self._wanted.direct]
+            direct = [each.given.value for each in self._wanted.direct]
             spelling.check_extras([*self._wanted.lines, *direct], choices, self._packages)
         has_extras = any(choice.extras for choice in choices)
         has_hashes_and_extras = self._options.get(Option.REQUIRE_HASHES) and has_extras
@@ -393,6 +413,7 @@ class _Job:
             markers=self._pip.markers,
             python=".".join(map(str, python_version(options) or self._python.version)),
             tags={tag: rank for rank, tag in enumerate(self._pip.tags)},
+            # The resolver takes a built package as it is, and looks for no other version of it.
             present={name: package.record for name, package in self._built.items()},
             installed={name: package.record for name, package in installed.items()},
             to_upgrade=frozenset(to_upgrade),
@@ -421,6 +442,7 @@ class _Job:
         requirements = []
         for direct, _ in self._wanted.direct:
             if len(built) == 1:
+                # With only one wheel, there is nothing to match.
                 (name,) = built
             else:
                 name = direct.requirement.name or name_by_url.get(_url_of(direct), "")
@@ -442,7 +464,7 @@ class _Job:
         installed = self._installed.get(record.name)
         if installed is None or self._options.get(Option.FORCE_REINSTALL):
             return False
-        _, is_editable = installed.direct_url()
+        is_editable = installed.direct_url().is_editable
         url = _url_of(direct)
         is_local_source = url.startswith("file:") and not url.endswith(".whl")
         is_same_version = Version(installed.record.version) == Version(record.version)
@@ -452,9 +474,11 @@ class _Job:
     def _build_sdists(self, files: Sequence[CandidateFile]) -> dict[CandidateFile, Dependencies]:
         """Have source archives from an index built; return their dependencies."""
         options = self._options
+        # A release is the name and the version in a file's name.
         releases = {file: release for file in files if (release := release_of(file.filename))}
         lacks_hash = options.get(Option.REQUIRE_HASHES) and not all(file.sha256 for file in files)
-        if len(releases) != len(files) or lacks_hash or any(map(options.get, FOR_TAGS)):
+        has_unparsed_filename = len(releases) != len(files)
+        if has_unparsed_filename or lacks_hash or options.names_platform:
             raise FallbackToPip(f"dpip cannot have {files[0].filename} built")
         requirements = [archive_requirement(name, file) for file, (name, _) in releases.items()]
         if options.command == "install":

@@ -6,6 +6,9 @@
 2. `choose` runs the resolver, and fetches the index pages and metadata that it asks for.
 3. `fetch_each` gets the chosen files, with `download`, or with `confirm` if they are cached.
 
+Steps 1 and 2 may download whole wheels before it is known that they will be chosen. Each such
+*early wheel* is passed to `on_early_wheel`, so that an install can begin to unpack it at once.
+
 Requests go through the node, dpip's caching server. They have pip's indexes, credentials and
 User-Agent, so the node applies the same rules and returns the same pages as it would for pip.
 
@@ -58,6 +61,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.base.http.transport import Response
+    from dpip.client.proxy.routing import Routing
     from dpip.features.install.environment import ExaminedCommand
     from dpip.features.install.options import PipOptions
     from dpip.resolver.installing import PipChoice, PipRequest
@@ -96,7 +100,10 @@ class AwaitedPackages:
         self._show()
 
     def advance(self, name: str, size: int, done: int, _awaited: str) -> None:
-        """Note how far the work on a package has come."""
+        """Note how far the work on a package has come.
+
+        The last three arguments are those that `Resolver.download` passes to its progress callback.
+        """
         with self._lock:
             if name in self._unfinished:
                 self._sizes[name], self._done[name] = size, done
@@ -135,6 +142,30 @@ class _PipTransport(Transport):
         return response
 
 
+def _pip_transport(
+    examined: ExaminedCommand, indexes: Sequence[str], routing: Routing
+) -> _PipTransport:
+    """Return an HTTP client with pip's settings. `routing` says which requests go to the node."""
+    options = examined.options
+    agent = f"pip/{examined.pip.version} dpip/{__version__}"
+    # pip's TLS options apply to the hosts that are contacted directly, not through the node.
+    connection = routing.settings.of(agent)._replace(
+        client_certificate=options.get(Option.CLIENT_CERT),
+        trusted_hosts=tuple(options.values(Option.TRUSTED_HOST)),
+    )
+    transport = _PipTransport(
+        indexes,
+        connection,
+        timeout=float(options.get(Option.TIMEOUT, PIP_TIMEOUT)),
+        attempts=1,
+        use_keyring=False,
+        user_agent=agent,
+        relay=NodeRelay(routing),
+    )
+    transport.needs_upload_times = bool(options.get(Option.UPLOADED_PRIOR_TO))
+    return transport
+
+
 class PipFetcher:
     """Makes all HTTP requests of one command. Close it after use.
 
@@ -150,6 +181,7 @@ class PipFetcher:
         self.on_early_wheel: Callable[[CandidateFile, Path], object] = lambda _file, _path: None
         """Called, in any thread, with each verified wheel that arrives before `choose` returns."""
         self._on_download_progress: Callable[[str, int, int, str], None] = lambda *_: None
+        """`_in_parallel` sets this to `AwaitedPackages.advance` of its progress line."""
         indexes = options.indexes(pip.default_index)
         find_links = options.values(Option.FIND_LINKS)
         for location in find_links:
@@ -159,24 +191,9 @@ class PipFetcher:
                 raise FallbackToPip("a folder of --find-links has pages")
         self.sources = ("", *indexes) if find_links else tuple(indexes)
         """The URLs of the indexes in pip's order. An empty string stands for all `--find-links`."""
-        agent = f"pip/{pip.version} dpip/{__version__}"
         routing = examined.command.session.routing
         assert routing is not None, "without a node, pip does the job"
-        # pip's TLS options apply to the hosts that are contacted directly, not through the node.
-        connection = routing.settings.of(agent)._replace(
-            client_certificate=options.get(Option.CLIENT_CERT),
-            trusted_hosts=tuple(options.values(Option.TRUSTED_HOST)),
-        )
-        transport = _PipTransport(
-            indexes,
-            connection,
-            timeout=float(options.get(Option.TIMEOUT, PIP_TIMEOUT)),
-            attempts=1,
-            use_keyring=False,
-            user_agent=agent,
-            relay=NodeRelay(routing),
-        )
-        transport.needs_upload_times = bool(options.get(Option.UPLOADED_PRIOR_TO))
+        transport = _pip_transport(examined, indexes, routing)
         refresh = confirms_pages(options, pip, has_rules=routing.has_rules)
         # No default indexes are needed: the search names the index in each request for a page.
         config = IndexConfig(
@@ -195,6 +212,7 @@ class PipFetcher:
         cache = ResolveCache(home.resolver_cache / filename, warn=lambda _line: None)
         self._resolve_progress = progress(options, "resolving")
         self._request_counts = (0, 0)
+        """How many pages and metadata files the resolver has asked for, and how many it has."""
         self._received_bytes = Counter[str]()
         self._resolver = Resolver(
             config,
@@ -236,15 +254,17 @@ class PipFetcher:
             # and is run again when they are there.
             while isinstance(result := search.run(), FactRequest):
                 if result.metadata and result.metadata[0].kind == "sdist":
+                    # The search asks for source archives in a request of their own.
                     search.built.update(build(result.metadata))
                 else:
-                    awaited = [split_page_key(key)[0] for key in result.projects]
+                    awaited = [name for name, _index in map(split_page_key, result.projects)]
                     awaited += [file.filename for file in result.metadata]
                     self._resolve_progress.show(*self._request_counts, awaited[0])
                     self._resolver.facts.fetch(result)
         for file in (choice.file for choice in result if choice.file):
             debug_log.debug("chose %s from %s", file.filename, file.url)
-            if unquote(urlsplit(file.url).path).rpartition("/")[2] != file.filename:
+            name_in_url = unquote(urlsplit(file.url).path).rpartition("/")[2]
+            if name_in_url != file.filename:
                 # pip takes the name, version and tags from the URL, not from the page's file name.
                 raise FallbackToPip(f"the URL of {file.filename} has another name")
         return result
@@ -260,7 +280,7 @@ class PipFetcher:
         wheels = {}
         for name, file in request.locked.items():
             installed = request.installed.get(name)
-            release = release_of(file.filename)
+            release = release_of(file.filename)  # (name, version)
             is_installed = installed and release and str(release[1]) == installed.version
             if file.kind == "wheel" and not is_installed and not is_prepared(file):
                 wheels[name] = file

@@ -3,9 +3,10 @@
 `commands.py` calls `check`. With an unknown pip, dpip does not imitate it, and runs it instead.
 
 The tests compare dpip with the oldest and the newest pip. But pip has a release each quarter, which
-many users get at once. So dpip also accepts the releases of the following year, if their source has
-the defaults and the kind of script template that dpip knows. The source is read and not imported,
-because importing it takes as long as starting pip.
+many users get at once. So dpip also accepts the releases of the following year, if their source
+passes two checks: the options have the defaults that dpip expects, and the template for console
+scripts is one that dpip can fill in. The source is read and not imported, because importing it
+takes as long as starting pip.
 """
 
 from __future__ import annotations

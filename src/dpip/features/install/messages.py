@@ -60,13 +60,14 @@ def conflicts(
     """Return the lines of pip's report on dependency conflicts after an install; [] if none.
 
     `packages` has all packages of the environment after the install, and `new` the names of those
-    that were just installed. Only the other packages that require a new one are checked. Raises
-    PipMayDiffer.
+    that were just installed. A package is checked only if it is not new itself, but requires a new
+    one. `markers` has the values of the environment markers. Raises PipMayDiffer.
     """
     missing, incompatible = [], []
     for name, package in packages.items():
         # This first test ignores markers. It saves parsing the metadata of most packages again.
-        if name in new or not any(required.name in new for required in package.record.requires):
+        may_require_new = any(required.name in new for required in package.record.requires)
+        if name in new or not may_require_new:
             continue
         lines = {parse_dependency(line): line for line in package.written.requires_dist}
         requirements = [required for required in lines if applies(required, markers, ())]

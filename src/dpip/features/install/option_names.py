@@ -169,8 +169,10 @@ ELSEWHERE = frozenset(
 )
 """With these options, pip may not install into the environment that dpip has examined."""
 KNOWN = frozenset(Option) - {Option.PYTHON, Option.ISOLATED}
-"""The options that dpip can parse on a command line. If pip has to do the job because of one that
-is not `HANDLED`, dpip can still compile the bytecode."""
+"""The options that dpip can parse on a command line.
+
+This set is larger than `HANDLED`. With an option that is known but not handled, such as `--report`,
+pip does the install, but dpip can still compile the bytecode afterwards (`with_pip.py`)."""
 FLAGS = frozenset(
     {
         Option.NO_INDEX,

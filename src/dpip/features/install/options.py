@@ -1,16 +1,19 @@
 """Parses pip's options from a command line, a requirements file and pip's settings.
 
 The result is `PipOptions`: every option in the order in which pip would apply it, with its source.
+pip's *settings* are the options in its configuration files and in `PIP_*` variables.
 `option_names.py` lists the options, and `decision.py` checks whether dpip obeys those of a command.
+
+FallbackToPip is defined here too. Any step of an install raises it to hand the command to pip.
 """
 
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple, Self
 
 from dpip.base.pip_options import ALIASES, NEGATIONS, combine, extra_indexes_in_force
-from dpip.features.install.option_names import FLAGS, HANDLED, KNOWN, Option
+from dpip.features.install.option_names import FLAGS, FOR_TAGS, HANDLED, KNOWN, Option
 from dpip.tools.pip import is_cache_off
 
 if TYPE_CHECKING:
@@ -32,6 +35,7 @@ _OTHER_SPELLINGS: dict[str, str] = {
     "-C": Option.CONFIG_SETTINGS,
     **ALIASES,
 }
+"""The option that each short form, or alternative long name, stands for."""
 _VALUES: dict[str, str] = {
     Option.TIMEOUT: r"\d{1,6}(\.\d*)?",
     Option.RETRIES: r"\d{1,6}",
@@ -68,6 +72,16 @@ class GivenOption(NamedTuple):
     is_invalid_flag: bool = False
     """True for a setting such as `compile = maybe`, whose value is neither on nor off."""
 
+    @classmethod
+    def package(cls, requirement: str, source: Source) -> Self:
+        """Return the entry for a package, such as "flask>=3" or "./project"."""
+        return cls("", requirement, source)
+
+    @property
+    def is_package(self) -> bool:
+        """Whether this is a package, and not an option."""
+        return not self.name
+
     @property
     def is_turned_off(self) -> bool:
         """Whether this is a flag that is off, as in `--no-compile`."""
@@ -80,7 +94,7 @@ class GivenOption(NamedTuple):
 
     def argv(self) -> list[str]:
         """Return the option as arguments for pip."""
-        if not self.name:
+        if self.is_package:
             return [self.value]
         if self.name in FLAGS:
             return [f"--{self.name}"]
@@ -97,7 +111,7 @@ class PipOptions(NamedTuple):
     @property
     def packages(self) -> list[str]:
         """The arguments that are not options, such as "flask>=3" or "./project"."""
-        return [option.value for option in self.given if not option.name]
+        return [option.value for option in self.given if option.is_package]
 
     def values(self, name: Option) -> list[str]:
         """Return all values of an option, in order."""
@@ -113,6 +127,16 @@ class PipOptions(NamedTuple):
     def has_no_cache(self) -> bool:
         """Whether pip's cache is off."""
         return is_cache_off(names=[option.name for option in self.given])
+
+    @property
+    def wants_bytecode(self) -> bool:
+        """Whether `--compile` is on, as it is by default."""
+        return bool(self.get(Option.COMPILE, "1"))
+
+    @property
+    def names_platform(self) -> bool:
+        """Whether wheels are chosen by `--platform`, `--python-version` or a similar option."""
+        return any(map(self.get, FOR_TAGS))
 
     @property
     def verbosity(self) -> int:
@@ -138,11 +162,13 @@ class PipOptions(NamedTuple):
 def parse_arguments(arguments: Sequence[str]) -> PipOptions:
     """Parse what follows `pip` on a command line. Raises FallbackToPip."""
     given = list(parse_argv(arguments, "argument"))
-    command = next((option for option in given if not option.name), None)
+    # The command is the first word that is not an option, so it was parsed as a package.
+    command = next((option for option in given if option.is_package), None)
     if command is None or command.value not in HANDLED:
         raise FallbackToPip("the command is neither install nor download")
     allowed_before_command = {Option.QUIET, Option.VERBOSE, Option.NO_CACHE_DIR, Option.NO_INPUT}
-    if any(option.name not in allowed_before_command for option in given[: given.index(command)]):
+    before_command = given[: given.index(command)]
+    if any(option.name not in allowed_before_command for option in before_command):
         raise FallbackToPip("there are options before the command")
     given.remove(command)
     return PipOptions(command.value, given)
@@ -154,7 +180,7 @@ def parse_argv(argv: Iterable[str], source: Source) -> Iterator[GivenOption]:
     while remaining:
         argument = remaining.pop()
         if not argument.startswith("-"):
-            yield GivenOption("", argument, source)
+            yield GivenOption.package(argument, source)
             continue
         is_long = argument.startswith("--")
         if is_long:
@@ -163,8 +189,9 @@ def parse_argv(argv: Iterable[str], source: Source) -> Iterator[GivenOption]:
         else:
             spelling = shown = argument[:2]
             value, has_attached_value = argument[2:], len(argument) > 2
+        # NEGATIONS maps a spelling such as "no-compile" to the flag that it turns off.
         name = _OTHER_SPELLINGS.get(spelling) or NEGATIONS.get(spelling, spelling)
-        # pip has only the negative form of that option, --no-warn-conflicts.
+        # pip has --no-warn-conflicts, but no --warn-conflicts.
         if name not in KNOWN or spelling == Option.WARN_CONFLICTS:
             raise FallbackToPip(f"dpip does not know the option {shown}")
         if name in FLAGS:

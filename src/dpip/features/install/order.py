@@ -5,8 +5,11 @@ round in reverse alphabetical order (`get_topological_weights` in its resolver).
 nodes than there are packages: `lamp[red]` is a node that depends on `lamp`, and Python is a node
 that each package with a Requires-Python depends on.
 
-What is part of a cycle, or depends on one, never becomes a leaf. It comes last, in an order that
-differs between versions of pip.
+For example, if `desk` requires `bulb` and `lamp`, the order is `lamp`, `bulb`, `desk`. But if only
+`lamp` has a Requires-Python, it becomes a leaf one round later: `bulb`, `lamp`, `desk`.
+
+A package that is part of a cycle, or depends on one, never becomes a leaf. Such packages come last,
+in an order that differs between versions of pip.
 """
 
 from __future__ import annotations
@@ -30,14 +33,19 @@ class InstallationOrder(NamedTuple):
     """The names of the projects that are to be installed."""
 
     certain: list[str]
+    """pip installs these first, in this order."""
     uncertain: list[str]
-    """pip installs these after the others, in some order."""
+    """pip installs these last, in an unknown order, because of a cycle."""
 
 
 def installation_order(
     choices: Sequence[PipChoice], new: Collection[str], markers: Mapping[str, str]
 ) -> InstallationOrder:
-    """Return the order of those among pip's `choices` whose names are in `new`."""
+    """Return the order in which pip installs the projects whose names are in `new`.
+
+    `choices` has all resolved projects, including those that are installed already and stay.
+    `markers` has the values of the environment markers.
+    """
     graph = _graph(choices, new, markers)
     certain = []
     while leaves := {node for node, children in graph.items() if not children}:
@@ -50,6 +58,7 @@ def installation_order(
 def _graph(
     choices: Sequence[PipChoice], new: Collection[str], markers: Mapping[str, str]
 ) -> dict[_Node, set[_Node]]:
+    """Return pip's graph: for each node, the nodes that it depends on."""
     by_name = {choice.record.name: choice for choice in choices}
     nodes: set[_Node] = {(name, frozenset()) for name in by_name}
     nodes |= {_node(each) for choice in choices for each in choice.requires}

@@ -8,7 +8,8 @@ dpip runs pip like this in two cases:
   from the first case, as pip's cache keeps no wheel of a local folder. They also make it refuse
   *hostile* wheels, which would write outside the environment or replace its Python.
 
-The user's Python runs this text with `-c`. The arguments are five paths, followed by pip's own:
+The user's Python runs this text with `-c`, and `with_pip.py` appends the call of `main`. The
+arguments are five paths, followed by pip's own:
 
 1. The folder that has pip; empty if pip is in the environment.
 2. The folder of kept builds. A project that has a wheel there is not built again.
@@ -18,8 +19,9 @@ The user's Python runs this text with `-c`. The arguments are five paths, follow
 5. The file in which to say why a wheel was refused. With an output folder it is not used,
    because dpip then checks the wheels itself.
 
-These functions are no stable interface. If one is missing, this script fails before anything is
-built. pip then does the whole job, but never without the check for hostile wheels.
+pip's internal functions are no stable interface. If one is missing in the first case, this script
+fails before anything is built, and dpip goes on to the second case. There, pip can do without the
+reuse of wheels. But if the check for hostile wheels cannot be installed, the command fails.
 """
 
 from __future__ import annotations
@@ -71,6 +73,7 @@ def reuse_builds(kept: Path, *, keeps_new: bool) -> None:
             return shutil.copy(wheel, output_dir)
         built = build(requirement, output_dir, *args, **kwargs)
         if built and keeps_new:
+            # The folder gets its name only when the wheel is complete.
             partial = folder.with_suffix(".partial")
             partial.mkdir()
             shutil.copy(built, partial)
@@ -120,7 +123,8 @@ def hand_over_wheels(output: Path) -> None:
         path.with_suffix(".name").write_text(name, "utf-8")
 
     req_install.InstallRequirement.install = install_only_wheels
-    # Older pips have imported `install_wheel` by now, and newer ones do so when they need it.
+    # `install_wheel` is replaced in two places. Older pips have imported it into `req_install` by
+    # now, and newer ones import it from its own module when they need it.
     req_install.install_wheel = _module("operations.install.wheel").install_wheel = copy
 
 
@@ -129,7 +133,8 @@ def refuse_hostile_wheels(dpip_folder: str, refusal: Path) -> None:
 
     Otherwise a package could get around dpip's check, by making dpip leave the job to pip.
     """
-    # Only `dpip.installer` is imported, which needs nothing but the standard library.
+    # dpip need not be installed in this Python. An empty module stands in for its package, so that
+    # only `dpip.installer` is imported, which needs nothing but the standard library.
     sys.modules["dpip"] = types.ModuleType("dpip")
     sys.modules["dpip"].__path__ = [dpip_folder]
     # This may be another Python than dpip's, and should leave nothing in dpip's folder.

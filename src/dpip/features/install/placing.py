@@ -40,16 +40,19 @@ def place_in_environment(
 ) -> list[str]:
     """Uninstall each old version and install the new one.
 
-    `trees` has the new files and `removals` the old ones, both by project name.
+    `trees` has the new files and `removals` the old ones, both by project name. `order.certain` has
+    the names in pip's order. The names in `order.uncertain` come last, in an unknown order.
     """
     _check_independent(order.uncertain, trees, removals, transaction.root)
     scheme = destination.scheme
     site_names = {scheme.purelib, scheme.platlib}
     staged_sites = [tree / site for tree in trees.values() for site in site_names]
+    # If this install is killed, the repair must know which packages it may expect to find.
     transaction.watch(destination.sites(), staged_sites)
     for name in (*order.certain, *order.uncertain):
         with transaction.package(name):
             if name in removals:
+                # `topmost` puts a folder in the place of its files, so that one rename is enough.
                 transaction.remove(map(Path, topmost(removals[name].paths)))
             transaction.add(trees[name])
     return [
@@ -73,15 +76,17 @@ def place_in_target(
     name that the target has already is skipped, or with `--upgrade` replaced as a whole.
     """
     _check_independent(order.uncertain, trees, {}, transaction.root)
-    # pip's files would get their group and permissions from the temporary folder.
+    # pip's files would get their group and permissions from the system's temporary folder. The
+    # staged files must have the same.
     transaction.check_ownership(Path(tempfile.gettempdir()))
     merged = transaction.folder / "merged"
     for name in (*order.certain, *order.uncertain):
         _merge(trees[name], merged)
     site_names = dict.fromkeys((destination.scheme.purelib, destination.scheme.platlib))
     sites = [merged / name for name in site_names if (merged / name).exists()]
-    # Everything beside the folders for modules is data. pip compares these paths as strings, so it
-    # leaves out a data folder `li` as well as `lib`.
+    # pip moves the contents of the sites, such as `lib/python`, and then the other top-level names,
+    # such as `bin`. It skips a name that leads to a site, and tests that with `str.startswith`. So
+    # it skips a data folder `li` as well as `lib`, and dpip does the same.
     data_paths = [
         path
         for path in merged.iterdir()

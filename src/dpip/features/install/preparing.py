@@ -92,6 +92,7 @@ class Preparation:
         self._packages: dict[tuple[str | None, str], PackageMetadata] = {}
         """The metadata of the archives that have been checked, by SHA-256 and file name."""
         self._unsafe_errors: list[UnsafeWheel] = []
+        """The errors for wheels that would write outside the environment, even unchosen ones."""
         self._lock = threading.Lock()
         # The keys of these three dictionaries are normalized project names.
         self._early_trees: dict[str, _EarlyTree] = {}
@@ -136,7 +137,8 @@ class Preparation:
             package = self._read_metadata(file, path)
             wheel = NewWheel(package, name in requested, file, self._reuse.find(file))
             if package.has_headers:
-                # This only ends the task: `add` never uses the early tree of such a wheel.
+                # The folder for C headers is not known before `finish`. This error only ends the
+                # task, because `add` never uses the early tree of a wheel with headers.
                 raise FallbackToPip(f"{name} has headers")
             return self._write_tree(wheel, _layout(package, [name], self._destination.scheme))
 
@@ -158,8 +160,8 @@ class Preparation:
         prepared = self._reuse.find(file)
         package = read_prepared(prepared) if prepared else None
         # A prepared wheel replaces the download only if it has the metadata that was resolved, and
-        # if the node would still serve the file. Otherwise the download reports any problem, just
-        # as it would without the cache.
+        # if the node (dpip's caching server) would still serve the file, which may have been
+        # blocked since. Otherwise the download reports any problem, as it would without the cache.
         if package is None or package.record != choice.record or not self._fetcher.confirm(file):
             package = self._read_metadata(file, self._fetcher.download(choice, file))
         self.add(NewWheel(package, bool(choice.by_user), file, prepared))

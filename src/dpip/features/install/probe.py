@@ -60,9 +60,11 @@ def scheme(name: str, base: str = "") -> "dict[str, str] | None":
     Returns None if modules or scripts would go outside the scheme's data folder, which is its root.
     This follows `get_scheme` in pip's `locations/_sysconfig.py`, which is too slow to import.
     """
+    # To move a scheme below `base`, each variable that its paths may begin with is set to `base`.
     keys = ("installed_base", "base", "installed_platbase", "platbase", "prefix", "exec_prefix")
     paths = sysconfig.get_paths(name, dict.fromkeys((*keys, "userbase"), base) if base else {})
     if sys.prefix != sys.base_prefix:
+        # In a virtual environment, pip has a folder of its own for C headers.
         version = f"python{sysconfig.get_python_version()}"
         paths["include"] = os.path.join(base or sys.prefix, "include", "site", version)
     root_prefix = os.path.join(paths["data"], "")
@@ -83,7 +85,8 @@ def schemes(pip_folder: str) -> "dict[str, dict[str, str] | None]":
         return {}  # pip asks distutils, which has configuration files of its own
     for_prefix = preferred("prefix")
     if for_prefix in {"osx_framework_library", "posix_local"}:
-        # The pips that know these schemes of Apple and Debian do not use them for --prefix.
+        # These are the schemes of Apple and Debian. A pip that knows one uses "posix_prefix" in its
+        # place for --prefix, and its source tells whether it does.
         with open(os.path.join(pip_folder, "_internal/locations/_sysconfig.py"), "rb") as source:
             if f'scheme_name == "{for_prefix}"'.encode() in source.read():
                 for_prefix = "posix_prefix"
@@ -102,7 +105,8 @@ def compiler() -> "dict[str, str] | None":
     is_supported = sys.implementation.name == "cpython" and sys.version_info[:2] >= (3, 8)
     if not is_supported or sys.pycache_prefix:
         return None
-    suffix = os.path.basename(importlib.util.cache_from_source("x.py"))[1:]
+    sample_name = os.path.basename(importlib.util.cache_from_source("x.py"))  # x.cpython-312.pyc
+    suffix = sample_name[1:]
     # These variables change what the compiler produces.
     variables = [os.environ.get(name) for name in ("PYTHONNODEBUGRANGES", "PYTHONINTMAXSTRDIGITS")]
     return {

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
@@ -19,7 +19,7 @@ from dpip.base.hashes import InvalidHash
 from dpip.base.output import is_stream
 from dpip.base.requirement_lines import VARIABLE
 from dpip.base.system.names import UnsafePath
-from dpip.features.install.option_names import FOR_TAGS, Option
+from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip, GivenOption, parse_argv
 from dpip.resolver.formats.requirements_txt import (
     logical_lines,
@@ -45,23 +45,32 @@ MAX_DEPTH = 16
 _LOCK = re.compile(r"pylock(\.[^.]+)?\.toml")
 
 
+class DirectRequirement(NamedTuple):
+    """A requirement that is given as a path or a URL, such as "./project"."""
+
+    parsed: UserRequirement
+    given: GivenOption
+    """As the user has written it, to be passed on to the pip that builds it."""
+
+
 class WantedPackages:
     """The requirements, constraints and options of a command, including those in its files.
 
-    The constructor reads them all. It raises FallbackToPip, PipMayDiffer and UsageError. Two kinds
-    of UsageError, InvalidHash and UnsafePath, name their file as `origin`. They end the command
-    instead of handing it to pip.
+    The constructor reads them all. It raises FallbackToPip, the resolver's PipMayDiffer, and
+    UsageError. `fast_path.py` hands the command to pip after any of them, except for two kinds of
+    UsageError: InvalidHash and UnsafePath end the command, and name the user's file as `origin`.
     """
 
     def __init__(self, options: PipOptions, pip: PipFacts, environ: Mapping[str, str]) -> None:
         self._pip = pip
         self._environ = environ
         self._read_file = ProjectFiles().includes()
+        """Returns the text of the file at a path."""
         self._file_options: list[GivenOption] = []
         self.named: list[UserRequirement] = []
         """The requirements by name, such as "flask>=3"."""
-        self.direct: list[tuple[UserRequirement, GivenOption]] = []
-        """The requirements by path or URL, each parsed and as it was written."""
+        self.direct: list[DirectRequirement] = []
+        """The requirements by path or URL."""
         self.constraints: list[Requirement] = []
         self.locked: dict[str, CandidateFile] = {}
         """The file that a pylock.toml gives for each project."""
@@ -76,7 +85,7 @@ class WantedPackages:
         for path in options.values(Option.CONSTRAINT):
             self._add_file(path, is_constraint=True)
         for value in options.packages:
-            self._add(GivenOption("", value, "argument"))
+            self._add(GivenOption.package(value, "argument"))
         for value in options.values(Option.GROUP):
             self._add_group(value)
         for value in options.values(Option.EDITABLE):
@@ -88,7 +97,8 @@ class WantedPackages:
                 self._add_file(path, is_constraint=False)
         self.options = options._replace(given=[*options.given, *self._file_options])
         """The options of the command, followed by the options in its requirements files."""
-        if self.locked and any(map(self.options.get, (Option.NO_BINARY, Option.UPLOADED_PRIOR_TO))):
+        filters_files = any(map(self.options.get, (Option.NO_BINARY, Option.UPLOADED_PRIOR_TO)))
+        if self.locked and filters_files:
             raise FallbackToPip("dpip does not know how pip filters the files of a lock")
 
     def _add(
@@ -111,7 +121,7 @@ class WantedPackages:
         elif is_constraint:
             self.constraints.append(requirement)
         elif requirement.url:
-            self.direct.append((parsed, given))
+            self.direct.append(DirectRequirement(parsed, given))
         else:
             self.named.append(replace(parsed, hashes=tuple(hashes)))
             self.lines.append(given.value)
@@ -123,9 +133,8 @@ class WantedPackages:
         path, colon, name = value.rpartition(":")
         if colon and Path(path).name != "pyproject.toml":
             raise FallbackToPip(f"the group {name} is not in a pyproject.toml")
-        groups = toml.parse_as_pip(self._read_file(path or "pyproject.toml")).get(
-            "dependency-groups"
-        )
+        pyproject = toml.parse_as_pip(self._read_file(path or "pyproject.toml"))
+        groups = pyproject.get("dependency-groups")
         if not isinstance(groups, dict):
             raise FallbackToPip("the project has no dependency groups")
         try:
@@ -134,35 +143,38 @@ class WantedPackages:
             raise FallbackToPip(f"the group {name} is missing or invalid") from None
         try:
             for line in lines:
-                self._add(GivenOption("", line, "file"))
+                self._add(GivenOption.package(line, "file"))
         except (InvalidHash, UnsafePath) as error:
             raise _with_origin(error, path or "pyproject.toml") from None
 
     def _add_file(self, path: str, *, is_constraint: bool, depth: int = 0) -> None:
         """Add the lines of a requirements file or a constraints file."""
-        # A pipe can be read only once, and pip would find it empty if it had to take over.
         is_url = "://" in path or path.startswith("file:")
+        # A stream, such as a pipe, can be read only once: pip would find it empty if it took over.
         if is_url or is_stream(Path(path)) or path.endswith((".toml", "]")):
             raise FallbackToPip("a requirements file is no plain file")
         if depth > MAX_DEPTH:
             raise FallbackToPip("requirements files include each other too deeply")
         for number, written in logical_lines(self._read_file(path)):
+            # As in pip, `${NAME}` is expanded, unless that variable is unset or empty.
             line = VARIABLE.sub(lambda match: self._environ.get(match[1]) or match[0], written)
             # The options begin at the first word with a dash. A line may be a requirement with
             # only --hash options, or one option alone.
             requirement, option_text = re.split(r"(?:^| )(?=-)|$", line, maxsplit=1)
             options = list(parse_argv(split_argv(option_text), "file"))
+            has_only_hashes = all(option.name == Option.HASH for option in options)
+            is_one_option = len(options) == 1 and not options[0].is_package
             try:
-                if requirement and all(option.name == Option.HASH for option in options):
+                if requirement and has_only_hashes:
                     hashes = _sha256_hashes(options)
-                    given = GivenOption("", requirement, "file")
+                    given = GivenOption.package(requirement, "file")
                     self._add(given, hashes, is_constraint=is_constraint)
-                elif requirement or len(options) != 1 or not options[0].name:
+                elif not requirement and is_one_option:
+                    self._add_option(options[0], Path(path).parent, is_constraint, depth)
+                else:
                     raise FallbackToPip(
                         f"dpip does not handle the options in line {number} of {path}"
                     )
-                else:
-                    self._add_option(options[0], Path(path).parent, is_constraint, depth)
             except (InvalidHash, UnsafePath) as error:
                 raise _with_origin(error, f"{path}, line {number}") from None
 
@@ -187,7 +199,7 @@ class WantedPackages:
         """Add the packages of a pylock.toml, as pins with hashes whose files are known."""
         from dpip.resolver.locking import select_as_pip  # noqa: PLC0415 - slow, rarely needed
 
-        if self._pip.release < pip_versions.FIRST_WITH_PYLOCK or any(map(options.get, FOR_TAGS)):
+        if self._pip.release < pip_versions.FIRST_WITH_PYLOCK or options.names_platform:
             raise FallbackToPip(f"dpip does not know how this pip reads {path.name}")
         try:
             selected = select_as_pip(self._read_file(str(path)), self._pip.markers, self._pip.tags)
@@ -208,7 +220,7 @@ class WantedPackages:
             self.locked[package.name] = CandidateFile(
                 file.name, url, "wheel" if is_wheel else "sdist", sha256, package.size
             )
-            pin = GivenOption("", f"{package.name}=={package.version}", "file")
+            pin = GivenOption.package(f"{package.name}=={package.version}", "file")
             self._add(pin, [f"sha256:{sha256}"])
 
 
@@ -221,7 +233,10 @@ def _sha256_hashes(options: Sequence[GivenOption]) -> list[str]:
 
 
 def _with_origin(error: InvalidHash | UnsafePath, origin: str) -> InvalidHash | UnsafePath:
-    """Return the error with its file and line in front, unless an included file has done that."""
+    """Return the error with `origin`, such as "requirements.txt, line 3", before its message.
+
+    An error from an included file has its origin already, and is returned as it is.
+    """
     if error.context.get("origin"):
         return error
     return type(error)(f"{origin}: {error.message}", origin=origin)

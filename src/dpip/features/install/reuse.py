@@ -65,7 +65,8 @@ class WheelReuse:
             self.link_mode = configured_mode
         self._may_keep = may_keep and self._is_enabled
         self._key = _key(examined, scheme, folder, self.link_mode)
-        # People reinstall to repair an environment, whose damage may have come from the cache.
+        # People use --force-reinstall to repair an environment, whose damage may have come from the
+        # cache. So the files of each entry are then checked against their hashes.
         self._checks_hashes = bool(examined.options.get(Option.FORCE_REINSTALL))
         self._lookups: dict[str, PreparedWheel | None] = {}
         """The results of `find`, by entry name. None stands for a cache miss."""
@@ -196,8 +197,10 @@ class WheelReuse:
             limit = usage["limit"]
             other_bytes = usage["size"] - cache_size.prepared
         except DpipError:
+            # Without an answer from the node, use the configured limit and what can be seen here.
             limit = self._settings.store_size or 0
             other_bytes = cache_size.bytecode
+        # A limit of 0 means that there is none.
         return limit - other_bytes if limit else math.inf
 
 
@@ -211,9 +214,11 @@ def _key(examined: ExaminedCommand, scheme: Scheme, folder: Path, link_mode: str
     key: list[object] = [__version__, link_mode]
     key += [scheme.purelib, scheme.platlib, scheme.scripts, scheme.include]
     if link_mode == "hardlink":
-        # All links to a file have the same permissions, and bytecode is linked too.
+        # All links to a file have the same permissions, so the key needs the umask. The mode of the
+        # new staging folder shows it.
         key.append(folder.stat().st_mode & 0o666)
-        if examined.options.get(Option.COMPILE, "1"):
+        # Bytecode is linked too, so the key needs what the bytecode depends on.
+        if examined.options.wants_bytecode:
             uses_timestamps = not examined.command.environ.get("SOURCE_DATE_EPOCH")
             key += [examined.python.compiler, uses_timestamps]
     return key

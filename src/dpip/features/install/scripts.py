@@ -29,7 +29,7 @@ class PipScripts(ScriptWriter):
     """As in pip, a script in a wheel is executable only if the archive marks it so."""
 
     def __init__(self, examined: ExaminedCommand) -> None:
-        command, _, python, pip = examined
+        command, python, pip = examined.command, examined.python, examined.pip
         super().__init__(python.executable, python.platform, command.environ)
         self._version = python.version
         self._pip_folder = pip.folder

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
 _NAME = re.compile(r"[\w.-]+")
 _EXTRAS = re.compile(r"\[(.*?)\]|extra\s*==\s*(\S+)")
+"""Finds the extras in a requirement: in `lamp[red,blue]`, or in a marker `extra == "red"`."""
 
 
 def spellings(
@@ -32,6 +33,8 @@ def spellings(
     pip uses the first requirement that it meets. `lines` are the user's requirements, which it
     meets before all others, so their spelling is certain. A dependency gets one spelling for each
     package that requires it.
+
+    `choices` are the resolved projects, and `packages` has their metadata by normalized name.
     """
     spellings: dict[str, list[str]] = {}
     for line in lines:

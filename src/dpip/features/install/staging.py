@@ -12,8 +12,9 @@ the move has been made. So the undoing can itself be interrupted and begun again
 
 Between a kill and the repair, pip or uv may have installed something that relies on what they have
 found. Going back would then break their work. So the journal also lists the packages that dpip knew
-of. If there are others, only the package that was left half-way is put back. Likewise, a new folder
-such as `bin` may have got the files of others since. Those stay.
+of. If the repair finds any other package, it puts back only the one that was left half-way.
+Likewise, another installer may have added files to a folder that dpip has created, such as `bin`.
+The repair then removes only dpip's own files from that folder.
 
 The journal has one JSON list on each line. Paths are relative to the destination.
 
@@ -22,6 +23,13 @@ The journal has one JSON list on each line. Paths are relative to the destinatio
     ["package", NAME]               the next moves replace this package; without a name, it is done
     ["remove", STAGED, PATH]        PATH is moved to STAGED
     ["add", STAGED, PATH, FILE, …]  STAGED is moved to PATH; a folder has these files in it
+
+In an upgrade of `lamp`, the moves look like this. Those of the .dist-info folders are left out.
+
+    ["package", "lamp"]
+    ["remove", ".dpip-staging/old-1", "lib/lamp"]
+    ["add", ".dpip-staging/5f3a9c01/lib/lamp", "lib/lamp", "__init__.py", "bulb.py"]
+    ["package"]
 """
 
 from __future__ import annotations
@@ -78,7 +86,7 @@ class _Move(NamedTuple):
     staged: Path
     path: Path
     files: frozenset[str]
-    """Those in a folder that is added, relative to it."""
+    """If a folder is added, the files in it, relative to that folder. Otherwise empty."""
 
 
 class FileTransaction:
@@ -90,9 +98,14 @@ class FileTransaction:
         self._numbers = itertools.count()
 
     def watch(self, sites: Sequence[Path], staged_sites: Iterable[Path]) -> None:
-        """Journal the packages in `sites` and `staged_sites`, so a repair can spot newer ones."""
+        """Begin the journal with the packages that dpip knows of, so a repair can spot any others.
+
+        `sites` are the destination's folders with .dist-info folders, and `staged_sites` are the
+        staged folders with those of the new packages.
+        """
         if not all(folder.is_relative_to(self.root) for folder in sites):
             raise FallbackToPip(f"the folder for packages is a link out of {self.root}")
+        # The bytes are random, so that they take up space on a compressing file system too.
         (self.root / _RESERVE).write_bytes(os.urandom(_RESERVE_BYTES))
         entries = [["site", self._relative(folder)] for folder in sites]
         self._write([*entries, ["known", *_packages_in([*sites, *staged_sites])]])
@@ -122,7 +135,7 @@ class FileTransaction:
         self.replace(sorted(moves, key=lambda move: move[0].suffix == ".dist-info"))
 
     def replace(self, moves: Sequence[tuple[Path, Path]]) -> None:
-        """Move staged files or folders to their paths, after removing whatever is there."""
+        """Make each move `(staged, path)`, after removing whatever is at `path`."""
         for parent in {path.parent for _, path in moves}:
             self.check_ownership(parent)
         self.remove(path for _, path in moves if os.path.lexists(path))
@@ -131,7 +144,10 @@ class FileTransaction:
             staged.rename(path)
 
     def check_ownership(self, folder: Path) -> None:
-        """Check that staged files are like those that pip would create in a folder."""
+        """Check that a new file in `folder` would get the group and permissions of a staged one.
+
+        A file inherits them from the folder in which it is created, and keeps them in a move.
+        """
         if inherited_ownership(folder) != inherited_ownership(self.folder):
             raise FallbackToPip(f"files in {folder} get another group or other permissions")
 
@@ -189,16 +205,35 @@ def staging(target: Path) -> Iterator[FileTransaction]:
             try:
                 clean_up()
             except Stopped:
-                clean_up()  # Only the first signal interrupts.
+                clean_up()  # A signal has interrupted it. Later ones are ignored (`signals.py`).
                 raise
 
 
 def repair(argv: Sequence[str], environ: Mapping[str, str]) -> bool:
     """Undo killed installs wherever `PYTHON -m pip install …` may work; return whether any were.
 
-    Python is not asked for these places, because its pip may be what needs the repair. Raises
-    RepairFailed.
+    Raises RepairFailed.
     """
+    # If the lock is held, the staging folder belongs to an install that is still running.
+    damaged = [
+        root
+        for root in _possible_roots(argv, environ)
+        if os.access(root / STAGING_FOLDER, os.W_OK) and not is_held(root / _LOCK)
+    ]
+    for root in damaged:
+        # `staging` repairs before it begins a transaction. That transaction stays empty here, so
+        # an OSError from it does not matter.
+        with contextlib.suppress(OSError), staging(root):
+            pass
+    return bool(damaged)
+
+
+def _possible_roots(argv: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
+    """Return the folders into which `PYTHON -m pip install …` might install.
+
+    They are guessed, and Python is not asked, because its pip may be what needs the repair.
+    """
+    # The last `--python` counts, if there is any. It may name a program or an environment.
     python = Path([argv[0], *option_values(argv, "--python")][-1])
     roots = [python if python.is_dir() else environment_of(python)]
     if not (roots[0] / "pyvenv.cfg").exists():
@@ -207,16 +242,7 @@ def repair(argv: Sequence[str], environ: Mapping[str, str]) -> bool:
     roots += [Path(environ[name]) for name in ("PIP_TARGET", "PIP_PREFIX") if environ.get(name)]
     # The Pythons of Debian and Fedora are in /usr, and install into /usr/local.
     roots += [root / "local" for root in roots]
-    damaged = [
-        root
-        for root in roots
-        if os.access(root / STAGING_FOLDER, os.W_OK) and not is_held(root / _LOCK)
-    ]
-    for root in damaged:
-        # An OSError is about the new transaction, which is not needed here.
-        with contextlib.suppress(OSError), staging(root):
-            pass
-    return bool(damaged)
+    return roots
 
 
 @contextlib.contextmanager
@@ -233,7 +259,11 @@ def _created(target: Path) -> Iterator[None]:
 
 
 def _refuse_planted_journal(root: Path) -> None:
-    """Raise RepairFailed if a journal may be a stranger's, who could replace any file with it."""
+    """Raise RepairFailed if a journal may have been put there by somebody other than the user.
+
+    Undoing a journal moves files into the destination. So a forged one, for example in a cloned
+    repository, could replace any file there.
+    """
     if not (root / JOURNAL).is_file():
         return
     folder = root / STAGING_FOLDER
@@ -266,7 +296,7 @@ def _discard(folder: Path) -> None:
     shutil.rmtree(folder, ignore_errors=True)
     with contextlib.suppress(OSError):
         if folder.exists():
-            # An old version may have bytecode that root has written.
+            # The user cannot delete everything: an old version may have bytecode written by root.
             rest = folder.rename(f"{folder}-{os.urandom(4).hex()}")
             sys.stderr.write(f"dpip: warning: cannot delete {rest}, which is no longer needed\n")
 
@@ -278,8 +308,9 @@ def _moves_to_undo(root: Path) -> list[_Move]:
     moves: list[_Move] = []
     unfinished: list[str] = []  # the name of the package that was left half-way, if any
     first_unfinished_move = 0
-    # The last line is empty, or was cut off before its move was made.
-    for kind, *values in map(json.loads, (root / JOURNAL).read_text("ascii").split("\n")[:-1]):
+    # The text after the last newline is empty, or an entry that was cut off before its move.
+    *lines, _incomplete = (root / JOURNAL).read_text("ascii").split("\n")
+    for kind, *values in map(json.loads, lines):
         if kind == "site":
             sites.append(root.joinpath(*values))
         elif kind == "known":
@@ -303,7 +334,11 @@ def _moves_to_undo(root: Path) -> list[_Move]:
 
 
 def _packages_in(sites: Iterable[Path]) -> dict[str, str]:
-    """Return project names by a digest of their RECORD, which covers the name of the installer."""
+    """Return the project names of the packages in `sites`, by a digest of their RECORD.
+
+    RECORD has the hash of the INSTALLER file, so the digest changes even if another installer has
+    only reinstalled the same version.
+    """
     packages = {}
     for record in (path for folder in sites for path in folder.glob("*.dist-info/RECORD")):
         digest = hashlib.sha256(record.read_bytes()).hexdigest()
@@ -312,6 +347,10 @@ def _packages_in(sites: Iterable[Path]) -> dict[str, str]:
 
 
 def _undo(move: _Move, root: Path) -> None:
+    """Reverse a move, unless it was never made or has been reversed already.
+
+    A "remove" is in effect if its staged path exists, and an "add" if its staged path does not.
+    """
     kind, staged, path, files = move
     # A journal may have come with an archive of a project, so its paths are checked again.
     staged = Path(os.path.normpath(staged.parent.resolve() / staged.name))
@@ -326,21 +365,17 @@ def _undo(move: _Move, root: Path) -> None:
 
 
 def _take_back(path: Path, staged: Path, files: frozenset[str]) -> None:
-    """Remove what was added at `path`, and note that by leaving something at `staged`."""
+    """Undo an "add": remove the file or folder `path`, except for files that others have put in it.
+
+    `files` lists what dpip has added. Afterwards `staged` exists, which marks the move as undone.
+    """
     present = set(_files_in(path))
+    # Bytecode that Python has written since for one of dpip's modules is removed with that module.
     ours = {name for name in present if name in files or _source_of(name) in files}
     # If nobody has added files, one rename removes everything. That includes a `path` which is a
     # single file: both sets are empty then.
-    if ours == present:
-        try:
-            path.rename(staged)
-        except OSError as error:
-            # Delete the files one by one in two cases. EXDEV: a container cannot rename a folder
-            # from a lower layer of its image. ENOENT: somebody has removed the folder already.
-            if error.errno not in {errno.EXDEV, errno.ENOENT} or path.is_symlink():
-                raise
-        else:
-            return
+    if ours == present and _try_rename(path, staged):
+        return
     for name in ours:
         (path / name).unlink()
     folders = {path / parent for name in (*files, *ours) for parent in Path(name).parents}
@@ -349,6 +384,19 @@ def _take_back(path: Path, staged: Path, files: frozenset[str]) -> None:
             with contextlib.suppress(OSError):  # It is not empty.
                 Path(folder).rmdir()
     staged.mkdir()
+
+
+def _try_rename(path: Path, staged: Path) -> bool:
+    """Rename `path` to `staged`. Return False if its files have to be deleted one by one."""
+    try:
+        path.rename(staged)
+    except OSError as error:
+        # EXDEV: a container cannot rename a folder from a lower layer of its image.
+        # ENOENT: somebody has removed the folder already.
+        if error.errno not in {errno.EXDEV, errno.ENOENT} or path.is_symlink():
+            raise
+        return False
+    return True
 
 
 def _files_in(folder: Path | os.DirEntry[str], prefix: str = "") -> Iterator[str]:
@@ -363,11 +411,12 @@ def _files_in(folder: Path | os.DirEntry[str], prefix: str = "") -> Iterator[str
 
 
 def _source_of(bytecode: str) -> str:
-    """Return the module whose import writes a file. Other names stay as they are."""
+    """Return "a/b.py" for "a/__pycache__/b.cpython-312.pyc". Other names stay as they are."""
     return re.sub(r"__pycache__/([^./]+)[^/]*\.pyc$", r"\1.py", bytecode)
 
 
 def _may_change(path: Path, root: Path) -> bool:
+    """Return whether a path is below `root`, and neither in the staging folder nor in a `.git`."""
     parts = path.relative_to(root).parts if path.is_relative_to(root) else ()
     return (
         bool(parts)
@@ -379,8 +428,8 @@ def _may_change(path: Path, root: Path) -> bool:
 def _move(source: Path, destination: Path) -> None:
     """Rename a file or a folder. A folder is moved file by file if it has to be.
 
-    That is so if the destination has a part of it already. And an overlay file system, as in a
-    container, refuses to rename a folder that comes from the image.
+    A rename fails in two cases: the destination exists and has files already (ENOTEMPTY, EEXIST),
+    or the folder comes from the image of a container, whose overlay file system refuses (EXDEV).
     """
     try:
         source.replace(destination)

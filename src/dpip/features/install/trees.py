@@ -22,7 +22,6 @@ from contextlib import closing
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.features.install.bytecode import Compiler, bytecode_path, digest_of
-from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.scripts import PipScripts
 from dpip.installer import wheel_install
@@ -71,27 +70,30 @@ class TreeWriter:
     def __init__(
         self, examined: ExaminedCommand, root: Path, reuse: WheelReuse, workers: Workers
     ) -> None:
-        command, options, python, _ = examined
+        python = examined.python
         assert python.compiler is not None, "`decision.py` has checked it"
         self._root = str(root)
         self._reuse = reuse
         self._workers = workers
         self._scripts = PipScripts(examined)
-        self._compiler = Compiler(workers, python, command.environ)
-        self._compiles = bool(options.get(Option.COMPILE, "1"))
+        self._compiler = Compiler(workers, python, examined.command.environ)
+        self._compiles = examined.options.wants_bytecode
         self._suffix = python.compiler.suffix
-        # `mamba env export` leaves out the packages of installers that it does not know.
+        # This name goes into each package's INSTALLER file. In a conda environment it is "pip",
+        # because `mamba env export` leaves out the packages of installers that it does not know.
         self._installer = "pip" if (root / "conda-meta").is_dir() else "dpip"
-        # A script's shebang differs between environments, but it is only a comment, so its bytecode
-        # can be cached. There are three exceptions: the header has the hash of the source, the path
-        # of Python is not printable ASCII, or that path reads like an encoding line (PEP 263).
+        # The first line of a script has the path of Python, which differs between environments.
+        # That line is only a comment, so the script's bytecode can still be cached, unless:
+        # - the header of a .pyc file has the hash of the source instead of its time, or
+        # - the path is not printable ASCII, or reads like an encoding line (PEP 263).
         is_plain_path = re.fullmatch(r"(?!.*coding[:=])[ -~]*", python.executable)
         self._caches_script_bytecode = self._compiler.uses_timestamps and bool(is_plain_path)
 
     def write(self, wheel: NewWheel, layout: Layout, tree: str) -> None:
         """Fill the empty folder `tree`.
 
-        Raises FallbackToPip, BadWheel and OSError; and FilesChanged if the wheel came prepared.
+        `layout` names the folders for modules, scripts and headers. Raises FallbackToPip, BadWheel
+        and OSError, and FilesChanged if the wheel's entry in the cache is damaged or does not fit.
         """
         if not self._scripts.template:
             raise FallbackToPip("dpip does not know which scripts this pip writes")
@@ -106,27 +108,32 @@ class TreeWriter:
     def _from_cache(
         self, wheel: NewWheel, prepared: PreparedWheel, layout: Layout, tree: str
     ) -> None:
+        """Fill a tree from a prepared wheel, whose manifest lists its files and their paths."""
         plan = prepared.manifest.plan
         if wheel.package.has_headers and plan.layout != layout:
             # The folder for C headers depends on how requirements spell the project's name. That is
             # known only after the cache lookup, so it cannot be part of the cache key.
             raise FilesChanged("its headers are for another spelling of its name")
         installation = Installation(plan, tree)
+        # `extract` creates the entry's bytecode too, so it needs its folders and rows in RECORD.
         for file in prepared.manifest.bytecode:
             installation.add(file.path)
         with self._workers.writing, closing(prepared.extract(tree)) as steps:
-            for _ in steps:
+            for _ in steps:  # Each step creates one file.
                 self._stop_if_closed()
         has_bytecode = prepared.manifest.link_mode == "hardlink"
         self._write_generated_files(wheel, installation, [] if has_bytecode else plan.files)
 
     def _from_archive(self, wheel: NewWheel, layout: Layout, tree: str) -> None:
+        """Fill a tree from a wheel's archive, and save the wheel in the cache if possible."""
         with wheel_install.opened(str(wheel.package.path)) as archive:
             plan = wheel_install.make_plan(
                 archive, layout, trusts_modes=self._scripts.trusts_modes, max_scripts=MAX_SCRIPTS
             )
             archive.check_space(tree)
             installation = Installation(plan, tree)
+            # `entry` writes each file both to the tree and to the cache. It is None if this wheel
+            # is not going to be cached.
             with self._reuse.keeping(wheel.file, wheel.package, plan) as entry:
                 with self._workers.writing:
                     for file in plan.files:
@@ -155,7 +162,8 @@ class TreeWriter:
     ) -> None:
         """Write scripts, bytecode and metadata such as RECORD.
 
-        `files` are the unpacked files that have no bytecode yet.
+        `files` are the unpacked files that have no bytecode yet. `hardlink_entry` is the cache
+        entry that is being written, if its files are hard-linked. It gets the bytecode too.
         """
         installation.write_scripts(self._scripts)
         plan = installation.plan
@@ -174,7 +182,12 @@ class TreeWriter:
         sources: dict[str, str],
         hardlink_entry: EntryWriter | None,
     ) -> None:
-        """Write the bytecode of `sources`, and add it to the new cache entry if one is given."""
+        """Write the bytecode of `sources`, and add it to the new cache entry if one is given.
+
+        `sources` maps the name of each Python file in the wheel to its path relative to the tree.
+        The compiler has a cache of its own (`bytecode.py`), apart from the prepared wheels. Its key
+        is the hash of the wheel or, for a wheel that pip has built, a hash of the sources.
+        """
 
         def check_sources() -> None:
             # Cached bytecode outlives the prepared wheel, so it must never come from an edited
@@ -188,15 +201,18 @@ class TreeWriter:
         caches_scripts = wheel.sha256 and self._caches_script_bytecode
         not_stored = set[str]() if caches_scripts else scripts
         key = wheel.sha256 or digest_of(paths, not_stored)
+        # This is the path of site-packages after the tree has been moved, with a final separator.
         final_site = os.path.join(self._root, *layout.site.split("/"), "")
         for name, code in self._compiler.bytecode(key, paths, not_stored, check_sources).items():
-            path, status = bytecode_path(sources[name], self._suffix), os.stat(paths[name])
-            # The path is not normalized, because pip's bytecode keeps a `..` in it too.
+            path = bytecode_path(sources[name], self._suffix)
+            status = os.stat(paths[name])
+            # This is the source's path from site-packages, such as "../../../bin/tool.py". It is
+            # not normalized below, because pip's bytecode keeps the `..` too.
             relative = in_record(sources[name], layout)
             if hardlink_entry and name not in scripts:
                 # Shared bytecode gets the relative path. Python corrects it on import.
                 content = self._compiler.for_source(code, key, relative, status)
-                file = PlannedFile(in_record(path, layout), path, len(content), 0)
+                file = PlannedFile(in_record(path, layout), path, len(content), mode=0)
                 hardlink_entry.manifest.bytecode.append(file)
                 hardlink_entry.write(file, installation.add(path), [content])
             else:

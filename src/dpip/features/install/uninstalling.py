@@ -41,6 +41,7 @@ def files_of(dist_info: Path, destination: Destination, bytecode_suffix: str) ->
     rows = csv.reader((dist_info / "RECORD").read_text("utf-8").splitlines())
     site = str(dist_info.parent)
     listed = [os.path.join(site, row[0]) for row in rows if row]
+    # RECORD need not list bytecode: a .pyc or .pyo file beside a source, or one in `__pycache__`.
     for source in [path for path in listed if path.endswith(".py")]:
         listed += [f"{source}c", f"{source}o"]
         if os.path.exists(source):

@@ -34,7 +34,9 @@ if TYPE_CHECKING:
     from dpip.store.archives.prepared_wheel import PreparedWheel
 
 _WHEEL_VERSION = re.compile(r"(?:[\w-]+:.*\n)*?Wheel-Version: 1\.0\r?(?:\n|$)")
+"""Matches a WHEEL file that has `Wheel-Version: 1.0`, possibly after other headers."""
 _DATA = re.compile(r"[^/]+\.data/(purelib|platlib|scripts|headers|data)/.+")
+"""An ordinary name of a file in a wheel's `.data` folder."""
 _SCRIPT_NAME = re.compile(r"(?!easy_install$)\w[\w.+-]*", re.ASCII)
 """An ordinary name of a script. `easy_install` is not: pip adds the version of Python to it."""
 
@@ -50,7 +52,7 @@ class UnsafeWheel(DpipError):
 def read_wheel(path: Path, *, to_install: bool) -> PackageMetadata:
     """Return the metadata of an ordinary wheel.
 
-    Its list of files has to be ordinary only if the wheel is `to_install`, not for a download.
+    `to_install` is false for a download. The wheel's files and scripts may then be unusual.
     Raises UnsafeWheel, FallbackToPip, BadWheel, BadMetadata and OSError.
     """
     with wheel_install.opened(str(path)) as files:
@@ -127,10 +129,18 @@ def _problem_with_files(files: wheel_install.ZippedWheel, names: list[str]) -> s
     if f"{info}/RECORD" not in names:
         return "it has no RECORD"
     rows = list(csv.reader(wheel_install.read_text(files, f"{info}/RECORD").splitlines()))
+    # A valid row has a path, a hash and a size.
     recorded = {row[0] for row in rows if len(row) == 3}
     if len(recorded) != len(rows) or not recorded <= set(names):
         return "its RECORD lists a file twice, or one that it does not have"
+    return _problem_with_scripts(files, info, windows=windows)
 
+
+def _problem_with_scripts(files: wheel_install.ZippedWheel, info: str, *, windows: bool) -> str:
+    """Return what is unusual about the scripts that `entry_points.txt` asks for, or "".
+
+    `info` is the name of the wheel's .dist-info folder.
+    """
     text = wheel_install.read_text(files, f"{info}/entry_points.txt")
     scripts = wheel_install.entry_points(text, windows=windows)
     for name in scripts:

@@ -48,6 +48,9 @@ class KeptBuilds:
 
     The fast path (`fast_path.py`) may have pip build wheels, and then give up. The pip that takes
     over reuses these wheels through the hooks of `pip_hooks.py`, so nothing is built twice.
+
+    The same hooks make that pip refuse a *hostile* wheel, which would write outside the environment
+    or replace its Python. They leave the reason in a file of this folder, for `raise_if_refused`.
     """
 
     def __init__(self) -> None:
@@ -108,7 +111,8 @@ def run_pip(
 ) -> int:
     """Run pip, compile what it has installed, and return its exit code.
 
-    `examined` is None if dpip could not examine the Python or parse the arguments.
+    `examined` has the command's options and the facts about the user's Python. It is None if dpip
+    has not found them out, and pip then compiles by itself.
 
     `after_fast_path` says that dpip has begun the job and given up. A hostile package could cause
     that on purpose, so pip's wheels are then checked like dpip's, which may raise UnsafeWheel.
@@ -152,19 +156,20 @@ def run_pip(
 
 
 def _compiles_into_environment(options: PipOptions) -> bool:
-    """Return whether pip would write bytecode into the environment that the probe has examined."""
+    """Return whether pip would write bytecode into the usual site-packages of its Python."""
     is_elsewhere = any(map(options.get, ELSEWHERE))
     has_invalid_setting = any(
         option.name == Option.COMPILE and option.is_invalid_flag for option in options.given
     )
-    wants_bytecode = options.command == "install" and bool(options.get(Option.COMPILE, "1"))
+    wants_bytecode = options.command == "install" and options.wants_bytecode
     return wants_bytecode and not is_elsewhere and not has_invalid_setting
 
 
 def _record_states(python: PythonFacts) -> dict[Path, _RecordState]:
     """Return the state of each RECORD, or legacy `installed-files.txt`, in a Python's sites."""
     records = {}
-    # One folder may have several names, as `lib` and `lib64`. Only the first name is used.
+    # One folder may have several names, as `lib` and `lib64`. The sites are taken in reverse,
+    # so that the first name is the one that remains in the dictionary.
     sites_by_real_path = {Path(site).resolve(): site for site in reversed(python.sites)}
     for site in sites_by_real_path.values():
         for path in (*Path(site).glob(RECORD), *Path(site).glob(LEGACY_RECORD)):

@@ -1,6 +1,7 @@
 """A script that compiles Python sources to bytecode on request. `workers.py` starts it.
 
 The user's Python runs this text with `-c`, so it must work on 3.8, and imports nothing of dpip.
+`workers.py` appends the call of `main`.
 
 Requests arrive on stdin and answers go to stdout, both in the format of `marshal`. A request has
 the arguments of `compile_sources`. The answer is `("done", result)`, or `("OSError", (errno,

@@ -38,12 +38,14 @@ class Workers:
         self.is_closed = False
         """Long tasks check this, and stop early once it is true."""
         code = Path(__file__).with_name("worker.py").read_text("utf-8") + "\nmain()"
+        _, *arguments = with_safe_path(python, "-c", code)
         # Without -S, Python would run the .pth files that were just installed.
-        self._command = [python, "-S", *with_safe_path("", "-c", code)[1:]]
+        self._command = [python, "-S", *arguments]
         cores = min(_cores(), MAX_WORKERS)
         self._request_threads = ThreadPoolExecutor(cores)
         self._process_by_thread: dict[int, subprocess.Popen[bytes]] = {}
-        # While half of the tasks write their results, the others have a request for each process.
+        # A task alternates between waiting for a process and writing files. With two tasks for each
+        # process, the processes stay busy even while half of the tasks are writing.
         self._task_threads = ThreadPoolExecutor(2 * cores)
         self.writing = threading.Semaphore(min(cores, MAX_WRITERS))
         """A task holds this while it writes many files. More writers would contend for the GIL."""
@@ -57,6 +59,8 @@ class Workers:
     def close(self) -> None:
         """Drop the work that has not begun, and wait until nothing is written any more."""
         self.is_closed = True
+        # A running task may be waiting for a queued request. So the requests are cancelled before
+        # the tasks are waited for.
         self._task_threads.shutdown(wait=False, cancel_futures=True)
         self._request_threads.shutdown(cancel_futures=True)
         self._task_threads.shutdown()
