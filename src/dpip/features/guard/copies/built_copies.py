@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.http.pip_config import settings_on
-from dpip.features.guard.copies.copies import beginning
+from dpip.features.guard.copies.copies import first_bytes
 from dpip.features.guard.copies.environments import installed
 from dpip.features.guard.rules import Subject
 from dpip.simple.names import project_from_filename, version_in
@@ -33,7 +33,7 @@ MAX_RECORD = 2**24
 
 
 def may_be_built(copy: Copy, judge: Judge) -> bool:
-    """Return whether a blocked copy would be allowed if it were from a source archive."""
+    """Return whether the rules would allow a blocked copy if it was built from the sdist."""
     if copy.url or copy.hashes or not copy.tags:
         # The copy records its file, or has already been judged as an sdist.
         return False
@@ -51,7 +51,7 @@ def was_built_by_pip(copy: Copy, command: ToolCommand) -> bool:
     dist_infos = [info for name, _, info in installed(Path(copy.place)) if name == copy.project]
     if len(dist_infos) != 1:
         return False
-    installed_hashes = _hashes_in(beginning(dist_infos[0] / "RECORD", MAX_RECORD))
+    installed_hashes = _hashes_in(first_bytes(dist_infos[0] / "RECORD", MAX_RECORD))
     cache_dir = settings_on(["cache-dir"], command.environ).get("cache-dir")
     for path in built_wheels(command, cache_dir):
         if not _is_of_release(path.name, copy):

@@ -59,9 +59,11 @@ class CheckedRun:
             cache.remove(cache.forbidden(NodeJudge(admin)))
         # A project page in uv's cache may list a release that is in cooldown. pip has a variable
         # that makes it ask for each page again, but uv has none, so its pages are deleted.
-        if uv_caches and not _is_offline(command) and (seconds := _longest_cooldown(admin)):
-            for cache in uv_caches:
-                cache.remove_recent_pages(seconds)
+        if uv_caches and not _is_offline(command):
+            cooldown = _longest_cooldown(admin)
+            if cooldown:
+                for cache in uv_caches:
+                    cache.remove_recent_pages(cooldown)
         self._before = Installs(command, os.environ, uv_caches)
 
     def judge_result(
@@ -75,10 +77,12 @@ class CheckedRun:
         """Warn of each package that breaks the rules or cannot be checked, after the command's run.
 
         Returns the error for the command if it has installed a blocked package. Packages that its
-        `environments` had before cause only warnings. `warned` are the projects about which the
-        user already has a warning. `sent` are the names of the files that the node has sent to it.
+        `environments` had before cause only warnings. `home` is dpip's data directory. `warned` are
+        the projects about which the user already has a warning. `sent` are the names of the files
+        that the node has sent to the command.
         """
         judge = NodeJudge(admin)
+        # A `UvCache` shows the folder as it was when it was read, so the caches are read again.
         caches = [UvCache(cache) for cache in self._caches]
 
         new_copies = self._new_copies(home, caches)
@@ -101,7 +105,7 @@ class CheckedRun:
         """Return the packages that the command has installed, or has run without installing."""
         new_copies = Installs(self._command, os.environ, caches).since(self._before)
         # The environments are recorded, so that a later block can find their packages. Those in
-        # uv's cache need no record, because a sweep of the cache finds them.
+        # uv's cache need no record, because the node searches the whole cache (`uv_sweeper.py`).
         in_caches = {folder for cache in caches for folder in cache.environments}
         remember_environments(home, {Path(copy.place) for copy in new_copies} - in_caches)
 
@@ -109,6 +113,7 @@ class CheckedRun:
         reused = copies_in(reused_environments(self._command, os.environ, caches))
         new_copies += [copy for copy in reused if copy not in new_copies]
 
+        # After `uvx --from FILE`, the environment may be gone. The archive is then judged instead.
         projects = {copy.project for copy in new_copies}
         for copy in archives_to_run(self._command, os.environ):
             if copy.project not in projects:
@@ -124,28 +129,30 @@ class CheckedRun:
         cannot be checked. For other environments that report would be noise, so they are only
         searched for forbidden releases.
         """
-        used, others = [], []
+        to_examine, to_search = [], []
         own_environment = _own_environment()
         for copy in copies_in(environments):
             if copy in new_copies:
                 continue
             # dpip's own environment only provides the pip that installs into another one.
             if copy.place == own_environment:
-                others.append(copy)
+                to_search.append(copy)
             else:
-                used.append(copy)
+                to_examine.append(copy)
         # The command line names these environments, but the command may not have used them.
         mentioned = set(named_environments(self._command, os.environ)).difference(environments)
-        others += [copy for copy in copies_in(sorted(mentioned)) if copy not in new_copies]
+        to_search += [copy for copy in copies_in(sorted(mentioned)) if copy not in new_copies]
         # No URLs from uv's cache are passed: reading them for each installed package is too slow.
-        return [*judge.examine(used, {}, are_new=False), *judge.forbidden(others)]
+        return [*judge.examine(to_examine, seen_at={}, are_new=False), *judge.forbidden(to_search)]
 
     def _without_builds(
         self, judgements: Sequence[Judgement], judge: Judge, sent: Collection[str]
     ) -> list[Judgement]:
         """Drop the judgements that mistake a package built from an sdist for its blocked wheel.
 
-        If there is no evidence either way, the judgement is kept and marked as uncertain.
+        The package counts as built if the node has `sent` its sdist to the command, or if pip's
+        cache has the wheel of that build. Without such evidence, the judgement is kept and marked
+        as uncertain.
         """
         kept = []
         for judgement in judgements:
@@ -190,16 +197,21 @@ def _longest_cooldown(admin: Admin) -> float:
 def _own_environment() -> str:
     """Return the environment of dpip itself; "" if that is also the active one or the project's."""
     own = os.path.realpath(sys.prefix)
-    return "" if own in map(os.path.realpath, used_environments((), os.environ)) else own
+    used_by_default = used_environments(command=(), environ=os.environ)
+    return "" if own in map(os.path.realpath, used_by_default) else own
 
 
 def _warning_lines(judgements: Sequence[Judgement], warned: Collection[str]) -> Iterator[str]:
-    """Yield a line for each judgement, but one for all copies that a rule could not check."""
+    """Yield a line for each judgement, but one for all copies that a rule could not check.
+
+    The projects in `warned` already have a warning, and get no second one for the lesser faults.
+    """
     unchecked_by_rule: dict[str, list[str]] = {}
     for copy, fault, message, _ in judgements:
         if fault in {Fault.COOLDOWN, Fault.UNCHECKED} and copy.project in warned:
             continue
         if fault is Fault.UNCHECKED:
+            # The message of such a judgement is the name of the rule, such as "the cooldown".
             unchecked_by_rule.setdefault(message, []).append(
                 short_line(f"{copy.project}=={copy.version}")
             )
@@ -211,7 +223,7 @@ def _warning_lines(judgements: Sequence[Judgement], warned: Collection[str]) -> 
 
 
 def refuse_caches(caches: Sequence[Path]) -> None:
-    """Raise UvCacheNotCleaned if there are any `caches`, which are those outside the project.
+    """Raise UvCacheNotCleaned if a project has named any `caches` for uv outside its own folder.
 
     A cloned project could name any folder of the user as uv's cache, so dpip deletes nothing there.
     """

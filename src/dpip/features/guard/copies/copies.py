@@ -61,8 +61,9 @@ class Fault(enum.StrEnum):
 
     BLOCKED = "blocked"
     FOREIGN = "foreign"
-    """Its name is private or routed to one index, and that source does not list it."""
+    """Its name may come only from one source, such as a private index, which does not list it."""
     COOLDOWN = "cooldown"
+    """Its file was uploaded more recently than the user allows."""
     UNCHECKED = "unchecked"
     """A rule needs the age or the hash of its file, and the node does not know that file."""
 
@@ -85,7 +86,7 @@ class Suspects(NamedTuple):
     hashes: Sequence[str]
     """Blocked hashes whose project the node does not know."""
     routes: Mapping[str, str]
-    """The routing table, for `Routes.from_patterns`."""
+    """The routing table: patterns of project names, each with the one source of those names."""
 
 
 class Judge(Protocol):
@@ -101,10 +102,13 @@ class Judge(Protocol):
 
 
 def _decode_judgements(rows: list[list[Any]]) -> list[Judgement]:
+    """Rebuild judgements from JSON, in which each named tuple is a list of its fields."""
     return [Judgement(Copy(*copy), Fault(fault), *rest) for copy, fault, *rest in rows]
 
 
+# Operations of the node's admin API. Each has a name, and may have a function to decode its answer.
 COOLDOWN: AdminQuery[float] = AdminQuery("cooldown")
+"""The longest cooldown that applies, in seconds."""
 # The next three change nothing, but are POST requests: their arguments are too long for a URL.
 SUSPECTS: AdminCommand[Suspects] = AdminCommand("suspects", Suspects._make)
 FORBIDDEN_COPIES: AdminCommand[list[Judgement]] = AdminCommand(
@@ -130,7 +134,11 @@ class NodeJudge:
     def examine(
         self, copies: Sequence[Copy], seen_at: Mapping[str, str], *, are_new: bool
     ) -> list[Judgement]:
-        """Return all that is wrong with copies, or cannot be checked; see `RulesJudge.examine`."""
+        """Return all that is wrong with copies, or cannot be checked.
+
+        `seen_at` maps a project to a URL from which a tool has downloaded one of its files. The
+        cooldown applies only if the copies `are_new`: the command has just installed them.
+        """
         return self._ask(EXAMINE_COPIES, copies, seen_at=seen_at, are_new=are_new)
 
     def _ask(
@@ -146,18 +154,23 @@ def installed_copy(project: str, version: str, info: Path, place: Path) -> Copy:
 
     Files that are missing or invalid are ignored, and leave their fields of the copy empty.
     """
-    tags = re.findall(r"(?m)^Tag: *(\S+)", beginning(info / "WHEEL").decode("latin-1"))
+    tags = re.findall(r"(?m)^Tag: *(\S+)", first_bytes(info / "WHEEL").decode("latin-1"))
     # The version in METADATA is preferred to that in the folder's name, because installers check
     # only the former against the name of the wheel.
-    metadata_version = re.search(rb"(?mi)^Version: *([!-~]+)", beginning(info / "METADATA"))
+    metadata_version = re.search(rb"(?mi)^Version: *([!-~]+)", first_bytes(info / "METADATA"))
     copy = Copy(
         project=project,
         version=metadata_version[1].decode() if metadata_version else version,
         place=str(place),
         tags=tags,
     )
+    return _with_direct_url(copy, info)
+
+
+def _with_direct_url(copy: Copy, info: Path) -> Copy:
+    """Add what `direct_url.json` says. Installers write it for a package from a URL or a path."""
     try:
-        direct_url = json.loads(beginning(info / "direct_url.json"))
+        direct_url = json.loads(first_bytes(info / "direct_url.json"))
         url = without_credentials(direct_url["url"])
         archive_info = json.dumps(direct_url.get("archive_info"))
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
@@ -169,11 +182,13 @@ def installed_copy(project: str, version: str, info: Path, place: Path) -> Copy:
     from urllib.request import url2pathname  # noqa: PLC0415 - slow, rarely needed
 
     path = url2pathname(urlsplit(url).path)
-    # A wheel can bring its own `direct_url.json`, so "dir_info" alone is not believed.
-    is_project = _is_folder_of(project, Path(path, str(direct_url.get("subdirectory", ""))))
+    # The key "dir_info" would say that the package was built from a folder. But a wheel can bring
+    # its own `direct_url.json`, so the folder itself is examined.
+    source_folder = Path(path, str(direct_url.get("subdirectory", "")))
+    is_own_build = _is_folder_of(copy.project, source_folder)
     # uv records no hash for a local archive, so the file is hashed if it still exists.
     hashes = hashes or _hashes_of(Path(path))
-    return copy._replace(url=url, hashes=hashes, is_own_build=is_project)
+    return copy._replace(url=url, hashes=hashes, is_own_build=is_own_build)
 
 
 def _is_folder_of(project: str, folder: Path) -> bool:
@@ -197,7 +212,7 @@ def archive_copy(path: Path) -> Copy:
     )
 
 
-def beginning(path: Path, size: int = MAX_READ) -> bytes:
+def first_bytes(path: Path, size: int = MAX_READ) -> bytes:
     """Return the first bytes of a regular file; none if it cannot be read."""
     with contextlib.suppress(OSError):
         if path.is_file():
@@ -207,6 +222,7 @@ def beginning(path: Path, size: int = MAX_READ) -> bytes:
 
 
 def _hashes_of(path: Path) -> list[str]:
+    """Return `Copy.hashes` for a file on disk: its SHA-256, or nothing if it cannot be read."""
     with contextlib.suppress(OSError, ValueError):
         if path.is_file():
             with path.open("rb") as file:

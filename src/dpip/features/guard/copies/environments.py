@@ -42,7 +42,8 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
         if environ.get(name):
             yield Path(environ[name])
     arguments = [part for arg in command for part in arg.split("=", 1)]
-    # The program itself may be the Python of an environment, so it counts as a `--python`.
+    # Each argument is paired with the next, as an option and its value. The program itself may be
+    # the Python of an environment, so it counts as the value of a `--python`.
     options = list(pairwise(["--python", *arguments]))
     options += [("--python", python) for python in pythons_in_variables(arguments, environ)]
     for option, value in options:
@@ -51,10 +52,12 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
             # For a program such as .venv/bin/python, the environment is two levels up.
             yield path.parent.parent if path.parent.name in {"bin", "Scripts"} else path
     with contextlib.suppress(OSError):
+        # Each package tool that dpip knows is asked where it would install for this command.
         line = command_line(command, Path.cwd(), environ)
         for tool in TOOLS:
             yield from tool.environments(line)
-        # The environment is at the root of a project or workspace, which may be further up.
+        # uv starts in the current folder, or in that of `--directory` or `--project`. Its
+        # environment is at the root of the project or workspace, which may be further up.
         for start in possible_folders(command, Path.cwd(), environ):
             for name in {".venv", environ.get("UV_PROJECT_ENVIRONMENT") or ".venv"}:
                 yield from (Path(venv_in(folder, name)) for folder in (start, *start.parents))
@@ -87,6 +90,7 @@ def installations(home: Path, name: str) -> Iterator[tuple[str, str, float]]:
 
 def installed(folder: Path) -> Iterator[tuple[str, str, Path]]:
     """Yield name, version and metadata folder of the packages in an environment."""
+    # The pattern finds both `.dist-info` and `.egg-info`.
     infos = {info.stem: info for site in _SITES for info in folder.glob(f"{site}*.*-info")}
     for stem, info in infos.items():
         # The stem is NAME-VERSION or NAME-VERSION-pyX.Y. In a source tree, it is only NAME.

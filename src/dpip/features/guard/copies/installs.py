@@ -6,6 +6,10 @@ Tools have many options that install a package without asking dpip's caching ser
 release adds more. So this module lists no such options: every new package is reported, however it
 came. Nor does it know which options name a folder. It tries each argument of the command, and each
 environment variable of pip and uv, as a path. A wrong guess only costs a look into a folder.
+
+For example, for `pip install --target libs lamp` it tries `install`, `libs` and `lamp` among
+others, and finds that `libs` is a folder. One `Installs` lists the packages there before the
+command, and another one after it. `Installs.since` returns the difference.
 """
 
 from __future__ import annotations
@@ -24,7 +28,7 @@ from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
 from dpip.client.command.command_files import read_files
 from dpip.client.command.lock_files import packages_in
-from dpip.features.guard.copies.copies import archive_copy, beginning, installed_copy
+from dpip.features.guard.copies.copies import archive_copy, first_bytes, installed_copy
 from dpip.features.guard.copies.environments import installed, used_environments
 from dpip.simple.names import normalize, project_from_filename
 from dpip.tools import option_values
@@ -39,7 +43,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.copies.uv_cache import UvCache
 
 MAX_BASES = 8
-"""Folders in a command against which its other arguments are resolved, as after `cd`."""
+"""How many folders are tried as the start of a command's relative paths, as after a `cd`."""
 _ENVIRONMENT_PATTERNS = ("*/pyvenv.cfg", ".[tn]ox/*/pyvenv.cfg")
 """Patterns that find the environments in a project's folder, including those of tox and nox."""
 _PIP_PATH_OPTIONS = ("target", "prefix", "root", "dest", "wheel-dir", "python")
@@ -57,14 +61,21 @@ class _Package(NamedTuple):
     """None for an archive."""
 
 
+class _PackageKey(NamedTuple):
+    """Identifies a package on disk. A package that is installed again gets another key."""
+
+    real_path: str
+    inode: int
+    changed_at_ns: int
+
+
 class Installs:
     """The packages at one moment in all folders that a command may write to."""
 
     def __init__(
         self, command: Sequence[str], environ: Mapping[str, str], caches: Sequence[UvCache]
     ) -> None:
-        self._packages: dict[tuple[str, int, int], _Package] = {}
-        """By real path, inode and time of change, so that a reinstalled package counts as new."""
+        self._packages: dict[_PackageKey, _Package] = {}
         folders = _target_folders(command, environ)
         for folder in folders:
             with contextlib.suppress(OSError):
@@ -72,6 +83,7 @@ class Installs:
                     self._add(
                         _Package(project=project, version=version, path=info, environment=folder)
                     )
+        # uv keeps the environments of scripts and tools in its cache.
         for cache in caches:
             for entry in cache.entries:
                 if entry.info is not None and entry.path in cache.environments:
@@ -84,7 +96,8 @@ class Installs:
                         )
                     )
         # `pip download` and `pip wheel` leave archives, and install nothing.
-        if not {"download", "wheel"}.isdisjoint(_split_arguments(command)):
+        arguments = _split_arguments(command)
+        if "download" in arguments or "wheel" in arguments:
             for folder in folders:
                 for path in _glob(folder, "*"):
                     if name := project_from_filename(path.name):
@@ -96,7 +109,7 @@ class Installs:
             return
         with contextlib.suppress(OSError):
             status = package.path.stat()
-            key = (os.path.realpath(package.path), status.st_ino, status.st_ctime_ns)
+            key = _PackageKey(os.path.realpath(package.path), status.st_ino, status.st_ctime_ns)
             self._packages.setdefault(key, package)
 
     def since(self, earlier: Installs) -> list[Copy]:
@@ -130,16 +143,11 @@ def reused_environments(
     uv leaves no trace when it reuses an environment, so this is a guess. The environment of a
     script is named after the script, and that of a tool has a package which the command mentions.
     """
-    # A script may name uv in its first line.
-    first_line = beginning(Path(command[0]), 256).partition(b"\n")[0].decode("latin-1")
+    # The program may be a script whose first line starts uv: `#!/usr/bin/env -S uv run`.
+    first_line = first_bytes(Path(command[0]), 256).partition(b"\n")[0].decode("latin-1")
     if not mentions_uv_run(_split_arguments([*command, first_line])):
         return set()
-    files = read_files(command, Path.cwd(), environ)
-    locked = [package.name for lock in files.locks for package in packages_in(lock)]
-    texts = [*command[1:], *files.texts, *locked]
-    mentioned = set(re.findall(r"\w[\w.-]*", " ".join(texts)))
-    mentioned |= {re.sub(r"\W+", "-", Path(arg).stem) for arg in command if os.path.isfile(arg)}  # noqa: PTH113
-    names = {project_from_filename(arg) or normalize(arg.removesuffix(".py")) for arg in mentioned}
+    names = _mentioned_names(command, environ)
     environments = set()
     for cache in caches:
         for entry in cache.entries:
@@ -150,6 +158,17 @@ def reused_environments(
             if entry.project in names or normalize(script_name) in names:
                 environments.add(entry.path)
     return environments
+
+
+def _mentioned_names(command: Sequence[str], environ: Mapping[str, str]) -> set[str]:
+    """Return each word of a command, and of the files that it reads, as a normalized name."""
+    files = read_files(command, Path.cwd(), environ)
+    locked = [package.name for lock in files.locks for package in packages_in(lock)]
+    texts = [*command[1:], *files.texts, *locked]
+    words = set(re.findall(r"\w[\w.-]*", " ".join(texts)))
+    # The name of a script may have spaces or signs, and then is not one word: "my tool.py".
+    words |= {re.sub(r"\W+", "-", Path(arg).stem) for arg in command if os.path.isfile(arg)}  # noqa: PTH113
+    return {project_from_filename(word) or normalize(word.removesuffix(".py")) for word in words}
 
 
 def named_environments(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
@@ -168,12 +187,13 @@ def named_environments(command: Sequence[str], environ: Mapping[str, str]) -> li
         # environment is a link out of it. So both the link and its target are tried.
         for path in (os.path.abspath(program), os.path.realpath(program)):  # noqa: PTH100
             folder = Path(path).parent.parent
-            if beginning(folder / "pyvenv.cfg", 1):
+            if first_bytes(folder / "pyvenv.cfg", 1):
                 environments.append(folder)
 
     if "--system" in arguments and (python := find_program("python3", search_path)):
         environments.append(Path(python).parent.parent)
     if mentions_uv(arguments):
+        # Each tool of `uv tool install` has an environment. `uv tool upgrade --all` means them all.
         if "tool" in arguments and "--all" in arguments:
             environments += _glob(uv_tools(environ), "*")
         else:
@@ -207,17 +227,21 @@ def _possible_paths(arguments: Iterable[str]) -> list[Path]:
 
 def _split_arguments(command: Sequence[str]) -> list[str]:
     """Return the arguments of a command, also within `sh -c`, `--option=VALUE` and `-tVALUE`."""
+    # Each argument, and what follows its first "=".
     arguments = [part for arg in command for part in (arg, arg.partition("=")[2])]
+    # The words of a shell command, and then its quoted strings, which may contain spaces.
     arguments += re.findall(r"""[^\s=;&|()'"]+""", " ".join(command))
     arguments += [text for arg in command for _, text in re.findall(r"""(['"])(.*?)\1""", arg)]
+    # The value that is attached to a short option.
     arguments += [arg[2:] for arg in arguments if re.match(r"-\w.", arg)]
     return list(dict.fromkeys(filter(None, arguments)))
 
 
 def _target_folders(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
     """Return the existing folders that a command may install or download into."""
-    # Texts that may be paths: from the command line, the variables, pip.conf and uv's settings.
     pip_settings = settings_on(_PIP_PATH_OPTIONS, environ)
+    # Collect the texts that may be paths: from the command line, the variables, pip.conf, and the
+    # table `pip` of uv's settings.
     texts = _split_arguments(_with_expanded_variables(command, environ))
     texts += [value for name, value in environ.items() if name.startswith(_PATH_VARIABLE_PREFIXES)]
     for section in pip_settings.values.values():
@@ -225,6 +249,7 @@ def _target_folders(command: Sequence[str], environ: Mapping[str, str]) -> list[
     for document in possible_settings(command, Path.cwd(), environ).files.values():
         texts += [value for value in table(document, "pip").values() if isinstance(value, str)]
     paths = _possible_paths(texts)
+    # Any file among the paths may be a program, and so may any file in a folder of PATH.
     program_folders = [path.parent for path in paths if os.path.isfile(path)]  # noqa: PTH113
     program_folders += map(Path, os.get_exec_path(environ))
 
@@ -243,8 +268,13 @@ def _target_folders(command: Sequence[str], environ: Mapping[str, str]) -> list[
     folders += used_environments(command, environ)
     # With `--root`, pip installs into the same paths below another folder.
     for root in filter(None, (*option_values(command, "--root"), pip_settings.get("root"))):
-        folders += [Path(root, *folder.absolute().parts[1:]) for folder in folders]
+        folders += [_below_root(root, folder) for folder in folders]
     return _existing_folders(folders)
+
+
+def _below_root(root: str, folder: Path) -> Path:
+    """Return where `--root` moves a folder: with the root /stage, /usr becomes /stage/usr."""
+    return Path(root, *folder.absolute().parts[1:])
 
 
 def _default_folders(environ: Mapping[str, str]) -> Iterator[Path]:

@@ -19,6 +19,9 @@ For example, the user has blocked one SHA-256, and an environment has `lamp` 1.0
 `py3-none-any`. The catalog lists `lamp-1.0-py3-none-any.whl` and `lamp-1.0.tar.gz`. Only the wheel
 has that tag, so the copy is blocked if the wheel has the blocked hash. If the catalog has no page
 of `lamp`, the copy is reported as unchecked: it never passes for lack of facts.
+
+*Upstream* is the index that the node caches, usually PyPI. An *extra index* is any other that a
+command names, as with `--extra-index-url`. A name is *public* if its source is upstream.
 """
 
 from __future__ import annotations
@@ -84,6 +87,7 @@ class RulesJudge:
         blocked_hashes = self._blocked_hashes()
         quarantined = {quarantine.project for quarantine in self._guard.policy.quarantines.in_force}
         with_blocked_file = blocked_hashes.projects | quarantined
+        # `names_project` says that a rule or a malware feed is about the project by its name.
         projects = [
             name
             for name in names
@@ -154,6 +158,7 @@ class RulesJudge:
         for sha256 in self._guard.policy.by_hash:
             names = {name for guard in self._guards.all() for name, _ in guard.listings(sha256)}
             projects |= names
+            # The name is empty for a file that the catalog knows without its project.
             if not any(names):
                 unlisted.append(sha256)
         return _BlockedHashes(projects, unlisted)
@@ -206,6 +211,7 @@ class RulesJudge:
         An index can quarantine only its own files (`policy/quarantines.py`), so the question is
         which index the copy has come from.
         """
+        # `policy.quarantines` has those of all indexes. `scope` picks the one that applies.
         name, scope = copy.project, self._guard.quarantines
         if not self._guard.policy.quarantines.of_project(name):
             return None
@@ -229,7 +235,8 @@ class RulesJudge:
         if not quarantine.is_active and (is_listed or not covered):
             return False
         # The copy does not record its index, but the node's store shows what has been downloaded.
-        # The copy is spared only if the store has this release from another index alone.
+        # The copy is spared only if the store has this release from another index alone. A covered
+        # file has a `url_digest` if the quarantining index itself has listed it.
         if catalog.stored_keys(file.sha256 for file in covered if file.url_digest):
             return True
         files_of_others = self._guard.quarantines.files_of_others(quarantine)
@@ -249,6 +256,7 @@ class RulesJudge:
         if self._core.defaults.roots_with_files_at(location_of(copy.url)):
             # The URL is on the host of upstream's or PyPI's files.
             return []
+        # A quarantine keeps only a hash of each file's URL, because the URL may be a secret.
         url_digest = location_digest(copy.url)
         # Only the quarantines of extra indexes have a host.
         index_urls = [
@@ -261,13 +269,14 @@ class RulesJudge:
             for file in _on_pages(self._candidate_files(copy))
             if file.index_url and location_digest(file.url) == url_digest
         ]
+        # The catalog adds this suffix to an index whose certificate was not checked.
         return [url.removesuffix(UNVERIFIED) for url in index_urls]
 
     def _judge_sources(self, copies: Sequence[Copy]) -> list[Judgement]:
         """Return a FOREIGN judgement for each copy of a private name that its source lacks."""
         unconfirmed = [copy for copy in copies if not self._guard.is_public(copy.project)]
         # The stored page is tried first. It usually lists the copy, and then the command does not
-        # have to wait for a source that may be unreachable.
+        # have to wait for a source that may be unreachable. Each round keeps the unlisted copies.
         for freshness in (Freshness.STORED, Freshness.RECENT):
             pages = self._wait_for(self._pages({copy.project for copy in unconfirmed}, freshness))
             unconfirmed = [
@@ -336,13 +345,14 @@ class RulesJudge:
         return any(file.sha256 for file in self._candidate_files(copy))
 
     async def _fetch_public_pages(self, urls: Mapping[str, str], freshness: Freshness) -> None:
-        """Bring the pages of projects into the catalog, but only if their names are public.
+        """Bring the pages of projects into the catalog, but only if their names are no secret.
 
-        `urls` maps each project to the URL of one of its files, or to "". A name counts as public
-        if it is that of a popular project, or if its file is from upstream or PyPI. Any other name,
-        such as that of a wheel in a local folder, may be a secret that no index must learn.
+        `urls` maps each project to the URL of one of its files, or to "". A name is no secret if
+        it is that of a popular project, or if its file is from upstream or PyPI. Any other name,
+        such as that of a wheel in a local folder, may be one that no index must learn.
         """
         defaults, upstream_origin = self._core.defaults, origin_of(self._core.index.upstream.url)
+        # `index_root` returns nothing for a text that is no HTTP URL.
         http_urls = {name: url for name, url in urls.items() if index_root(url.partition("?")[0])}
         if http_urls:
             await defaults.load()

@@ -4,6 +4,8 @@ Blocks are enforced by the node, dpip's caching server. But for a direct URL or 
 reads no project page, and with the file in its cache it makes no request at all. The command cannot
 simply be refused, because a marker may exclude that file. So `tool_runs.py` gives pip an empty
 cache for this one command. If pip needs the file, it then has to ask the node, which refuses it.
+
+The node also says which files are blocked. Each URL is described to it as a `Copy` (`copies.py`).
 """
 
 from __future__ import annotations
@@ -43,6 +45,7 @@ def _names_blocked_file(command: ToolCommand, judge: NodeJudge) -> bool:
     copies = [_cached_copy(url, sha256) for url, sha256 in downloads]
     if not copies:
         return False
+    # A lock may have thousands of files. So the node is first asked which projects have any block.
     suspects = judge.suspects({copy.project for copy in copies if copy.project})
     # `suspects.hashes` are blocked hashes of no known project. Any URL for which the command gives
     # no hash may have one of them.

@@ -7,7 +7,7 @@ its own cache never asks the node. So if the user has rules, `guarded_run` does 
 - It gives pip an empty cache if pip's own may have a blocked file (`pip_cache.py`).
 - After the run, it has the node check all that the tool has installed (`checked_run.py`).
 
-This module is imported before each install, so those two are imported only if there are rules.
+This module is imported before each install, so it imports those two only if there are rules.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.answers import InstallWarnings, NoticeJson
     from dpip.settings import Settings
 
+# Operations of the admin API, by which dpip's commands talk to the node.
 WARNINGS: AdminQuery[InstallWarnings] = AdminQuery("warnings")
 SET_LOCKED_HASHES: AdminCommand[None] = AdminCommand("set_locked_hashes")
 
@@ -70,6 +71,7 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
         if checked:
             block_error = checked.judge_result(admin, home, sorted(folders), warned, sent)
     except DpipError as error:
+        # The tool has done its work, so a node that does not answer must not fail the command.
         if checked:
             sys.stderr.write(
                 f"dpip: warning: the result was not checked against your rules: {error.message}\n"
@@ -106,10 +108,9 @@ def _warning_lines(warnings: Sequence[NoticeJson]) -> Iterator[str]:
     """Yield the lines for the node's warnings about the files that it has served."""
     of_unknown_age = [notice for notice in warnings if notice["kind"] == "age-unknown"]
     vanished = [notice for notice in warnings if notice["kind"] == "vanished"]
-    others = (
-        notice for notice in warnings if notice not in of_unknown_age and notice not in vanished
-    )
-    for message in dict.fromkeys(notice["message"] for notice in others):
+    # Any other warning is about a file that was served only because the command has locked it.
+    locked = [notice for notice in warnings if notice["kind"] not in {"age-unknown", "vanished"}]
+    for message in dict.fromkeys(notice["message"] for notice in locked):
         yield f"a locked file was served, but {message}"
     if names := ", ".join(dict.fromkeys(notice["filename"] for notice in vanished)):
         yield (
@@ -132,11 +133,13 @@ def _allowing_locked_files(run: ToolRun) -> Iterator[None]:
     may_have_cooldown = run.settings.cooldown or run.settings.team or run.settings.database_url
     hashes = hashes_in_files(run.command) if may_have_cooldown else None
     if hashes:
+        # A node that is restarted during the run has forgotten the hashes, and is told again.
         run.link.on_restart = partial(allow, hashes)
         allow(hashes)
     try:
         yield
     finally:
         if hashes:
+            # An empty list ends the exemption.
             with contextlib.suppress(DpipError):
                 allow(())

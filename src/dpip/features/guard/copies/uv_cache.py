@@ -16,6 +16,9 @@ Any other file is called a *note* here: one of uv's own records, such as a cache
 the URL and hash of a download. Notes are not parsed, but only searched for URLs and hashes. A match
 can cause more to be deleted, but never saves a package from deletion.
 
+`UvCache.forbidden` describes each suspect package as a `Copy` (`copies.py`), and asks a `Judge`,
+which has the node's rules. `UvCache.remove` then deletes the packages that the judge has named.
+
 uv downloads or builds again what it misses. Other projects are not touched, except that an
 environment with a forbidden package is deleted as a whole.
 
@@ -43,7 +46,7 @@ from dpip.features.guard.copies.copies import (
     Copy,
     Fault,
     Judgement,
-    beginning,
+    first_bytes,
     installed_copy,
 )
 from dpip.features.guard.copies.environments import installed
@@ -62,8 +65,9 @@ MAX_NOTE = 2**12
 MAX_PAGE = 2**20
 """Bytes of a page that are searched for a host."""
 _BUCKETS = "*-v[0-9]*"
-"""uv's manual says that each part of a cache has a version. Any other folder is not uv's."""
-# Any byte may follow a URL in uv's notes. So a plain `.tar` would also be found in `lamp.target`.
+"""The top folders of a cache, such as `wheels-v5`. By uv's manual, each of them has a version."""
+# Finds the URL of an archive, but not that of its `.metadata` file. Notes are binary, so any byte
+# may follow the URL. A plain `.tar` is thus not accepted: it would also be found in `lamp.target`.
 _ARCHIVE_URL = re.compile(rf"https?://[!-~]{{1,2000}}?(?!\.tar[^.]){ARCHIVE_PATTERN}(?!\.metadata)")
 _ARCHIVE = re.compile(rf"{ARCHIVE_PATTERN}\b")
 
@@ -96,7 +100,7 @@ class UvCache:
         """The paths of the notes. They are strings: tens of thousands of `Path`s would be slow."""
         # A project can name any folder as its cache, and have links in it. So a folder without the
         # marker of a cache is ignored, and so are links.
-        if beginning(folder / "CACHEDIR.TAG"):
+        if first_bytes(folder / "CACHEDIR.TAG"):
             for bucket in folder.glob(_BUCKETS):
                 if not bucket.is_symlink():
                     self._walk(str(bucket), MAX_DEPTH)
@@ -140,7 +144,7 @@ class UvCache:
                 )
 
     def _add_unpacked_sdist(self, folder: Path) -> None:
-        text = beginning(folder / "PKG-INFO").decode("latin-1")
+        text = first_bytes(folder / "PKG-INFO").decode("latin-1")
         name, version = (re.search(rf"(?m)^{key}: *(\S+)", text) for key in ("Name", "Version"))
         if name and version:
             self.entries.append(Entry(project=normalize(name[1]), version=version[1], path=folder))
@@ -151,11 +155,12 @@ class UvCache:
         """Yield each download in uv's notes whose project `is_wanted` or whose hash is given."""
         for path in self.notes:
             # Reading all notes takes long, and those of a project are below a folder of its name.
+            # So the names of the two folders above the note are checked first.
             parent_names = path.rsplit(os.sep, 3)[1:3]
             may_be_wanted = any(map(is_wanted, parent_names))
             if not (may_be_wanted or hashes):
                 continue
-            text = beginning(Path(path), MAX_NOTE).decode("latin-1")
+            text = first_bytes(Path(path), MAX_NOTE).decode("latin-1")
             urls, noted_hashes = set(_ARCHIVE_URL.findall(text)), SHA256.findall(text)
             if len(text) == MAX_NOTE or len(urls) != 1:
                 # The note of a download is short, and has the URL of exactly one archive.
@@ -185,6 +190,8 @@ class UvCache:
     def forbidden(self, judge: Judge) -> list[Judgement]:
         """Return what uv could install or run from this cache against the rules."""
         cached_projects = {entry.project for entry in self.entries}
+        # Describing a copy is slow, so only two kinds of project are judged: those that have any
+        # block, and those with a private name, which the routing table ties to one source.
         suspects = judge.suspects(cached_projects)
         routes = Routes.from_patterns(suspects.routes)
         # The default route does not make a name private. Otherwise, with `*` routed to a mirror,
@@ -203,26 +210,31 @@ class UvCache:
         if entry.info is not None:
             copy = installed_copy(entry.project, entry.version, entry.info, entry.path)
         if entry.path in self.environments:
-            # A URL that is no archive is a repository that the user has named. Deleting the
-            # environment would only make uv build the same package from it again.
+            # A URL that is no archive is a repository that the user has named, so the package is
+            # exempt. If the environment were deleted, uv would only build the same package again.
             is_repository = bool(copy.url) and not _ARCHIVE.search(copy.url)
             return copy._replace(is_own_build=True) if is_repository else copy
-        # This package is not installed, so a `direct_url.json` in it is its own, and may be a lie.
-        # Nothing else tells the user's build of a private project from a stranger's wheel. But a
-        # wheel that was downloaded also has a note with its URL, and that note is judged.
+        # This package is only unpacked. A `direct_url.json` in it was not written by an installer,
+        # and may be a lie, so its URL and hashes are dropped. The package may then be the user's
+        # build of a private project as well as a stranger's wheel, and is exempt. A stranger's
+        # wheel is still found: its download has a note with its URL, and that note is judged.
         return copy._replace(url="", hashes=(), is_own_build=True)
 
     def _public_pages_of_private_names(self, routes: Routes) -> Iterator[Judgement]:
-        """Yield PyPI's pages of names that are private now. uv would use them for ten minutes."""
+        """Yield a judgement for each cached page from PyPI whose name has since become private.
+
+        uv would use such a page for ten minutes, and so could install a stranger's package.
+        """
         if routes.sources == {DEFAULT_SOURCE}:
             return
         for path in self.notes:
             # A page is called PROJECT.rkyv. Other notes have a fixed name, or a version in it.
-            name, _, suffix = path.rpartition(os.sep)[2].partition(".")
+            filename = path.rpartition(os.sep)[2]
+            name, _, suffix = filename.partition(".")
             if suffix != "rkyv" or routes.source_of(name) == DEFAULT_SOURCE:
                 continue
             # A page of PyPI is recognized by its links to the host of PyPI's files.
-            if public_index().files.encode() in beginning(Path(path), MAX_PAGE):
+            if public_index().files.encode() in first_bytes(Path(path), MAX_PAGE):
                 message = f"the name {name} is private or routed, and this is its public page"
                 yield Judgement(
                     Copy(project=name, version="", place=path), Fault.FOREIGN, short_line(message)
@@ -249,6 +261,7 @@ class UvCache:
 
     def remove(self, forbidden: Sequence[Judgement]) -> None:
         """Delete the judged copies, and others of the same releases. Raises UvCacheNotCleaned."""
+        # A judged project page has no version, and is no release. Only its own file is deleted.
         copies = [judgement.copy for judgement in forbidden if judgement.copy.version]
         releases = {Subject(copy.project, copy.version).key for copy in copies}
         names = {copy.project for copy in copies}

@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.client.command.uv_caches import known_caches
@@ -31,15 +31,27 @@ REPEAT = 600.0
 """Seconds after which caches are swept again: uv also fills them without the node."""
 
 
+class _Sweep(NamedTuple):
+    """What a sweep has covered. The next one is due when any of these values has changed."""
+
+    rules: object
+    caches: object
+    period: float
+    """The number of the period of `REPEAT` seconds in which the sweep was made."""
+
+
 class UvSweeper:
-    """Sweeps the caches that earlier commands have recorded (`client/command/uv_caches.py`)."""
+    """Sweeps the caches that earlier commands have recorded (`client/command/uv_caches.py`).
+
+    `guards.main.policy` has the rules. They include *quarantines*: projects that an index has
+    marked as unsafe (PEP 792), which the node blocks.
+    """
 
     def __init__(self, guards: GuardsByIndex, core: NodeCore) -> None:
         self._guards = guards
         self._core = core
         self._sweeping = asyncio.Lock()
-        self._last_sweep: object = None
-        """What the last sweep has covered: the rules, the caches, and its interval of `REPEAT`."""
+        self._last_sweep: _Sweep | None = None
         self._quarantines_version = guards.main.policy.quarantines.version
 
     async def sweep_for_quarantines(self) -> None:
@@ -50,7 +62,7 @@ class UvSweeper:
             self._quarantines_version = version
 
     async def sweep_if_due(self) -> None:
-        """Remove what the rules forbid, if they or the known caches have changed."""
+        """Sweep if the rules or the list of caches have changed, and else once in each `REPEAT`."""
         async with self._sweeping:
             policy, routes = self._guards.main.policy, self._core.index.routes()
             if not policy.has_blocks and routes.sources == {DEFAULT_SOURCE}:
@@ -58,17 +70,19 @@ class UvSweeper:
                 self._last_sweep = None
                 return
             caches = known_caches(self._core.settings.home)
-            # Not `policy.version`, which also grows with each command that has a lock file.
+            # `policy.version` would be simpler, but it also grows with each command that has a
+            # lock file.
             rules = (policy.blocks, policy.quarantines.version, policy.malware_version, routes)
-            state = (rules, caches, time.monotonic() // REPEAT)
-            if state != self._last_sweep:
+            sweep = _Sweep(rules, caches, period=time.monotonic() // REPEAT)
+            if sweep != self._last_sweep:
                 if caches and policy.quarantines.in_force:
-                    # The judge has to know which hosts are upstream's.
+                    # A quarantine covers only the files of one index. So the judge has to know
+                    # on which hosts the default indexes, such as PyPI, have their files.
                     with contextlib.suppress(DpipError):
                         await self._core.defaults.load()
                 for cache in caches:
                     await asyncio.to_thread(_sweep, cache, RulesJudge(self._guards, self._core))
-                self._last_sweep = state
+                self._last_sweep = sweep
 
 
 def _sweep(folder: Path, judge: Judge) -> None:
