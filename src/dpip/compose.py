@@ -95,6 +95,7 @@ def build(
     """
     # 1. The stores
     stores = Stores(settings.home)
+    # This comes first, because the team's stored rules also say which names are private.
     choose_team(settings, stores)
     foundation = Foundation(settings, stores)
     # KOI-net is the protocol by which nodes find each other and exchange events. Its client starts
@@ -103,6 +104,8 @@ def build(
     peer_graph = PeerGraph(lambda: koi.node, with_team_settings(settings, stores.state))
 
     # 2. Where packages come from
+    # A *named source* has private projects, and the routing table refers to it by its name. A
+    # *layer* changes the pages of the cached index before they are stored.
     uploads = PrivateSource(foundation)
     team_source = TeamSource(foundation)
     mirror = MirrorLayer(stores)
@@ -116,6 +119,8 @@ def build(
     rules = GuardRules(foundation, index)
     peer_sources = PeerSources(foundation, index, defaults, rules, peer_graph)
     identity_tokens = IdentityTokens(stores.state)
+    # `team_source.copies` is a list with the team server, which caches public pages and files too.
+    # `peer_sources.exchange` downloads files from other nodes.
     extensions = CacheExtensions(
         page_copies=team_source.copies,
         page_filters=[
@@ -136,6 +141,7 @@ def build(
     # 4. The services
     published = PublishedService(core, followed)
     guard = GuardService(core, rules, koi)
+    # Peers also pass on signed blocks, and the *heads* (latest versions) of published indexes.
     peers = PeersService(
         core, peer_sources, koi, signed_rules=guard.events.handler, heads=published.heads
     )

@@ -89,8 +89,9 @@ class NodeApplication:
         self._core = core
         self._extensions = extensions
         self._stats = RequestStats(traffic=core.traffic)
-        # These settings can change without a restart, each with the function that applies it.
-        # `public_services` is read at each request, so its function has nothing to do.
+        # These settings can change without a restart. Each key names some settings, and its value
+        # is the function that applies them. `public_services`, which says what strangers may use,
+        # is read at each request, so its function has nothing to do.
         appliers = {("public_services",): lambda _: None, **extensions.live_settings}
         self._settings = LiveSettings(core.settings, launch, appliers)
         # Other machines may change the rules, through a shared data directory or through the
@@ -105,6 +106,8 @@ class NodeApplication:
             rules=core.rules,
             require_open=self._require_open,
             remote_blocks=extensions.remote_blocks,
+            # These checks run before any page or file is served. They refuse while the node may
+            # lack some rules: after a change in a shared home, or without its team's database.
             before_packages=[
                 self.shared_home.require_current,
                 core.problems.forgotten_database.refuse_packages,
@@ -112,6 +115,7 @@ class NodeApplication:
             ],
         )
         self._packages = PackageHandlers(core)
+        # The relay also sends files from the store, with the same checks as the route `/files/`.
         self._serve_file = policy.protect(Access.FILES, self._packages.archives)
         self.relay = build_relay(core, build_own_index(core, policy.readers, self._serve_file))
         self.routes = (*self._package_routes(), *extensions.routes, *self._owner_routes())
@@ -121,6 +125,7 @@ class NodeApplication:
         """Return the paths for package tools, each with its access rule."""
         handlers = self._packages
 
+        # The *own index* is the one that the node serves itself, with the packages of a view.
         def json_api(view: View) -> Endpoint:
             return build_own_index(self._core, view, self._serve_file).json.answer
 
@@ -155,7 +160,8 @@ class NodeApplication:
         ready = partial(answer_ready, core)
         prove = partial(answer_proof, core.owner)
         sign_in = partial(open_page, core.owner)
-        # These handlers are the same for each view. `None` leaves the HTTP method to the handler.
+        # These handlers are the same for each view. `None` leaves the HTTP method to the handler,
+        # and `AND_BELOW` also matches all longer paths.
         return [
             Route("/admin/{name}", None, Access.ADMIN, lambda _: admin),
             Route(f"/proof{AND_BELOW}", None, Access.ANYONE, lambda _: prove),
@@ -180,7 +186,7 @@ class NodeApplication:
         )
 
     async def _reload(self) -> None:
-        """Apply what another process has changed in `state.db`."""
+        """Apply what another process has changed in `state.db`, the database with the rules."""
         await asyncio.to_thread(self._core.defaults.reload_public_hosts)
         await self._core.changes.reload_rules()
         for service in self._extensions.services:
@@ -225,6 +231,7 @@ class NodeApplication:
             STORE_REPOSITORY.handled_by(repositories.store),
             END_COMMAND.handled_by(core.end_command),
             STORE_FROM_PIP_CACHE.handled_by(partial(store_from_pip_cache, core)),
+            # Each of these functions changes `state.db`. `operation` reloads the rules after it.
             core.changes.operation(set_route),
             core.changes.operation(remove_route),
             core.changes.operation(set_team_setting),
@@ -241,7 +248,12 @@ class NodeApplication:
         first_segments = frozenset(route.first_segment for route in self.routes)
 
         def with_middleware(handler: Handler) -> ASGIApp:
-            # From the inside out: a request passes the last of these wrappers first.
+            # The wrappers are added from the inside out, so a request passes them in this order:
+            # 1. The monitor counts it, and turns errors into responses.
+            # 2. The access control checks its Host header, and whether another web site sent it.
+            # 3. The budget limits the memory of large responses that wait for their clients.
+            # 4. On a team's server, the follower applies the changes in the team's database.
+            # 5. The policy answers 401 if the request has credentials that are not valid.
             handler = policy.with_valid_credentials(handler, self.routes)
             if self.follower is not None:
                 handler = self.follower.around(handler)

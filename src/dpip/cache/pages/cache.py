@@ -22,7 +22,9 @@ No page is kept in memory here. Each request reads the catalog, so what a sync, 
 another process has written takes effect at once, and nothing has to be invalidated.
 
 *Upstream* is the node's default index, usually PyPI. A *followed* index is one on IPFS whose
-packages the node offers too, such as a *snapshot* (an offline bundle of packages).
+packages the node offers too, such as a *snapshot* (an offline bundle of packages). Each project
+name has one *source*: upstream, unless the user has *routed* the name to another, such as a private
+index. A *peer* is another node. In a *quarantine* (PEP 792), an index marks a project as unsafe.
 """
 
 from __future__ import annotations
@@ -106,7 +108,7 @@ class _Running(NamedTuple):
 
 
 class _Failures(NamedTuple):
-    """The failed requests for one page. They end when its host has recovered."""
+    """The failed requests for one page, after which the node waits before it asks again."""
 
     number: int
     last_at: float
@@ -132,8 +134,9 @@ class _Lookup:
     def is_patient(self) -> bool:
         """Whether to wait for an index that is only slow, rather than serve the stored page."""
         etag = self.stored.record.etag if self.stored else None
-        # The index is "optional" if the node has snapshots. A page that is not current may then
-        # list the files of a snapshot in place of those of the index.
+        # The index is "optional" if the node has snapshots. `is_current` then says whether the
+        # index has confirmed the stored page. If not, the page may list the files of a snapshot in
+        # place of those of the index, and so is a poor substitute.
         is_unconfirmed = self.client.health.is_optional() and not self.client.is_current(etag)
         return self.client.is_tool or is_unconfirmed
 
@@ -142,8 +145,9 @@ class PageCache:
     """The pages of one source in the catalog of one index.
 
     `client` asks the source in the node's own name. `source` is its name in the routing table:
-    stored pages of other sources are ignored. `private_files` is told of the files on each page
-    before anybody can request them. `now` returns seconds since the epoch.
+    stored pages of other sources are ignored. `writes` stores pages in the background.
+    `private_files` is told of the files on each page before anybody can request them. `now` returns
+    seconds since the epoch.
     """
 
     def __init__(
@@ -171,7 +175,7 @@ class PageCache:
         self._expired: set[str] = set()
         """The projects whose stored page does not count as fresh, however recent it is."""
         self._expired_before = 0.0
-        """Nor does any page that was confirmed before this time."""
+        """No page that was last confirmed before this time counts as fresh."""
         self.requests = 0
         """Requests to the source since the node started, for the metrics."""
 
@@ -194,7 +198,8 @@ class PageCache:
             # The node has just started, and pip has not yet said which index is upstream. Until
             # then, the stored page of a former upstream would pass for a page of the present one.
             await client.prepare()
-        if client is self.client and client.policy.offline and self.client.is_readable_offline:
+        is_nodes_client = client is self.client
+        if is_nodes_client and client.policy.offline and self.client.is_readable_offline:
             # A followed index may have the page on the local disk, as an imported snapshot does.
             with contextlib.suppress(DpipError):
                 await self._fetch_and_store(self._look_up(request, client))
@@ -208,6 +213,7 @@ class PageCache:
             case FreshnessDecision.ASK:
                 return await self._ask(lookup)
             case FreshnessDecision.BACK_OFF:
+                # The last request has failed a short while ago, so the index is not asked yet.
                 last_error = self._failures[name].last_error
                 error = UpstreamUnavailable(
                     f"project {name!r} is not stored, and upstream is unavailable",
@@ -241,8 +247,8 @@ class PageCache:
             # Upstream was another index then, as before a change of `index-url` in pip.conf.
             return None
         if record.confirmed_at < self.client.valid_since:
-            # The user has since followed a closed index, which is the only source of its projects.
-            # If it has this name, upstream's page must not be served.
+            # The user has since followed a *closed* index, one that is the only source of its
+            # projects. If it has this name, upstream's page must not be served.
             return None
         if record.absent:
             # A 401 or a redirect that a tool has got does not mean that the index lacks the name.
@@ -265,8 +271,8 @@ class PageCache:
             return state
         record, content = lookup.stored
         is_expired = lookup.name in self._expired or record.confirmed_at < self._expired_before
-        # A page from the team's bucket was put together during an outage. It is never fresh,
-        # because the outage may have ended before the node was restarted.
+        # A page from the bucket (the object store of a team's servers) was put together during an
+        # outage. It is never fresh, because the outage may have ended before the node's restart.
         is_expired = is_expired or is_from_bucket(record.sender)
         if content is None:
             return replace(
@@ -276,6 +282,7 @@ class PageCache:
             # The page is never fresh, but is still the fallback in an outage. For example, it came
             # as JSON and this tool reads only HTML, or mirror.toml has changed since.
             return replace(state, stored=True)
+        # `head` has the headers of the index's response, whose Cache-Control may limit the age.
         head = content.head if client.policy.obeys_index else None
         max_age = head.max_age if head else 0.0
         return replace(state, stored=True, confirmed_at=record.confirmed_at, index_max_age=max_age)
@@ -336,13 +343,12 @@ class PageCache:
         client = lookup.client
         if client.is_tool:
             # Without dpip, `pip install --timeout 60` would wait for a slow index, too.
-            await client.health.wait_for(task, None)
+            await client.health.wait_for(task, seconds=None)
             return
         # `prepare` may ask pip which index is upstream. That must not count towards the time-out.
         await client.prepare()
-        await client.health.wait_for(
-            task, None if lookup.is_patient else self._timeouts.stored_page
-        )
+        seconds = None if lookup.is_patient else self._timeouts.stored_page
+        await client.health.wait_for(task, seconds)
 
     def _on_done(self, lookup: _Lookup, running: _Running) -> None:
         """Forget a finished request, and count it if it has failed."""
@@ -370,8 +376,9 @@ class PageCache:
 
     def _after_failure(self, lookup: _Lookup, error: DpipError, *, otherwise: DpipError) -> Page:
         """Return the stored page after a request has failed with `error`, or raise `otherwise`."""
-        # A followed index that has this project can demand that the stored page has only its own
-        # links. That page may be upstream's, from before the followed index had the project.
+        # If a followed index has this project and has failed, its error may give the prefix of its
+        # links. A stored page with other links must not be served: it may be upstream's, from
+        # before the followed index had the project.
         url_prefix = error.context.get(ONLY_FILES_AT)
         if url_prefix and (fallback := self._fallback(lookup)):
             content = fallback.answer.content
@@ -441,7 +448,7 @@ class PageCache:
         # is about a change that the answer may lack, so its mark has to stay.
         self._expired.discard(name)
         self.requests += 1
-        source = self.client.source
+        source_at_start = self.client.source
         answer: Fetched | ProjectNotFound
         try:
             answer = await client.fetch(name, validators)
@@ -451,7 +458,7 @@ class PageCache:
             if was_expired:
                 self._expired.add(name)
             raise
-        if client is self.client and source is not self.client.source:
+        if client is self.client and source_at_start is not self.client.source:
             # The followed indexes have changed while the request was under way. That replaces the
             # source, and may have closed this name.
             return await self._fetch_and_store(self._look_up(lookup.request, client))
@@ -479,6 +486,7 @@ class PageCache:
         with _ignoring_disk_errors(lookup.name):
             await asyncio.wrap_future(self.catalog.confirm_page(stored.record, self._now()))
         response = fetched.response
+        # The 304 may say that the page must no longer be cached.
         is_uncacheable = response and "cache-control" in response.headers and not response.max_age
         head = stored.content.head if lookup.client.policy.obeys_index else None
         if is_uncacheable and head and head.max_age:
@@ -487,24 +495,28 @@ class PageCache:
         # A download may have added to the page meanwhile, or a peer may have sent a newer one.
         content = self.catalog.content(lookup.name) or stored.content
         if content.version != stored.content.version:
-            confirmed_response = stored.content.response
-            if confirmed_response is not None and _was_overwritten(
-                content, lookup.client, confirmed_response
-            ):
+            # But a tool must get the page that was confirmed to it, and not another tool's.
+            confirmed = stored.content.response
+            if confirmed is not None and _was_overwritten(content, lookup.client, confirmed):
                 content = stored.content
         return Page(lookup.name, content, self.catalog.index_url)
 
     async def _store_answer(self, lookup: _Lookup, fetched: Fetched) -> Page:
-        """Store a new page. Raises OlderPage, and UpstreamInvalid if it cannot be decoded."""
+        """Store a new page. Raises OlderPage, and UpstreamInvalid if it cannot be decoded.
+
+        The node's own client delivers a decoded page, which is stored at once. A tool's client
+        delivers the bytes of the response, because the tool may not need more. If the catalog has
+        nothing about the project yet, those are usually decoded and stored in the background.
+        """
         name, client, now = lookup.name, lookup.client, self._now()
         if fetched.project is None:
-            # Only a tool's page arrives undecoded. It may go out without being stored.
             assert fetched.response is not None, "a page that is not decoded is a response"
             received = _ReceivedContent(name, fetched.response, self.catalog)
             page = Page(name, received, self.catalog.index_url)
             if not client.may_store(fetched.response):
                 return page
-            # The rules have to know at once if this page begins or ends a quarantine.
+            # The rules have to know at once if this page begins or ends a quarantine. It can end
+            # one only if one is on record, and begin one only if it contains that status.
             quarantine = last_quarantine(self.catalog, PageRecord(name, now, source=self._source))
             is_urgent = quarantine is not None or QUARANTINED.encode() in fetched.response.body
             if self.catalog.page_record(name) is None and not is_urgent:
@@ -517,6 +529,7 @@ class PageCache:
                 return page
             fetched = await decoded(fetched.response, name, client.index_url)
             if not client.is_page(fetched):
+                # It is some other web page. The tool gets it, but it is not stored.
                 return page
         self._refuse_if_older(self.last_answer(name, client), fetched)
         with _ignoring_disk_errors(name):
@@ -530,7 +543,8 @@ class PageCache:
         page = Page(name, content, self.catalog.index_url)
         if not client.is_tool or fetched.project is None:
             return page
-        if _yanked_filenames(await page.decode()) - _yanked_filenames(fetched.project):
+        kept_yanks = _yanked_filenames(await page.decode()) - _yanked_filenames(fetched.project)
+        if kept_yanks:
             # `store_page` has kept a yank that this answer lacks. The tool would get another page
             # without dpip, so its user is told.
             return replace(page, is_newer_than_index=True)
@@ -577,9 +591,9 @@ class PageCache:
             location = response.headers.get("location", "")
             absent = absent._replace(http_status=error.status, location=location)
             if error.status not in _NOT_FOUND and self.catalog.index_url == OWN_INDEX:
-                # Other clients read this cache too, and would take a 401, a 403 or a redirect for
-                # a deleted project. So the refusal is stored in the first of `others`, which is
-                # upstream's cache for tools with other credentials.
+                # This cache is also that of the node's own index. Its other clients would take a
+                # 401, a 403 or a redirect for a deleted project. So the refusal is stored in the
+                # first of `others`, which is upstream's cache for tools with other credentials.
                 cache = lookup.others[0]
                 if not _replaces_stored_answer(error, cache.last_answer(name, client)):
                     return
@@ -601,7 +615,9 @@ class PageCache:
         Raises UpstreamUnavailable if the page is older than the stored one, or filtered out.
         """
         await self._writes.finish(name)
-        if is_filtering(source := self.client.source):
+        source = self.client.source
+        if is_filtering(source):
+            # A filter of the source, such as the rules of a mirror, applies to a peer's page too.
             try:
                 fetched = await source.filter_page(name, fetched)
             except ProjectNotFound as error:
@@ -647,12 +663,13 @@ class PageCache:
                 log.warning("using the stored project list: %s", error.message)
             else:
                 return
+        # The catalog returns the names in sorted batches.
         last_name = ""
-        while names := self.catalog.page_names(after=last_name):
-            for name, serial, source in names:
+        while batch := self.catalog.page_names(after=last_name):
+            for name, serial, source in batch:
+                last_name = name
                 if source == self._source:
                     yield ProjectEntry(name, serial)
-            last_name = names[-1][0]
 
     async def close(self) -> None:
         """Cancel running requests to the source."""
@@ -677,7 +694,7 @@ class _ReceivedContent:
         return self._catalog.with_known_facts(self.response.decode(self._name))
 
     def forget_decoded(self) -> None:
-        """Keep it: all requests that have waited for this response share it."""
+        """Keep `project` in memory: all requests that have waited for this response share it."""
 
 
 def _is_answer(lookup: _Lookup, error: DpipError) -> bool:
@@ -702,7 +719,8 @@ def _was_overwritten(
     if stored is None:
         # The other tool has got 404.
         return True
-    # A page without a response has the yanks that a peer has reported. These are for all tools.
+    # If the stored page has no response, it is not another tool's answer. It has the yanks that a
+    # peer has reported, and all tools should get those.
     return stored.response is not None and stored.response.body != response.body
 
 

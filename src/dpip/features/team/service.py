@@ -13,9 +13,7 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.base.invitation import Invitation
-from dpip.features.guard.answers import (
-    WHO_HAS,
-)
+from dpip.features.guard.answers import WHO_HAS
 from dpip.features.guard.policy.summary import RuleSummary
 from dpip.features.private.answers import TEAM_PACKAGES, TeamPackages
 from dpip.features.team import recovery, removals
@@ -28,11 +26,7 @@ from dpip.features.team.as_member import (
 )
 from dpip.features.team.as_server import ServerRole
 from dpip.features.team.membership import adopt_rules_of_primary
-from dpip.features.team.overview import (
-    TEAM_OVERVIEW,
-    TeamOverview,
-    savings_of,
-)
+from dpip.features.team.overview import TEAM_OVERVIEW, TeamOverview, savings_of
 from dpip.features.team.status import MEMBERS, TEAM_ATTENTION, TEAM_STATUS
 from dpip.features.team.stored_rules import Teams, forget_server, leave_team, log_joining
 from dpip.node.interfaces.explainer import Explainer
@@ -50,6 +44,9 @@ if TYPE_CHECKING:
 
 class TeamService(Service, Explainer):
     """The node's two roles in a team. `key` returns its signing key once the node has started.
+
+    As a `Service`, it is started, reloaded and closed with the node. As an `Explainer`, it can
+    `improve` the reason that a user gets for a failed command. `guard` has the rules.
 
     On a node that is no member, `as_member` is None, and so is `index`, the team server's index.
     """
@@ -73,7 +70,8 @@ class TeamService(Service, Explainer):
             self.as_member = MemberRole(core, source.index, guard)
             self.before_packages.append(self.as_member.membership.require_rules)
         self.routes = [self.as_server.route]
-        # The queries and changes that dpip's commands can send to the node.
+        # The queries and changes that dpip's commands can send to the node. `operation` wraps a
+        # function that changes the stored state, and reloads the rules after it.
         self.admin_handlers = [
             TEAM_KEY.handled_by(self.as_server.key_id),
             WHO_HAS.handled_by(self.as_server.who_has),
@@ -109,17 +107,19 @@ class TeamService(Service, Explainer):
         opens its databases; a secondary takes the team's rules over from the primary.
         """
         settings = self._core.settings
-        # The setting names no team, but the rules of one are still in force.
+        # The setting names no team, but the rules of one are still in force: their serial is not 0.
         may_have_left = not settings.team and self._guard.policy.team_serial
         if not (self._core.stored.home.is_secondary or may_have_left):
             return
+        # The state may have the rules of several teams. `choose` says whose rules apply.
         teams = Teams(self._core.stored.state)
         if settings.team:
+            # The setting is the invitation, whose key identifies the team.
             invitation = Invitation.parse(settings.team)
             await asyncio.to_thread(teams.choose, invitation.key)
             await asyncio.to_thread(adopt_rules_of_primary, teams, invitation)
         else:
-            # The stored rules may be those of a team that the home has left since.
+            # Choosing no team ends the rules only if `dpip leave` was run for this home.
             await asyncio.to_thread(teams.choose, "")
         await apply_team_rules(self._core)
         if self.as_member is not None:

@@ -78,23 +78,31 @@ class Relay:
 
     owner: Owner
     index: Index
+    """The sources of packages, and which of them is the source of each name."""
     defaults: DefaultIndexes
     """The indexes that tools use by default: upstream, and the public index."""
     rules: ReleaseRules
+    """The user's blocks and other rules about releases."""
     own: HostPaths
     """The node's own index under the paths of a host, including private packages."""
     own_pages: Pages
+    """The project pages of the own index."""
     connections: ToolConnections
     pages: RelayedPages
     files: RelayedFiles
     direct_urls: DirectUrls
+    """Handles the files that a command names by their URL, as in `lamp @ URL`."""
     json: RelayedJson
     snapshots: SnapshotFallback
     public: PublicIndexes
+    """Answers clients without a proxy for the hosts in the setting `public_hosts`."""
     start: CommandStart
+    """Tells a command what its proxy has to know before the tool starts."""
 
     async def answer(self, http: Request, location: str) -> Response:
         """Answer a request for a location. Raises NotForPackages to leave it to the host."""
+        # Only dpip's commands and their proxies send this header. It has a `RelayContext`, which
+        # describes the tool and its command.
         context_header = header(http, RELAY.encode())
         if context_header is None and not location and has_token(self.owner, http):
             # `/upstream/` itself describes the default indexes. Only the owner may see that,
@@ -104,7 +112,8 @@ class Relay:
             return await self.answer_without_proxy(self.own, http, location)
         request = None
         try:
-            # A command loads these when it starts, but the node may have been restarted since.
+            # The default indexes are loaded when a command starts, but the node may have been
+            # restarted since.
             await self.defaults.load()
             request = ToolRequest(http, msgspec.json.decode(context_header, type=RelayContext))
             if not location:
@@ -116,7 +125,9 @@ class Relay:
             # New pages are written to disk when the node is idle. This marks it as busy until the
             # whole response has been sent.
             resources(http).enter_context(self.own_pages.writes.answering())
+            # A file that a page of --find-links lists is treated as if the command named its URL.
             request = await self.pages.links.as_direct_request(request)
+            # For its debug log, a command can ask which servers the node has contacted.
             with noting_asked_servers() as asked:
                 response = await self._answer(request)
             if header(http, ASKED_SERVERS.encode()):
@@ -166,16 +177,20 @@ class Relay:
         The node finds a file by the hash that the command gives, and that hash may be wrong.
         """
         context = request.context
-        # The public index never replaces a file, and the digest in its URL refutes a wrong hash.
-        is_checked = not context.sha256 or DigestPath.of(request.url) is not None
-        if context.is_direct and not (
-            is_checked and self.defaults.is_at_public_index(request.location)
-        ):
+        if context.is_direct and not self._has_fixed_content(request):
+            # The command has named the URL itself, as in `lamp @ URL`.
             await self.direct_urls.limit_caching(request, response)
         elif context.sha256 and not context.read_from:
             # The command has read no page of the project, so only its lock file gives the hash.
             response.headers["cache-control"] = "no-cache"
         return response
+
+    def _has_fixed_content(self, request: ToolRequest) -> bool:
+        """Return whether the node is sure to send the one file that a URL will ever have."""
+        # The public index never replaces a file. If the command gives a hash, the node needs the
+        # digest in the URL to notice that the hash is wrong.
+        is_checked = not request.context.sha256 or DigestPath.of(request.url) is not None
+        return is_checked and self.defaults.is_at_public_index(request.location)
 
     async def _for_named_source(self, http: Request, source: NamedSource, path: str) -> Response:
         """Answer a request for the URL of one of the node's sources, such as the team server.
@@ -210,6 +225,7 @@ class Relay:
             if path := source.path_of(f"{request.context.scheme}://{request.location}"):
                 return await self._for_named_source(request.http, source, path)
         if request.context.is_direct:
+            # The URL is a requirement, as in `lamp @ URL`, or is from a page of --find-links.
             return await self.files.answer(request, WayIn.DIRECT_URL, self.own)
         if request.project:
             # The URL ends in the name of a wheel or an sdist.
@@ -248,10 +264,10 @@ class Relay:
         """
         is_default_index = address.root in self.defaults.roots
         if is_default_index and self.defaults.replaces(address.root):
+            # The user has put a mirror, a snapshot or the like in the place of this index.
             return await self._own_page(request, address)
-        if address.root == self.index.upstream.root and self.own.has_uploads_for(
-            request.http, request.location, address.name
-        ):
+        is_upstream = address.root == self.index.upstream.root
+        if is_upstream and self.own.has_uploads_for(request.http, request.location, address.name):
             # Files were uploaded to this public project, and only the own index lists them.
             return await self.own.answer(request.http, request.location)
         if await self.pages.may_ask(request, address):
@@ -259,6 +275,8 @@ class Relay:
             return await self.pages.answer(request, address)
 
         # The name has another source. Asking this index would invite dependency confusion.
+        # A tool "takes any source" if it writes no index into a lock file. dpip's own commands do
+        # write one, but they write the true source.
         takes_any_source = agent_of(request.http).takes_any_source
         if is_default_index or request.context.is_own_command or takes_any_source:
             # The node's own index answers from the right source. `host_links.py` refuses tools such
@@ -278,7 +296,9 @@ class Relay:
         """Return a page of the node's own index, with which the user has replaced a default one."""
         http = request.http
         has_uploads = self.own.has_uploads_for(http, request.location, address.name)
-        if request.url != address.url or self.index.is_private(address.name) or has_uploads:
+        is_usual_url = request.url == address.url
+        if not is_usual_url or self.index.is_private(address.name) or has_uploads:
+            # Only upstream's page at its usual URL can be passed on as the host has sent it.
             return await self.own.answer(http, request.location)
         page = await self.own_pages.get(page_request(http, address.name, request.context.started))
         is_listed_elsewhere = partial(self.pages.is_on_extra_index, request, page)

@@ -17,6 +17,12 @@ Terms:
     upstream     the index that the node caches, usually PyPI
     own index    the index that the node serves itself, in which each name has one source: upstream
                  or, for a *private* name, uploads, a team server or another index
+    default host a host on which upstream or PyPI has its files
+    replaced     said of the index of a default host, if the user has put a mirror, a followed
+                 index or a snapshot in its place
+    restricted   said of upstream if it needs credentials. Its files are then only for *readers*,
+                 the clients that may see private packages.
+    own command  `dpip resolve`, `pack` or `prefetch`, as opposed to pip, uv or another tool
     peers        other nodes, which share public files by their hash
     snapshot     an offline bundle of packages, which can stand in for a host that is down
     followed     said of an index on IPFS whose packages the node offers too. If that index is
@@ -30,6 +36,8 @@ a URL has decides which bytes the client gets. The hash is taken from the first 
 2. The URL itself: those of PyPI contain a digest.
 3. A project page that lists the URL. `file_claims.py` says how far a page is trusted.
 4. For a direct URL without a hash, the last download, if the host says that nothing has changed.
+
+The functions that are called `_by_…` each make the plan for one of these four cases.
 
 Three rules keep private packages private:
 
@@ -105,9 +113,11 @@ def _why_own_index(query: FileQuery) -> str:
     if not query.project:
         return ""
     if query.is_nodes_link:
+        # The node has made this URL up for one of its pages, so the host has no such file.
         return "only a followed index has it"
     if query.is_private and not query.indexes:
-        # The command has no extra index here that could be the source of the name.
+        # `indexes` are the extra indexes that the command uses on this host. Without any, the host
+        # cannot be the source of the name.
         return "its project is private"
     if query.is_private and query.is_own_command:
         # dpip's own commands get the node's page for a private name, whichever index they ask. Only
@@ -128,6 +138,7 @@ def _plan_for_index_link(query: FileQuery, state: FileState) -> FilePlan | Looku
     if not _has_usable_hash(query, state):
         return _by_digest(query, state) or _by_page(query, state)
     if query.is_at_pypi and Lookup.HASH_AND_DIGEST not in state.done:
+        # The digest in the URL may prove the caller's hash wrong.
         return Lookup.HASH_AND_DIGEST
     if _needs_page(query, state):
         return _by_page(query, state)
@@ -147,6 +158,7 @@ def _has_usable_hash(query: FileQuery, state: FileState) -> bool:
 def _needs_page(query: FileQuery, state: FileState) -> bool:
     """Return whether the page of a file has to be read although the caller gives its hash."""
     # A tool that has read the page may have chosen the file from there, and not from its lock.
+    # And some rules need the page, as the cooldown does for the time of the upload.
     if query.has_read_page or query.rules_need_page:
         return True
     # Peers may be asked for upstream's files even if its host is not public. But only upstream's
@@ -176,7 +188,8 @@ def _by_digest(query: FileQuery, state: FileState) -> FilePlan | Lookup | None:
         return None
     if not state.copy_by_digest:
         # The file is not stored. The digest in the URL is a BLAKE2b, but more sources know a file
-        # by its SHA-256, and a shared bucket knows it by nothing else. So the page is preferred.
+        # by its SHA-256, and a bucket that nodes share knows it by nothing else. So the page gives
+        # the hash if it is stored already, if there is a bucket, or if downloads are forbidden.
         if query.has_bucket or query.only_stored or state.is_on_stored_page:
             return None
         if Lookup.STORED_PAGE not in state.done:
@@ -197,6 +210,7 @@ def _by_page(query: FileQuery, state: FileState) -> FilePlan | Lookup:
     listing = state.listing
     if _has_usable_hash(query, state):
         if listing is None and Lookup.DELETION not in state.done:
+            # The page lacks the file, so the index may have deleted it.
             return Lookup.DELETION
         if listing is None or not _should_send_listed_file(query, listing):
             return _by_callers_hash(query, state)
@@ -226,8 +240,10 @@ def _plan_for_listed_file(query: FileQuery, listing: Listing) -> FilePlan:
     file = listing.file
     if listing.trust is ClaimDecision.USE:
         file_to_fetch = file
-        if not file.is_shareable and file.key == file.sha256 and is_for_anybody(query):
+        is_known_by_hash = file.key == file.sha256
+        if not file.is_shareable and is_known_by_hash and is_for_anybody(query):
             # The index is not upstream, but anybody could download its file, as from PyTorch's.
+            # So it is recorded under PUBLIC_URLS, whose files are shared with peers.
             file_to_fetch = file._replace(index_url=PUBLIC_URLS, url=query.url)
         download = _download(query, file_to_fetch, HashSource.PAGE)
         return _plan_with_fallbacks(
@@ -238,7 +254,8 @@ def _plan_for_listed_file(query: FileQuery, listing: Listing) -> FilePlan:
     plan = _plan_with_fallbacks(query, download)
     if listing.trust is ClaimDecision.REVALIDATE:
         # The host may have replaced the file. In an outage, the stored copy is better than none.
-        return replace(plan, steps=(download, SourceKind.STALE_COPY, *plan.steps[1:]))
+        _, *fallbacks = plan.steps
+        return replace(plan, steps=(download, SourceKind.STALE_COPY, *fallbacks))
     return plan
 
 
@@ -246,14 +263,14 @@ def _plan_for_metadata(query: FileQuery, state: FileState, listing: Listing) -> 
     """Decide about the metadata file of a wheel (PEP 658). Each index has its own."""
     file = listing.file
     # `file.sidecar` says that the index offers a metadata file. But the node may have promised one
-    # that the index lacks, and then reads it from the wheel. Its own pages do so for each wheel.
-    # During an outage, so does any page for a tool that writes a lock file, and the host of the
-    # files may not have been seen to fail yet.
+    # that the index lacks, and then reads it from the wheel. There are two such cases:
+    # - The node's own pages promise a metadata file for each wheel.
+    # - During an outage, so does any page for a tool that writes a lock file (`locks_all_files`).
+    #   `is_host_down` cannot tell this case: the files may be on a host that has not failed yet.
     is_on_nodes_page = query.has_nodes_page and file.index_url == OWN_INDEX
     is_offered_by_node = is_on_nodes_page or (query.locks_all_files and not file.sidecar)
-    if not (
-        file.sidecar or is_offered_by_node or state.is_host_down or listing.has_stored_metadata
-    ):
+    is_offered = file.sidecar or is_offered_by_node
+    if not (is_offered or state.is_host_down or listing.has_stored_metadata):
         return _leave_to_tool(query, _NO_METADATA)
     may_be_at_host = file.sidecar or not state.is_host_down
     asks_host = may_be_at_host and not is_offered_by_node and not query.only_stored
@@ -263,13 +280,15 @@ def _plan_for_metadata(query: FileQuery, state: FileState, listing: Listing) -> 
 
 def _plan_for_unlisted_file(query: FileQuery) -> FilePlan:
     """Plan for a file that has no usable hash and is on no page. The node does not fetch it."""
-    # A tool that is offline itself gets 504 from its proxy, as from any cache.
+    # A caller that forbids downloads itself (`only_stored`) does not get this error. It is left to
+    # its proxy, which answers 504, as any cache would.
     if query.is_offline and not query.only_stored:
         return _missing_offline(query)
     if query.is_private and query.is_at_pypi:
         # PyPI must not learn a private name, nor send a stranger's file under it.
         return _refuse(FileNotFound(f"{query.project!r} has another source than PyPI"))
-    # A tool may have kept an extra index's page from before the name was private.
+    # A tool may have kept an extra index's page from before the name was private. Its links are
+    # refused, unless the user has chosen this URL or index, or the name is routed to the index.
     is_chosen_by_user = query.way is WayIn.DIRECT_URL or query.has_explicit_index
     if query.is_private and not is_chosen_by_user and query.route not in query.indexes:
         return _refuse(FileNotFound(f"{query.project!r} has another source than this index"))
@@ -407,7 +426,11 @@ def has_other_credentials(query: FileQuery, file: FileRecord) -> bool:
 
 
 def _record_by_url(query: FileQuery, key: str) -> FileRecord:
-    """Return the record of a file that no page vouches for: a public one, or else the owner's."""
+    """Return the record of a file that no page vouches for: a public one, or else the owner's.
+
+    Each record belongs to an index, so such files have made-up ones: PUBLIC_URLS and OWNER_URLS.
+    `key` is the hash by which the file is looked up, or "" if that is unknown.
+    """
     if is_for_anybody(query):
         index_url = PUBLIC_URLS
     else:
@@ -451,7 +474,8 @@ def _download(
         sources=tuple(sources),
         index_url=file.index_url,
         rules_of=OWN_INDEX if is_upstreams else file.index_url,
-        # Others can read the node's own index, so it must not get what only this caller may have.
+        # With `as_node`, the host gets the node's credentials and not the caller's. Others can read
+        # the node's own index, so it must not get a file that only this caller may have.
         as_node=query.way is WayIn.PYPI or has_other_credentials(query, file),
         # dpip's own commands read the store next, and the headers for a direct URL depend on what
         # is stored. So only a plain install can have the file before it is stored.
