@@ -108,9 +108,9 @@ def _warning_lines(warnings: Sequence[NoticeJson]) -> Iterator[str]:
     """Yield the lines for the node's warnings about the files that it has served."""
     of_unknown_age = [notice for notice in warnings if notice["kind"] == "age-unknown"]
     vanished = [notice for notice in warnings if notice["kind"] == "vanished"]
-    # Any other warning is about a file that was served only because the command has locked it.
-    locked = [notice for notice in warnings if notice["kind"] not in {"age-unknown", "vanished"}]
-    for message in dict.fromkeys(notice["message"] for notice in locked):
+    # Any other warning is about a file that was served in spite of a rule, as a locked file is.
+    others = [notice for notice in warnings if notice["kind"] not in {"age-unknown", "vanished"}]
+    for message in dict.fromkeys(notice["message"] for notice in others):
         yield f"a locked file was served, but {message}"
     if names := ", ".join(dict.fromkeys(notice["filename"] for notice in vanished)):
         yield (
