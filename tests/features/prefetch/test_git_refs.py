@@ -79,6 +79,7 @@ def test_a_command_finds_the_revision_in_a_table(key: str) -> None:
         ([f"/: clone --shallow-since 2020 {URL} a", "/a: switch dev"], ["dev"]),
         ([f"/: clone {URL} a", "/a: checkout -- setup.py", "/a: reset --hard v1"], ["v1"]),
         ([f"/: clone {URL} a", "/a: checkout -b work origin/dev"], ["dev"]),
+        ([f"/: clone {URL} a", "/a: switch -C work origin/dev"], ["dev"]),
         (["/: clone --local /cache/lamp /a", "/: status", "/:", "/a: fetch origin main"], []),
     ],
 )

@@ -199,7 +199,10 @@ def _parse_call(call: GitCall) -> _ParsedCall:
     for argument in remaining:
         if argument == "--" and positional[:1] in (["checkout"], ["reset"]):
             break  # Paths follow.
-        if argument == "-C":
+        # After the subcommand, -C has other meanings, as in `git switch -C BRANCH REVISION`.
+        if argument == "-C" and positional:
+            next(remaining, "")
+        elif argument == "-C":
             folder = os.path.join(folder, next(remaining, ""))  # noqa: PTH118
         elif argument.startswith("-"):
             option, _, value = argument.partition("=")

@@ -538,8 +538,8 @@ class _Job:
         if self._options.get(Option.NO_WARN_SCRIPT_LOCATION):
             return
         folder = destination.scheme.scripts
-        # The pattern leaves out `__pycache__`.
-        scripts = sorted({path.name for tree in trees for path in (tree / folder).glob("[!_]*")})
+        names = {path.name for tree in trees for path in (tree / folder).glob("*")}
+        scripts = sorted(names - {"__pycache__"})
         # pip does not warn about the folder of Python itself, as in a venv that is not activated.
         python_folder = str(Path(self._python.executable).parent)
         search_path = [python_folder, *os.get_exec_path(self._command.environ)]

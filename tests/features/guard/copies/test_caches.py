@@ -22,6 +22,7 @@ from tests.waiting import until
 
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.uv_caches import caches_of_command, remember_caches
+from dpip.features.guard.copies.checked_run import _is_offline
 from dpip.features.guard.copies.copies import Copy, Fault, Judgement, installed_copy
 from dpip.features.guard.copies.environments import used_environments
 from dpip.features.guard.copies.installs import Installs, named_environments, reused_environments
@@ -398,3 +399,30 @@ def test_a_cache_that_cannot_be_cleaned_stops_the_command(
     blocked = Judgement(Copy("demo", "2.0", str(tmp_path)), Fault.BLOCKED, "")
     with pytest.raises(UvCacheNotCleaned, match="demo"):
         UvCache(tmp_path).remove([blocked])
+
+
+@pytest.mark.parametrize(
+    ("option", "variable", "setting", "is_offline"),
+    [
+        ("-q", "", "", False),
+        ("--offline", "", "", True),
+        ("-q", "yes", "", True),
+        ("-q", "", "offline = true", True),
+        ("-q", "0", "offline = true", False),
+        ("--no-offline", "1", "offline = true", False),
+    ],
+)
+def test_an_offline_uv_is_recognized_so_that_it_keeps_its_pages(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    *,
+    option: str,
+    variable: str,
+    setting: str,
+    is_offline: bool,
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("UV_NO_CONFIG", raising=False)
+    monkeypatch.setenv("UV_OFFLINE", variable)
+    Path("uv.toml").write_text(setting)
+    assert _is_offline(["uv", "sync", option]) == is_offline

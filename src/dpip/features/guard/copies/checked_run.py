@@ -30,6 +30,7 @@ from dpip.features.guard.copies.installs import (
 from dpip.features.guard.copies.uv_cache import UvCache, UvCacheNotCleaned, urls_in
 from dpip.features.guard.rules import PackageBlocked, short_line
 from dpip.tools import package_tool
+from dpip.tools.uv_settings import settings_of_uv, value_of_variable
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
@@ -182,7 +183,13 @@ class CheckedRun:
 
 def _is_offline(command: Sequence[str]) -> bool:
     """Return whether uv is told to use only its cache, so that it could not get a page again."""
-    return "--offline" in command or os.environ.get("UV_OFFLINE", "").lower() in {"1", "true"}
+    if "--no-offline" in command:
+        return False
+    if "--offline" in command:
+        return True
+    if os.environ.get("UV_OFFLINE"):
+        return bool(value_of_variable("UV_OFFLINE", os.environ))
+    return settings_of_uv(command, Path.cwd(), os.environ).value("offline") is True
 
 
 def _longest_cooldown(admin: Admin) -> float:
