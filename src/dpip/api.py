@@ -155,7 +155,7 @@ def resolve(
         offline=offline or settings.load().offline,
     )
     options = with_default_python(options)
-    with control.using(settings.find_home().absolute()):
+    with control.unregistering(settings.find_home().absolute()):
         given = read_inputs(options, default_index(options))
         with open_resolver(given) as resolver:
             # Making the request takes time, in which the first pages can arrive.
@@ -211,7 +211,7 @@ def download(
             progress(total, done)
 
     with (
-        control.using(settings.find_home().absolute()),
+        control.unregistering(settings.find_home().absolute()),
         open_resolver(given) as resolver,
     ):
         paths = resolver.download(pins, Path(directory), report)

@@ -147,7 +147,7 @@ def dpip(*argv: str, **environ: str) -> Done:
             except SystemExit as exited:
                 code = int(exited.code or 0)
             # A command counts as a user of its node until its process ends, or such a block.
-            with control.using(_home_of(argv)):
+            with control.unregistering(_home_of(argv)):
                 pass
         stdout.seek(0)
         stderr.seek(0)

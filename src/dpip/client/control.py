@@ -10,9 +10,9 @@ inherit the variables for `DPIP_*` settings, proxies, certificates and the locat
 and records a digest of each. A command with other values restarts the node, unless another command
 is using it. For example, `DPIP_OFFLINE=1 dpip install` restarts the node offline.
 
-A *shared* node keeps its settings, because others rely on them: the user has started it, plain pip
-and uv use it after `dpip setup`, or it serves other machines. A command whose `DPIP_*` variables
-differ from those settings is refused.
+A *shared* node keeps its settings, because others rely on them: the user has started it, or it
+serves other machines. A command whose `DPIP_*` variables differ from those settings is refused. The
+same holds for any node after `dpip setup`, because plain pip and uv then use it too.
 
 After an upgrade of dpip, the node runs other code than the command. It is then restarted too,
 unless it is in use. A shared node is restarted only if it runs in the background, and is not of a
@@ -190,9 +190,12 @@ def admin(home: Path) -> Admin:
 def ensure_running(settings: Settings) -> RunningNode:
     """Return a node that has the settings of this command, starting it if necessary.
 
-    There are three cases, in this order. An automatic node with this command's variables is used as
-    it is. A shared node is used too, but the command is refused if its `DPIP_*` variables differ
-    from the node's settings. In any other case a node is started, in place of an unused old one.
+    If a node is running, there are three cases:
+
+    1. An automatic node with this command's variables is used as it is.
+    2. A shared node is used too, but the command is refused if its `DPIP_*` variables differ from
+       the node's settings.
+    3. Any other node is replaced, unless another command is using it.
 
     If the configured port is taken, for example by another user's node, a free port is used. But
     after `dpip setup`, pip and uv would still ask the configured port, so PortTaken is raised. Also
@@ -203,26 +206,37 @@ def ensure_running(settings: Settings) -> RunningNode:
         node = _usable_node(home)
         if node and Home(home).has_secondaries():  # Other machines use the same home.
             node = _wait_until_caught_up(home, node, with_pages=not has_other_users)
-        if node and node.variables == variables:
-            # After an upgrade of dpip, the old node will do while another install depends on it.
-            may_keep_node = has_other_users or node.has_our_code()
-            if may_keep_node:
-                return node
-        is_shared = (node is not None and node.variables is None) or serves_others(home)
-        if node and is_shared:
+        if node is None:
+            _check_settings_for_new_node(settings)
+            return _start_on_any_port(settings, pip_config.user_environment(os.environ))
+
+        # Case 1. After an upgrade of dpip, the old node will do while another install needs it.
+        if node.variables == variables and (has_other_users or node.has_our_code()):
+            return node
+
+        # Case 2. An automatic node counts as shared once it serves other machines.
+        if not node.is_automatic or serves_others(home):
             if not has_other_users and is_outdated(node):
                 node = _restart_if_possible(home, node)
             _require_same_settings(settings, node)
             return node
-        if is_shared or needs_port(home):
-            # Others will use the node that is started here. So `DPIP_OFFLINE=1 dpip install` must
-            # not leave them a node that differs from the settings in the file.
-            _require_same_settings(settings, None)
-        if node and has_other_users:
+
+        # Case 3. The node is automatic, and has other variables or other code than this command.
+        _check_settings_for_new_node(settings)
+        if has_other_users:
             raise _in_use_error(node, variables)
-        if node:
-            stop(home)
+        stop(home)
         return _start_on_any_port(settings, pip_config.user_environment(os.environ))
+
+
+def _check_settings_for_new_node(settings: Settings) -> None:
+    """Raise SettingsDiffer if this command's variables would change a node that others will use.
+
+    `DPIP_OFFLINE=1 dpip install` must not leave an offline node to other machines, or to the pip
+    and uv that use its port after `dpip setup`.
+    """
+    if serves_others(settings.home) or needs_port(settings.home):
+        _require_same_settings(settings, None)
 
 
 def start_if_missing(settings: Settings) -> RunningNode:
@@ -291,7 +305,7 @@ def restart_if_outdated(home: Path) -> None:
     """Restart an outdated node, or warn if it is in use or dpip cannot restart it."""
     if (node := read_record(home)) is None or not is_outdated(node):
         return
-    with using(home), _register_and_lock(home) as has_other_users:
+    with unregistering(home), _register_and_lock(home) as has_other_users:
         may_restart = not has_other_users or node.has_lost_installation()
         # Another command may have replaced the node while this command waited for the lock.
         if may_restart and read_record(home) == node:
@@ -335,7 +349,8 @@ def _variable_digests(environ: Mapping[str, str]) -> dict[str, str]:
 def _register_and_lock(home: Path) -> Iterator[bool]:
     """Register this process as a user of the node; yield whether other processes use it too.
 
-    The block holds a lock, so only one process at a time is inside it.
+    The block holds a lock, so only one process at a time is inside it. The registration outlasts
+    the block: it ends with the process, or with a surrounding block of `unregistering`.
     """
     folder, own_filename = Home(home).node_users, f"{os.getpid()}.pid"
     timeouts = Timeouts.from_environment()
@@ -363,13 +378,13 @@ def _register_and_lock(home: Path) -> Iterator[bool]:
 
 
 _open_blocks: Counter[Path] = Counter()
-"""The number of open `using` blocks, by home."""
+"""The number of open `unregistering` blocks, by home."""
 _open_blocks_lock = threading.Lock()
 
 
 @contextlib.contextmanager
-def using(home: Path, *, stop_node: bool = False) -> Iterator[None]:
-    """Limit this process's use of the node to a block, for a process that lives on afterwards.
+def unregistering(home: Path, *, stop_node: bool = False) -> Iterator[None]:
+    """Unregister this process as a user of the node after a block, if it lives on afterwards.
 
     `ensure_running` registers a process as a user, which keeps others from restarting the node. The
     end of this block removes that registration and, with `stop_node`, calls `stop_if_unused`.
@@ -392,9 +407,9 @@ def using(home: Path, *, stop_node: bool = False) -> Iterator[None]:
 
 def stop_if_unused(home: Path) -> None:
     """Stop a node that is not shared, unless another process is using it. Raises StopFailed."""
-    with using(home), _register_and_lock(home) as has_other_users:
+    with unregistering(home), _register_and_lock(home) as has_other_users:
         node = read_record(home)
-        if node and node.variables is not None and not has_other_users:
+        if node and node.is_automatic and not has_other_users:
             stop(home)
 
 
@@ -407,7 +422,7 @@ def node_with_pips_index(settings: Settings) -> Iterator[RunningNode]:
     """
     if serves_others(settings.home):
         raise SettingsDiffer("the node is shared, and pip's index would change it for everybody")
-    with using(settings.home, stop_node=True):
+    with unregistering(settings.home, stop_node=True):
         with _register_and_lock(settings.home) as has_other_users:
             if has_other_users:
                 raise NodeInUse("another command is using the node with another index than pip's")
@@ -418,7 +433,8 @@ def node_with_pips_index(settings: Settings) -> Iterator[RunningNode]:
 
 def _start_on_any_port(settings: Settings, environ: Mapping[str, str]) -> RunningNode:
     """Start an automatic node: on the configured port, or on a free one if that is taken."""
-    # The node copies the digests into its record, which marks it as not shared.
+    # The node copies the digests into its record, which marks it as automatic. They are taken from
+    # this process's own variables, because later commands compare them with theirs.
     environ = {**environ, STARTED_WITH: json.dumps(_variable_digests(os.environ))}
     try:
         try:
@@ -462,7 +478,7 @@ def prepare_to_serve(settings: Settings) -> None:
     team. Raises the errors of `ensure_running`.
     """
     node = read_record(settings.home)
-    if node is not None and node.variables is not None:
+    if node is not None and node.is_automatic:
         # An install has started the node. Its variables must not become the team's settings, and
         # once it serves others, the node is no longer restarted to change them.
         ensure_running(settings)
@@ -588,12 +604,15 @@ def stop_for_restart(
         )
     flags, environ = launch
     if network is not None:
-        if STARTED_WITH in environ and not needs_port(home):
+        is_automatic = STARTED_WITH in environ
+        # After `dpip setup`, the node also serves plain pip and uv, and needs all the variables.
+        if is_automatic and not needs_port(home):
             # An automatic node must not get a variable without a digest, such as PIP_TRUSTED_HOST.
             # It would keep that variable for later commands that do not set it.
             network = pip_config.user_environment(network)
         environ = {**pip_config.without_network_variables(environ), **network}
-        if STARTED_WITH in environ:  # an automatic node, whose digests must match its variables
+        if is_automatic:
+            # Its digests must match its new variables.
             environ = {**environ, STARTED_WITH: json.dumps(_variable_digests(environ))}
     stop(home)
     return partial(start, Settings(home=home), flags, environ)

@@ -43,10 +43,10 @@ class NodeLink:
         """Called after a restart, so that the caller can repeat what it told the former node."""
         self._unsaved_settings: list[str] = []
         """The settings, such as `offline`, that the node has and a restarted one would lack."""
-        if node.variables is None:
-            # Only a node that a command has started automatically has `variables`. Any other may
-            # have options of its own, as after `dpip node start --offline`. `SELECT_PACKAGES` names
-            # the settings that decide which packages a node offers.
+        if not node.is_automatic:
+            # The user has started this node, so it may have options of its own, as after `dpip node
+            # start --offline`. `SELECT_PACKAGES` names the settings that decide which packages a
+            # node offers.
             of_command = comparable(settings)
             of_node = Admin(settings.home, node).get(NODE_SETTINGS)
             self._unsaved_settings = [
@@ -77,7 +77,7 @@ class NodeLink:
 
     def _restart(self) -> None:
         running = read_record(self._settings.home)
-        is_started_by_user = running is not None and running.variables is None
+        is_started_by_user = running is not None and not running.is_automatic
         if self._unsaved_settings and not is_started_by_user:
             # A node without those settings could offer other packages in the middle of a command.
             names = ", ".join(self._unsaved_settings)

@@ -23,7 +23,7 @@ def index_url_and_offline(settings: Settings) -> tuple[str, bool]:
     index_url, is_offline = settings.index_url or "", settings.offline
     node = read_record(settings.home)
     # A node with `variables` was started automatically by a command, and has only saved settings.
-    if node is None or node.variables is not None:
+    if node is None or node.is_automatic:
         return index_url, is_offline
     node_settings = Admin(settings.home, node).get(NODE_UPSTREAM)
     return index_url or node_settings["index_url"] or "", is_offline or node_settings["offline"]

@@ -48,6 +48,11 @@ class RunningNode(NamedTuple):
     installation: list[str] | None = None
     """Paths of its Python and of its dpip, all of which existed when it started."""
 
+    @property
+    def is_automatic(self) -> bool:
+        """Whether a command has started the node because it needed one."""
+        return self.variables is not None
+
     def has_lost_installation(self) -> bool:
         """Return whether the Python or the dpip that the node runs on has been removed."""
         return not all(map(os.path.exists, self.installation or ()))

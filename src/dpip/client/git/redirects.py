@@ -13,7 +13,8 @@ newest commit, as without dpip. If not, each branch or tag that the command name
 commit that was recorded for it, and all other branches are missing.
 
 A *source* here is a repository's URL with a revision (`GitSource`). Its *location* is the host and
-path alone, such as `git.example/lamp`, and its *project* is the name under which the node has it.
+path alone, such as `git.example/lamp`, so all revisions of a repository have the same location. The
+node stores each revision like a package, under a made-up name that is called its *project*.
 
 `Redirects.variables` takes these steps around a command:
 
@@ -98,7 +99,8 @@ class Redirects:
         self._environ = environ
         self._report = report
         self._sources: dict[GitSource, StoredCommit | None] = {}
-        """All sources so far, each with its stored commit; None if its host is not replaced."""
+        """All sources so far, each with the stored commit that replaces it. None means that git
+        asks the host: that answers, or nothing is stored, or what is stored is invalid."""
         self._repositories: dict[str, Path] = {}
         """The unpacked repositories, by the location that each replaces."""
         self._errors: dict[str, str] = {}
@@ -116,7 +118,7 @@ class Redirects:
         """
         self._add_with_dependencies(sources)
         # The user is told only about the repositories that the command names or really uses.
-        relevant = {source.location for source in self._sources}
+        named_locations = {source.location for source in self._sources}
         indirect_sources = self._indirect_sources(indirect)
         # The repository that the user works in is not redirected as an indirect dependency:
         # `git fetch` would set its branches back to the stored commits.
@@ -128,7 +130,7 @@ class Redirects:
         # error concerns this command, and which repositories `dpip prefetch` has to store.
         needs_wrapper = self._repositories or self._errors or self._report.is_recording
         if not needs_wrapper:
-            self._add_to_report(relevant)
+            self._add_to_report(named_locations)
             yield {}
             return
         # URLs may have credentials, so these files are not kept.
@@ -142,27 +144,34 @@ class Redirects:
                 variables |= _POETRY_SYSTEM_GIT
             yield variables
             calls = wrapper.calls()
-        self._report_use(calls, relevant)
+        self._report_use(calls, named_locations)
 
-    def _report_use(self, calls: Sequence[GitCall] | None, relevant: Set[str]) -> None:
-        """Report on the `relevant` locations, and on those that the command's git has used.
+    def _report_use(self, calls: Sequence[GitCall] | None, named_locations: Set[str]) -> None:
+        """Report on the repositories that the command names, and on those that its git has used.
 
         `calls` is None if the calls of git could not be logged.
         """
-        fetched = fetched_sources(calls or ())
+        if calls is None:
+            # Without a log, any source may have been used.
+            self._report.fetched_repositories = []
+            self._add_to_report({source.location for source in self._sources})
+            return
+
+        fetched = fetched_sources(calls)
         self._report.fetched_repositories = fetched
-        locations = set(relevant)
+        locations = set(named_locations)
         # A call such as `git fetch origin` shows no URL, so the clone is asked for its remotes.
-        for clone in sorted(folders_that_fetch(calls or ()))[:MAX_SOURCES]:
-            if self._repositories.keys() - locations:
-                locations |= _remotes_of(Path(clone))
-        # Without a log, any source may have been used.
-        possibly_used = self._sources if calls is None else fetched
-        self._add_to_report(locations | {source.location for source in possibly_used})
-        # git may have asked for more than was stored, such as another branch in a tox.ini.
-        stored = {source.project for source, commit in self._sources.items() if commit}
+        for clone in sorted(folders_that_fetch(calls))[:MAX_SOURCES]:
+            if locations.issuperset(self._repositories):
+                break  # All redirected repositories are known to be used, so git need not be asked.
+            locations |= _remotes_of(Path(clone))
+        locations |= {source.location for source in fetched}
+        self._add_to_report(locations)
+
+        # git may have asked for a revision that was not stored, such as a branch in a tox.ini.
+        stored_projects = {source.project for source, commit in self._sources.items() if commit}
         self._report.missing_commits += [
-            source for source in fetched if source.project not in stored
+            source for source in fetched if source.project not in stored_projects
         ]
 
     def _write_settings(self, path: Path) -> dict[str, str]:
@@ -202,9 +211,9 @@ class Redirects:
         """Add sources, and the git dependencies of their stored commits, up to MAX_SOURCES."""
         while True:
             new = [source for source in sources if source.location and source not in self._sources]
-            if not new:
-                return
             room = MAX_SOURCES - len(self._sources)
+            if not new or room <= 0:
+                return
             sources = self._add(new[:room])
 
     def _add(self, sources: Collection[GitSource]) -> list[GitSource]:
@@ -212,14 +221,8 @@ class Redirects:
 
         Returns the git dependencies that these commits have in turn.
         """
-        stored = []
-        for source in sources:
-            self._sources[source] = None
-            with self._noting_errors(source):
-                if self._node.find(source.project):
-                    stored.append(source)
-                else:
-                    self._report.missing_commits.append(source)
+        self._sources |= dict.fromkeys(sources)
+        stored = self._stored_among(sources)
         to_replace = stored if self._is_offline else unreachable(stored, self._environ)
         for source in to_replace:
             # Each archive is verified alone first, so that an invalid one does not spoil the other
@@ -228,17 +231,30 @@ class Redirects:
                 self._sources[source] = self._commit_for(source)
         dependencies = []
         for source in to_replace:
-            stored_commit = self._sources[source]
-            if stored_commit is None:
-                continue
-            # A URL can be redirected to only one repository, so that gets all its commits.
-            with self._noting_errors(source):
-                repository = self._node.unpacked(self._commits_at(source.location))
-                self._repositories[source.location] = repository
-                # Without a lock file, only the commit's own files name its git dependencies.
-                search = ("grep", "-hIE", "git([+]| ?=)", stored_commit.commit)
-                dependencies += sources_in(git(repository, *search, "--", *_REQUIREMENT_FILES))
+            if stored_commit := self._sources[source]:
+                with self._noting_errors(source):
+                    dependencies += self._unpack(source.location, stored_commit)
         return dependencies
+
+    def _stored_among(self, sources: Iterable[GitSource]) -> list[GitSource]:
+        """Return the sources that the node has stored, and report the others as missing."""
+        stored = []
+        for source in sources:
+            with self._noting_errors(source):
+                if self._node.find(source.project):
+                    stored.append(source)
+                else:
+                    self._report.missing_commits.append(source)
+        return stored
+
+    def _unpack(self, location: str, stored_commit: StoredCommit) -> list[GitSource]:
+        """Make the repository that replaces a location; return a commit's git dependencies."""
+        # A URL can be redirected to only one repository, so that gets all its commits.
+        repository = self._node.unpacked(self._commits_at(location))
+        self._repositories[location] = repository
+        # Without a lock file, only the commit's own files name its git dependencies.
+        search = ("grep", "-hIE", "git([+]| ?=)", stored_commit.commit)
+        return sources_in(git(repository, *search, "--", *_REQUIREMENT_FILES))
 
     def _commits_at(self, location: str) -> set[StoredCommit]:
         return {
@@ -338,16 +354,18 @@ def unreachable(sources: Collection[GitSource], environ: Mapping[str, str]) -> l
 
 def missing_lines(report: ProxyReport, advice: str) -> list[str]:
     """Return a message for each git dependency that is neither reachable nor stored."""
-    fetched = {source.project for source in report.fetched_repositories}
-    # A pyproject.toml may name a branch, and its lock file the commit. Only the commit matters
-    # then, so the branch is reported only if git was asked for it.
-    pinned = {source.location for source in report.missing_commits if source.commit}
-    pinned |= report.stored_repositories
+    fetched_projects = {source.project for source in report.fetched_repositories}
+    # These repositories have a revision that is known to matter: it is pinned, or was replaced.
+    settled_locations = {source.location for source in report.missing_commits if source.commit}
+    settled_locations |= report.stored_repositories
     missing = []
     for source in dict.fromkeys(report.missing_commits):
-        is_superseded = not source.commit and source.location in pinned
-        if not is_superseded or source.project in fetched:
-            missing.append(source)
+        # A pyproject.toml may name a branch, and its lock file the commit. Only the commit matters
+        # then, so the branch is reported only if git was asked for it.
+        is_other_branch = not source.commit and source.location in settled_locations
+        if is_other_branch and source.project not in fetched_projects:
+            continue
+        missing.append(source)
     lines = []
     for source in unreachable(missing[:MAX_REQUESTS], os.environ):
         if source.commit:

@@ -115,14 +115,17 @@ class TreeWriter:
             # known only after the cache lookup, so it cannot be part of the cache key.
             raise FilesChanged("its headers are for another spelling of its name")
         installation = Installation(plan, tree)
-        # `extract` creates the entry's bytecode too, so it needs its folders and rows in RECORD.
+        # An entry for hard links has bytecode too, and other entries have none. `extract` creates
+        # that bytecode, which needs its folders and its rows in RECORD.
         for file in prepared.manifest.bytecode:
             installation.add(file.path)
         with self._workers.writing, closing(prepared.extract(tree)) as steps:
             for _ in steps:  # Each step creates one file.
                 self._stop_if_closed()
-        has_bytecode = prepared.manifest.link_mode == "hardlink"
-        self._write_generated_files(wheel, installation, [] if has_bytecode else plan.files)
+        if prepared.manifest.link_mode == "hardlink":
+            self._write_generated_files(wheel, installation, to_compile=[])
+        else:
+            self._write_generated_files(wheel, installation, to_compile=plan.files)
 
     def _from_archive(self, wheel: NewWheel, layout: Layout, tree: str) -> None:
         """Fill a tree from a wheel's archive, and save the wheel in the cache if possible."""
@@ -143,10 +146,9 @@ class TreeWriter:
                             entry.write(file, path, pieces)
                         else:
                             write_file(path, pieces, file.mode)
-                is_linked = self._reuse.link_mode == "hardlink"
-                self._write_generated_files(
-                    wheel, installation, plan.files, entry if is_linked else None
-                )
+                # Only an entry for hard links gets bytecode too, which environments then share.
+                hardlink_entry = entry if self._reuse.link_mode == "hardlink" else None
+                self._write_generated_files(wheel, installation, plan.files, hardlink_entry)
 
     def _stop_if_closed(self) -> None:
         """Raise after an error or Ctrl-C, so that nobody waits for the rest of a large wheel."""
@@ -157,18 +159,18 @@ class TreeWriter:
         self,
         wheel: NewWheel,
         installation: Installation,
-        files: list[PlannedFile],
+        to_compile: list[PlannedFile],
         hardlink_entry: EntryWriter | None = None,
     ) -> None:
         """Write scripts, bytecode and metadata such as RECORD.
 
-        `files` are the unpacked files that have no bytecode yet. `hardlink_entry` is the cache
+        `to_compile` are the unpacked files that have no bytecode yet. `hardlink_entry` is the cache
         entry that is being written, if its files are hard-linked. It gets the bytecode too.
         """
         installation.write_scripts(self._scripts)
         plan = installation.plan
         if self._compiles:
-            sources = _python_sources([*files, *plan.scripts], plan)
+            sources = _python_sources([*to_compile, *plan.scripts], plan)
             if sources:
                 self._add_bytecode(wheel, installation, sources, hardlink_entry)
         installation.write_metadata(
@@ -185,25 +187,14 @@ class TreeWriter:
         """Write the bytecode of `sources`, and add it to the new cache entry if one is given.
 
         `sources` maps the name of each Python file in the wheel to its path relative to the tree.
-        The compiler has a cache of its own (`bytecode.py`), apart from the prepared wheels. Its key
-        is the hash of the wheel or, for a wheel that pip has built, a hash of the sources.
         """
-
-        def check_sources() -> None:
-            # Cached bytecode outlives the prepared wheel, so it must never come from an edited
-            # source, even one with the old size and time. Hashing is fast compared with compiling.
-            if wheel.prepared:
-                wheel.prepared.verify(with_hashes=True)
-
         layout = installation.plan.layout
         paths = {name: f"{installation.target}/{path}" for name, path in sources.items()}
         scripts = {script.name for script in installation.plan.scripts}
-        caches_scripts = wheel.sha256 and self._caches_script_bytecode
-        not_stored = set[str]() if caches_scripts else scripts
-        key = wheel.sha256 or digest_of(paths, not_stored)
+        key, bytecode = self._compile(wheel, paths, scripts)
         # This is the path of site-packages after the tree has been moved, with a final separator.
         final_site = os.path.join(self._root, *layout.site.split("/"), "")
-        for name, code in self._compiler.bytecode(key, paths, not_stored, check_sources).items():
+        for name, code in bytecode.items():
             path = bytecode_path(sources[name], self._suffix)
             status = os.stat(paths[name])
             # This is the source's path from site-packages, such as "../../../bin/tool.py". It is
@@ -218,6 +209,31 @@ class TreeWriter:
             else:
                 content = self._compiler.for_source(code, key, final_site + relative, status)
                 write_file(installation.add(path), [content])
+
+    def _compile(
+        self, wheel: NewWheel, paths: dict[str, str], scripts: set[str]
+    ) -> tuple[str, dict[str, bytes]]:
+        """Return the key of a wheel in the compiler's cache, and the bytecode of each source.
+
+        That cache (`bytecode.py`) is apart from the prepared wheels. `paths` maps the name of each
+        source to its present path. `scripts` are the names of those that are scripts.
+        """
+        if wheel.sha256:
+            key = wheel.sha256
+            not_stored = set[str]() if self._caches_script_bytecode else scripts
+        else:
+            # pip has built this wheel, so the key is a hash of the sources. Scripts are left out,
+            # because their first line would give each environment another key.
+            not_stored = scripts
+            key = digest_of(paths, not_stored)
+
+        def before_storing() -> None:
+            # Cached bytecode outlives the prepared wheel, so it must never come from an edited
+            # source, even one with the old size and time. Hashing is fast compared with compiling.
+            if wheel.prepared:
+                wheel.prepared.verify(with_hashes=True)
+
+        return key, self._compiler.bytecode(key, paths, not_stored, before_storing)
 
 
 def _python_sources(

@@ -32,7 +32,7 @@ def node_for_sync(settings: Settings) -> Iterator[Admin]:
         hint = "run `dpip config unset offline`, or set DPIP_OFFLINE=false for this command"
         raise UsageError("a mirror cannot be synced offline", hint=hint)
     home = settings.home
-    with control.using(home, stop_node=read_record(home) is None):
+    with control.unregistering(home, stop_node=read_record(home) is None):
         node = ensure_current(settings)
         upstream = Admin(home, node).get(NODE_UPSTREAM)
         if upstream["offline"]:
@@ -41,7 +41,7 @@ def node_for_sync(settings: Settings) -> Iterator[Admin]:
                 hint="run `dpip node stop`, sync, and start the node again",
             )
         if not _has_same_index(settings, node, upstream):
-            if node.variables is None:
+            if not node.is_automatic:
                 # The user has started it, so its settings are not ours to change.
                 raise control.SettingsDiffer(
                     f"the node's upstream is {without_credentials(upstream['url'])}, but this"
@@ -61,8 +61,8 @@ def _has_same_index(settings: Settings, node: RunningNode, upstream: NodeUpstrea
         if upstream["index_url"] != settings.index_url:
             return False
         # PIP_PROXY, for example, does not reach a node that has started by itself.
-        return node.variables is None or not lacks_connection(upstream, upstream["url"])
-    if node.variables is None and not is_of_one_command(settings.url):
+        return not node.is_automatic or not lacks_connection(upstream, upstream["url"])
+    if not node.is_automatic and not is_of_one_command(settings.url):
         # The user has started the node with its upstream, and this command names no other.
         return True
     is_same = is_upstream(settings, node.url, upstream)
