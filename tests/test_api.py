@@ -153,7 +153,7 @@ def test_the_examples_run(index: FixtureIndex, capsys: pytest.CaptureFixture[str
 def test_the_rules_of_the_home_apply(index: FixtureIndex) -> None:
     home = settings.find_home()
     assert main(["block", "click==8.0", "--why", "steals keys"]) == 0
-    with control.unregistering(home, stop_node=True):
+    with control.stopping_if_unused(home):
         found = dpip.resolve(["click"])
         assert pins(found) == ["click==7.0"]
         assert found.packages[0].url.startswith(index.url.removesuffix("simple/"))
@@ -170,7 +170,7 @@ def test_a_node_that_others_use_keeps_running(index: FixtureIndex) -> None:
     loaded = settings.load()
     users = Home(loaded.home).node_users
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as other:
-        with control.unregistering(loaded.home, stop_node=True):
+        with control.stopping_if_unused(loaded.home):
             node = control.ensure_running(loaded)
             (users / f"{other.pid}.pid").write_text(start_time(other.pid) or "")
         assert [path.stem for path in users.glob("*.pid")] == [str(other.pid)]

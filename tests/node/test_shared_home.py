@@ -72,7 +72,7 @@ def test_a_second_job_on_a_machine_does_without_the_port_of_setup(tmp_path: Path
         home.setup_record.write_text(json.dumps({"port": port}))
         home.config.write_text(f"port = {port}\noffline = true\n")
         secondary = secondary_of(home.root, "secondary")
-        with control.unregistering(secondary, stop_node=True):
+        with control.stopping_if_unused(secondary):
             second = control.ensure_running(settings.saved(secondary))
             assert urlsplit(second.url).port != port
 

@@ -5,5 +5,5 @@ and puts the `proxy/` between the two. `setup/` is for tools that run without dp
 for the place where packages go, and `git/` for dependencies in repositories.
 
 `changes.py` makes a change of the state, through the node if one is running. `node_link.py`
-restarts a node that ends during a command.
+restarts a node that ends during a command, and `node_users.py` knows which commands use it.
 """

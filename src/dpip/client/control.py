@@ -19,11 +19,9 @@ unless it is in use. A shared node is restarted only if it runs in the backgroun
 later version. A background node whose Python or installation is gone is restarted even while in
 use: it imports some modules only when it needs them, so any request may fail.
 
-Commands agree on all this through three kinds of file in the home:
-
-- `node.json` is the node's *record*. Its `variables` are the digests, or None for a shared node.
-- Each command that uses the node has a file named after its process ID, valid while it runs.
-- A lock beside those files lets one command at a time decide to start or restart the node.
+Commands learn about the running node from its *record*, the file `node.json` in the home. Its
+`variables` are the digests, or None if the user has started the node. They learn about each other
+through `node_users.py`.
 """
 
 from __future__ import annotations
@@ -35,7 +33,6 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections import Counter
 from functools import partial
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any
@@ -67,8 +64,9 @@ from dpip.base.system.processes import (
     start_time,
 )
 from dpip.base.timeouts import Timeouts
+from dpip.client.node_users import register_and_lock, unregistering
 from dpip.client.outdated import is_outdated, outdated_warning
-from dpip.home import Home, prepare
+from dpip.home import Home
 from dpip.ipc.admin import (
     CATCH_UP,
     LAUNCH,
@@ -91,7 +89,6 @@ from dpip.ipc.process import (
     read_record,
     resume_if_suspended,
     this_process,
-    wait_for_lock,
 )
 from dpip.ipc.starting import announcing_slow_start, started_node
 from dpip.settings import (
@@ -202,7 +199,7 @@ def ensure_running(settings: Settings) -> RunningNode:
     raises NodeInUse, SettingsDiffer, and the errors of `start` and `stop`.
     """
     home, variables = settings.home, _variable_digests(os.environ)
-    with _register_and_lock(home) as has_other_users:
+    with register_and_lock(home) as has_other_users:
         node = _usable_node(home)
         if node and Home(home).has_secondaries():  # Other machines use the same home.
             node = _wait_until_caught_up(home, node, with_pages=not has_other_users)
@@ -241,7 +238,7 @@ def _check_settings_for_new_node(settings: Settings) -> None:
 
 def start_if_missing(settings: Settings) -> RunningNode:
     """Return the running node as it is, or start one with the variables of this process."""
-    with _register_and_lock(settings.home):
+    with register_and_lock(settings.home):
         return _usable_node(settings.home) or _start_on_any_port(settings, os.environ)
 
 
@@ -305,7 +302,7 @@ def restart_if_outdated(home: Path) -> None:
     """Restart an outdated node, or warn if it is in use or dpip cannot restart it."""
     if (node := read_record(home)) is None or not is_outdated(node):
         return
-    with unregistering(home), _register_and_lock(home) as has_other_users:
+    with unregistering(home), register_and_lock(home) as has_other_users:
         may_restart = not has_other_users or node.has_lost_installation()
         # Another command may have replaced the node while this command waited for the lock.
         if may_restart and read_record(home) == node:
@@ -346,68 +343,18 @@ def _variable_digests(environ: Mapping[str, str]) -> dict[str, str]:
 
 
 @contextlib.contextmanager
-def _register_and_lock(home: Path) -> Iterator[bool]:
-    """Register this process as a user of the node; yield whether other processes use it too.
-
-    The block holds a lock, so only one process at a time is inside it. The registration outlasts
-    the block: it ends with the process, or with a surrounding block of `unregistering`.
-    """
-    folder, own_filename = Home(home).node_users, f"{os.getpid()}.pid"
-    timeouts = Timeouts.from_environment()
-    with contextlib.ExitStack() as stack:
-        # If the users cannot be listed, assume that there are some, so that no install loses its
-        # node.
-        has_others = True
-        # A running node goes on serving from a home that has become full or read-only.
-        with contextlib.suppress(OSError, HomeNotWritable):
-            # A node with our code has checked the home's format, which spares us importing SQLite.
-            node = read_record(home)
-            prepare(home, checks_format=not (node and node.has_our_code()))
-            folder.mkdir(exist_ok=True)
-            # The process that has the lock may have to stop one node and start another.
-            seconds = timeouts.node_start + timeouts.node_stop
-            with announcing_slow_start():
-                stack.callback(wait_for_lock(folder / "users.lock", seconds))
-            for path in folder.glob("*.pid"):
-                # The saved start time tells an ended command from a later process with its ID.
-                if path.read_text() != start_time(int(path.stem)):
-                    path.unlink()
-            has_others = any(path.name != own_filename for path in folder.glob("*.pid"))
-            (folder / own_filename).write_text(start_time(os.getpid()) or "")
-        yield has_others
-
-
-_open_blocks: Counter[Path] = Counter()
-"""The number of open `unregistering` blocks, by home."""
-_open_blocks_lock = threading.Lock()
-
-
-@contextlib.contextmanager
-def unregistering(home: Path, *, stop_node: bool = False) -> Iterator[None]:
-    """Unregister this process as a user of the node after a block, if it lives on afterwards.
-
-    `ensure_running` registers a process as a user, which keeps others from restarting the node. The
-    end of this block removes that registration and, with `stop_node`, calls `stop_if_unused`.
-    """
-    with _open_blocks_lock:
-        _open_blocks[home] += 1
+def stopping_if_unused(home: Path) -> Iterator[None]:
+    """End this process's use of the node after a block, and then call `stop_if_unused`."""
     try:
-        yield
+        with unregistering(home):
+            yield
     finally:
-        with _open_blocks_lock:
-            _open_blocks[home] -= 1
-            # A process has one file for all its blocks, which threads of the Python API may have
-            # open at the same time.
-            if not _open_blocks[home]:
-                with contextlib.suppress(OSError):
-                    (Home(home).node_users / f"{os.getpid()}.pid").unlink()
-        if stop_node:
-            stop_if_unused(home)
+        stop_if_unused(home)
 
 
 def stop_if_unused(home: Path) -> None:
     """Stop a node that is not shared, unless another process is using it. Raises StopFailed."""
-    with unregistering(home), _register_and_lock(home) as has_other_users:
+    with unregistering(home), register_and_lock(home) as has_other_users:
         node = read_record(home)
         if node and node.is_automatic and not has_other_users:
             stop(home)
@@ -422,8 +369,8 @@ def node_with_pips_index(settings: Settings) -> Iterator[RunningNode]:
     """
     if serves_others(settings.home):
         raise SettingsDiffer("the node is shared, and pip's index would change it for everybody")
-    with unregistering(settings.home, stop_node=True):
-        with _register_and_lock(settings.home) as has_other_users:
+    with stopping_if_unused(settings.home):
+        with register_and_lock(settings.home) as has_other_users:
             if has_other_users:
                 raise NodeInUse("another command is using the node with another index than pip's")
             stop(settings.home)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.cache.upstream_index import NodeUpstream, is_of_one_command, is_upstream, lacks_connection
-from dpip.client import control
+from dpip.client import control, node_users
 from dpip.features.team.status import ensure_current
 from dpip.ipc.admin import NODE_UPSTREAM, Admin
 from dpip.ipc.process import read_record
@@ -32,7 +32,8 @@ def node_for_sync(settings: Settings) -> Iterator[Admin]:
         hint = "run `dpip config unset offline`, or set DPIP_OFFLINE=false for this command"
         raise UsageError("a mirror cannot be synced offline", hint=hint)
     home = settings.home
-    with control.unregistering(home, stop_node=read_record(home) is None):
+    was_running = read_record(home) is not None
+    with node_users.unregistering(home) if was_running else control.stopping_if_unused(home):
         node = ensure_current(settings)
         upstream = Admin(home, node).get(NODE_UPSTREAM)
         if upstream["offline"]:

@@ -1,0 +1,84 @@
+"""Which commands are using the node, dpip's caching server, at this moment.
+
+A command must not restart the node while another one is installing through it. So each command
+registers itself in the *home* (dpip's data directory), with a file that is named after its process
+ID. The file counts only while that process runs, so a command that is killed leaves nothing to
+clean up. A lock beside those files lets one command at a time decide to start or restart the node.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+from collections import Counter
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import HomeNotWritable
+from dpip.base.system.processes import start_time
+from dpip.base.timeouts import Timeouts
+from dpip.home import Home, prepare
+from dpip.ipc.process import read_record, wait_for_lock
+from dpip.ipc.starting import announcing_slow_start
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+
+@contextlib.contextmanager
+def register_and_lock(home: Path) -> Iterator[bool]:
+    """Register this process as a user of the node; yield whether other processes use it too.
+
+    The block holds a lock, so only one process at a time is inside it. The registration outlasts
+    the block: it ends with the process, or with a surrounding block of `unregistering`.
+    """
+    folder, own_filename = Home(home).node_users, f"{os.getpid()}.pid"
+    timeouts = Timeouts.from_environment()
+    with contextlib.ExitStack() as stack:
+        # If the users cannot be listed, assume that there are some, so that no install loses its
+        # node.
+        has_others = True
+        # A running node goes on serving from a home that has become full or read-only.
+        with contextlib.suppress(OSError, HomeNotWritable):
+            # A node with our code has checked the home's format, which spares us importing SQLite.
+            node = read_record(home)
+            prepare(home, checks_format=not (node and node.has_our_code()))
+            folder.mkdir(exist_ok=True)
+            # The process that has the lock may have to stop one node and start another.
+            seconds = timeouts.node_start + timeouts.node_stop
+            with announcing_slow_start():
+                stack.callback(wait_for_lock(folder / "users.lock", seconds))
+            for path in folder.glob("*.pid"):
+                # The saved start time tells an ended command from a later process with its ID.
+                if path.read_text() != start_time(int(path.stem)):
+                    path.unlink()
+            has_others = any(path.name != own_filename for path in folder.glob("*.pid"))
+            (folder / own_filename).write_text(start_time(os.getpid()) or "")
+        yield has_others
+
+
+_open_blocks: Counter[Path] = Counter()
+"""The number of open `unregistering` blocks, by home."""
+_open_blocks_lock = threading.Lock()
+
+
+@contextlib.contextmanager
+def unregistering(home: Path) -> Iterator[None]:
+    """Unregister this process as a user of the node at the end of a block.
+
+    This is for a process that lives on afterwards, such as a program that uses the Python API. Its
+    registration would otherwise keep all other commands from restarting the node.
+    """
+    with _open_blocks_lock:
+        _open_blocks[home] += 1
+    try:
+        yield
+    finally:
+        with _open_blocks_lock:
+            _open_blocks[home] -= 1
+            # A process has one file for all its blocks, which threads of the Python API may have
+            # open at the same time.
+            if not _open_blocks[home]:
+                with contextlib.suppress(OSError):
+                    (Home(home).node_users / f"{os.getpid()}.pid").unlink()
