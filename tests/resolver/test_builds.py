@@ -170,7 +170,10 @@ def test_stopping_does_not_wait_until_build_requirements_are_unpacked(
     [
         (["helper>1"], "no version of helper matches"),
         (["lamp==1.0", "lamp==2.0"], "lamp==1.0 and lamp==2.0 exclude each other"),
-        (["shade", "lamp==1.0"], "shade 1.0 requires lamp==2.0"),
+        (
+            ["shade", "lamp==1.0"],
+            "lamp==1.0 and shade are required, but shade 1.0 requires lamp==2.0",
+        ),
     ],
 )
 def test_unsatisfiable_build_requirements(
@@ -180,7 +183,8 @@ def test_unsatisfiable_build_requirements(
     index.add("shade", wheel("shade", "1.0", requires=["lamp==2.0"]))
     index.add("src", source("src", requires))
     assert resolve(index, "src") == 1
-    assert f"its build requirements cannot be met: {cause}" in capsys.readouterr().err
+    _, _, said = capsys.readouterr().err.partition("its build requirements cannot be met: ")
+    assert cause in said
 
 
 def test_backend_output_of_any_kind(

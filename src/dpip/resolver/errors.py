@@ -35,8 +35,8 @@ class BadDirect(DpipError):
 
     slug = "bad-direct-requirement"
     side = "theirs"
-    lacks_build = False
-    """Whether the reason is a build that has failed, or was not allowed."""
+    needs_build = False
+    """Whether the reason is that only a build can show its dependencies, and builds are off."""
 
 
 class BuildFailed(DpipError):
@@ -44,6 +44,8 @@ class BuildFailed(DpipError):
 
     slug = "build-failed"
     side = "theirs"
+    needs_build = False
+    """Whether the build has not even been tried, because builds are turned off."""
 
 
 class CannotWrite(DpipError):

@@ -81,7 +81,7 @@ class DirectUrlReader:
         except NotOffline as error:
             return UnavailableFact("offline", error.message)
         except BuildFailed as error:
-            return UnavailableFact("build-failed", error.message)
+            return UnavailableFact("build-failed", error.message, needs_build=error.needs_build)
         except (BadMetadata, BadAnswer, HashMismatch, HttpFailure, UsageError) as error:
             return UnavailableFact("broken", error.message)
 

@@ -90,9 +90,11 @@ class SdistReader:
         """Return the build of a source tree. Raises BuildFailed if no code may run."""
         if not self._config.may_build:
             reason = self._config.why_no_builds or "builds are turned off"
-            raise BuildFailed(
+            error = BuildFailed(
                 f"{where}: its dependencies are known only after a build, but {reason}"
             )
+            error.needs_build = True
+            raise error
 
         def provide(requires: Sequence[str]) -> Sequence[Path]:
             return self._provide(requires, where, sources)

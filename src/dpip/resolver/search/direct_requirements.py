@@ -155,7 +155,7 @@ class _Walk:
             error = BadDirect(
                 f"cannot use {_shown(source)} ({source.origin}): {_why(direct, source)}"
             )
-            error.lacks_build = direct.cause == "build-failed"
+            error.needs_build = direct.needs_build
             raise error
         if source.name not in {"", direct.name}:
             raise BadDirect(

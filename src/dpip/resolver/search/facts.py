@@ -216,6 +216,8 @@ class UnavailableFact(msgspec.Struct, frozen=True):
     """One line for the error message, such as the error of the last source that was tried."""
     is_forbidden: bool = False
     """Whether an index has responded with status 403."""
+    needs_build: bool = False
+    """Of a direct reference: whether only a build can show its dependencies, and builds are off."""
 
 
 NOT_ON_INDEX = UnavailableFact("refused", "the index that is its source does not have it")

@@ -204,18 +204,21 @@ class _ProofText:
         """Return `Explanation.cause`. Call this after `render`, which folds the steps."""
         premises = self._premises(proof) if proof.parents else [proof]
         grouped = self._group_similar(premises)
-        required, clauses = [], []
+        required, unmatched, clauses = [], [], []
         for premise in premises:
             match premise.fact:
                 case Requires(parent="") as reason:
                     required.append(str(reason.requirement))
                     if remark := self.wording.why_unmatched(reason):
-                        clauses.append(remark)
+                        unmatched.append(remark)
                 case _:
                     clauses.append(grouped.get(premise) or self.wording.fact(premise))
+        if unmatched or not required:
+            return _and([*unmatched, *clauses])
         if not clauses:
             return f"{_and(required)} exclude each other"
-        return _and(clauses)
+        verb = "is" if len(set(required)) == 1 else "are"
+        return f"{_and(required)} {verb} required, but {_and(clauses)}"
 
     def _premises(self, step: Incompatibility) -> list[Incompatibility]:
         """Return the premises of a step, with merged steps replaced by their own premises."""

@@ -183,10 +183,11 @@ class CheckedRun:
 
 def _is_offline(command: Sequence[str]) -> bool:
     """Return whether uv is told to use only its cache, so that it could not get a page again."""
-    if "--no-offline" in command:
-        return False
+    # This comes first: in `uv run --offline PROGRAM --no-offline`, the latter is not uv's option.
     if "--offline" in command:
         return True
+    if "--no-offline" in command:
+        return False
     if os.environ.get("UV_OFFLINE"):
         return bool(value_of_variable("UV_OFFLINE", os.environ))
     return settings_of_uv(command, Path.cwd(), os.environ).value("offline") is True

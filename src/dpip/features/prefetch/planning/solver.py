@@ -128,7 +128,7 @@ class ToolSolver:
             reason = _conclusion(result)
         except DpipError as error:
             reason = " ".join(error.message.split())
-            needs_build = isinstance(error, BadDirect) and error.lacks_build
+            needs_build = isinstance(error, BadDirect) and error.needs_build
         if why := self._view.why_withheld(reason):
             reason = f"{reason.removesuffix('.')}; {why}"
         return unsolved(without_stand_ins(reason, request.target), needs_build=needs_build)
