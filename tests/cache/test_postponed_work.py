@@ -11,7 +11,6 @@ import pytest
 from tests.cache.downloading import wait_idle
 from tests.cache.homes import Mirror
 
-from dpip.cache.files import downloads
 from dpip.cache.files.downloads import Waiter
 from dpip.cache.files.files import Files
 from dpip.ipfs.unixfs import FileHasher
@@ -127,24 +126,6 @@ def test_all_is_done_once_tools_pause(mirror: Mirror) -> None:
 
     async def story() -> None:
         await receive(files_for(mirror, locked(mirror), Waiter.COMMAND))
-        await wait_idle(mirror.downloader)
-
-    asyncio.run(story())
-    assert later_hashes(mirror) == all_hashes()
-
-
-def test_a_large_file_is_hashed_only_when_its_command_has_ended(
-    mirror: Mirror, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(downloads, "SLOW_TO_HASH", len(DATA))
-    mirror.download_with(hash_check=0, quiet_downloads=0, quiet_tools=0)
-
-    async def story() -> None:
-        await receive(files_for(mirror, locked(mirror), Waiter.CLIENT))
-        with pytest.raises(TimeoutError):
-            await asyncio.wait_for(wait_idle(mirror.downloader), 0.3)
-        assert later_hashes(mirror) == (None, None)
-        mirror.downloader.resume_hashing()
         await wait_idle(mirror.downloader)
 
     asyncio.run(story())

@@ -119,7 +119,6 @@ class NodeCore:
         `since` is in seconds since the epoch.
         """
         await self.downloader.store_now()
-        self.downloader.resume_hashing()
         # All pages would take longer than the install.
         await self.pages.writes.finish_one()
         return sorted(map(str, self.stored.catalog.failures.since(since)))

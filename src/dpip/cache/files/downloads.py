@@ -13,8 +13,7 @@ the tool does not need is put off (`Waiter`):
 
 Only the tools of a command get a file before it is stored, because only a command can wait for
 that at its end (`store_now`). By then it is mostly done, because the tool has been installing. A
-command that starts meanwhile waits for it too. A very large file, such as PyTorch's wheel, takes a
-minute to install, so its further hashes also wait for the end of the command (`resume_hashing`).
+command that starts meanwhile waits for it too.
 """
 
 from __future__ import annotations
@@ -72,10 +71,6 @@ STORING_THREADS = 16
 """Threads that wait for the disk or a bucket. A disk commits simultaneous syncs together."""
 MAX_FOLLOW_UP_DELAY = 5.0
 """Longest time in seconds for which a follow-up waits for other downloads."""
-SLOW_TO_HASH = 32 * 2**20
-"""Bytes from which on the further hashes of a file wait for the end of its command."""
-MAX_HASH_DELAY = 120.0
-"""Longest time in seconds for which they wait. A tool that runs without dpip reports no end."""
 
 
 class Waiter(enum.Enum):
@@ -129,8 +124,6 @@ class Downloader:
         """Puts off follow-ups while any file arrives or is being stored."""
         self._until_quiet = Postponement(timeouts.quiet_tools)
         """Puts off hashing for a while longer, since the tool then installs."""
-        self._command_ended = asyncio.Event()
-        """Is set when the next command ends, and is then replaced by a new event."""
         self._hashing = asyncio.Lock()
         self._storing = ThreadPoolExecutor(STORING_THREADS, "store")
 
@@ -202,14 +195,8 @@ class Downloader:
 
     async def wait_for_follow_ups(self) -> None:
         """Wait for the follow-ups and hashes of the files stored by now, not for later ones."""
-        self.resume_hashing()
         if self._following_up:
             await asyncio.wait(set(self._following_up))
-
-    def resume_hashing(self) -> None:
-        """Stop putting off the hashes of the large files that tools have got by now."""
-        self._command_ended.set()
-        self._command_ended = asyncio.Event()
 
     def is_about_to_store(self, key: str) -> bool:
         """Return whether the tool of a command has got a file that is not stored yet."""
@@ -372,8 +359,6 @@ class Downloader:
     ) -> StoredArchive:
         """Put a verified file into the store and the catalog."""
         record, part, sha256 = transfer.record, transfer.path, result.sha256
-        # The event is taken before the tool gets the file, because its command may then end.
-        command_ended = self._command_ended
         await self._serve_before_storing(transfer)
         await self._note_digest_path(record, sha256, blake2b)
         # Before the file is in the store, where anybody could request it by its hash.
@@ -391,7 +376,7 @@ class Downloader:
                     self._archives.delete(sha256)
             raise
         if result.cid is None:
-            self._start_follow_up(self._hash_later(sha256, whole.size, command_ended))
+            self._start_follow_up(self._hash_later(sha256))
         return whole
 
     async def _note_digest_path(self, record: FileRecord, sha256: str, blake2b: str) -> None:
@@ -465,11 +450,8 @@ class Downloader:
         for follow_up in self._follow_ups:
             await follow_up(record)
 
-    async def _hash_later(self, sha256: str, size: int, command_ended: asyncio.Event) -> None:
+    async def _hash_later(self, sha256: str) -> None:
         """Compute the hashes that a download has left out. After a kill, the next node does."""
-        if size >= SLOW_TO_HASH:
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(command_ended.wait(), MAX_HASH_DELAY)
         await self._until_quiet.wait(MAX_FOLLOW_UP_DELAY)
         async with self._hashing:
             try:
