@@ -35,8 +35,10 @@ class BadDirect(DpipError):
 
     slug = "bad-direct-requirement"
     side = "theirs"
-    needs_build = False
-    """Whether the reason is that only a build can show its dependencies, and builds are off."""
+
+
+class DirectNeedsBuild(BadDirect):
+    """Only a build can show the dependencies of a direct reference, and builds are turned off."""
 
 
 class BuildFailed(DpipError):
@@ -44,8 +46,10 @@ class BuildFailed(DpipError):
 
     slug = "build-failed"
     side = "theirs"
-    needs_build = False
-    """Whether the build has not even been tried, because builds are turned off."""
+
+
+class BuildsTurnedOff(BuildFailed):
+    """A build has not even been tried, because no code may run."""
 
 
 class CannotWrite(DpipError):

@@ -19,7 +19,7 @@ from dpip.base.git_sources import GitSource
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline
 from dpip.base.http.urls import local_path, path_of, without_credentials
 from dpip.base.requirement_lines import VARIABLE
-from dpip.resolver.errors import BadMetadata, BuildFailed, HashMismatch
+from dpip.resolver.errors import BadMetadata, BuildFailed, BuildsTurnedOff, HashMismatch
 from dpip.resolver.fetch.downloads import check_hashes
 from dpip.resolver.locations import (
     check_fragment,
@@ -80,8 +80,10 @@ class DirectUrlReader:
             return self._read(url)
         except NotOffline as error:
             return UnavailableFact("offline", error.message)
+        except BuildsTurnedOff as error:
+            return UnavailableFact("needs-build", error.message)
         except BuildFailed as error:
-            return UnavailableFact("build-failed", error.message, needs_build=error.needs_build)
+            return UnavailableFact("build-failed", error.message)
         except (BadMetadata, BadAnswer, HashMismatch, HttpFailure, UsageError) as error:
             return UnavailableFact("broken", error.message)
 

@@ -23,7 +23,7 @@ from dpip.base.requirement_lines import split_marker
 from dpip.base.unpack import unpack_tar
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.config import BuildOptions, IndexConfig
-from dpip.resolver.errors import BadMetadata, BuildFailed, CannotWrite
+from dpip.resolver.errors import BadMetadata, BuildFailed, BuildsTurnedOff, CannotWrite
 from dpip.resolver.formats.requirement import unfolded
 from dpip.resolver.markers import parser as markers
 from dpip.resolver.metadata import core_metadata
@@ -87,14 +87,12 @@ class SdistReader:
         return _static(read_tree(tree), where) or self.build(tree, where, sources).metadata()
 
     def build(self, tree: Path, where: str, sources: Sequence[PackageSource] = ()) -> IsolatedBuild:
-        """Return the build of a source tree. Raises BuildFailed if no code may run."""
+        """Return the build of a source tree. Raises BuildsTurnedOff if no code may run."""
         if not self._config.may_build:
             reason = self._config.why_no_builds or "builds are turned off"
-            error = BuildFailed(
+            raise BuildsTurnedOff(
                 f"{where}: its dependencies are known only after a build, but {reason}"
             )
-            error.needs_build = True
-            raise error
 
         def provide(requires: Sequence[str]) -> Sequence[Path]:
             return self._provide(requires, where, sources)

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
-from dpip.resolver.errors import BadDirect
+from dpip.resolver.errors import BadDirect, DirectNeedsBuild
 from dpip.resolver.locations import same_place, without_password
 from dpip.resolver.search.environment import Forked
 from dpip.resolver.search.facts import (
@@ -152,11 +152,10 @@ class _Walk:
             self.unread[source.url] = None
             return
         if isinstance(direct, UnavailableFact):
-            error = BadDirect(
-                f"cannot use {_shown(source)} ({source.origin}): {_why(direct, source)}"
-            )
-            error.needs_build = direct.needs_build
-            raise error
+            message = f"cannot use {_shown(source)} ({source.origin}): {_why(direct, source)}"
+            if direct.cause == "needs-build":
+                raise DirectNeedsBuild(message)
+            raise BadDirect(message)
         if source.name not in {"", direct.name}:
             raise BadDirect(
                 f"{_shown(source)} contains {direct.name}, not {source.name} ({source.origin})"

@@ -203,8 +203,13 @@ def split_page_key(key: str) -> tuple[str, str]:
     return name, index
 
 
-Cause = Literal["not-found", "offline", "refused", "broken", "invalid", "build-failed"]
-""""invalid" is final: the metadata was read and has an error."""
+Cause = Literal[
+    "not-found", "offline", "refused", "broken", "invalid", "build-failed", "needs-build"
+]
+"""Why a fact is unavailable. "invalid" is final: the metadata was read and has an error.
+
+"needs-build" is for a direct reference whose build would be needed while builds are turned off.
+"""
 
 
 class UnavailableFact(msgspec.Struct, frozen=True):
@@ -216,8 +221,6 @@ class UnavailableFact(msgspec.Struct, frozen=True):
     """One line for the error message, such as the error of the last source that was tried."""
     is_forbidden: bool = False
     """Whether an index has responded with status 403."""
-    needs_build: bool = False
-    """Of a direct reference: whether only a build can show its dependencies, and builds are off."""
 
 
 NOT_ON_INDEX = UnavailableFact("refused", "the index that is its source does not have it")

@@ -29,7 +29,7 @@ from dpip.features.prefetch.planning.required import (
 from dpip.features.prefetch.reading.index_rules import PIP_RULE
 from dpip.features.prefetch.reading.pythons import without_stand_ins
 from dpip.resolver import Solution, UserRequirement
-from dpip.resolver.errors import BadDirect
+from dpip.resolver.errors import DirectNeedsBuild
 from dpip.resolver.inputs import parse_dependency
 from dpip.resolver.markers.environment import Target, admits_exactly
 from dpip.resolver.search.facts import Requirement, UnavailableFact
@@ -128,7 +128,7 @@ class ToolSolver:
             reason = _conclusion(result)
         except DpipError as error:
             reason = " ".join(error.message.split())
-            needs_build = isinstance(error, BadDirect) and error.needs_build
+            needs_build = isinstance(error, DirectNeedsBuild)
         if why := self._view.why_withheld(reason):
             reason = f"{reason.removesuffix('.')}; {why}"
         return unsolved(without_stand_ins(reason, request.target), needs_build=needs_build)
