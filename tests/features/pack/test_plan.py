@@ -185,6 +185,17 @@ def test_universal_means_the_common_platforms(compiled: FixtureIndex, tmp_path: 
     assert installs(archive, "3.12.0", "macosx_10_15_x86_64") is None
 
 
+def test_a_platform_that_was_not_named_is_left_out_with_a_warning(
+    index: FixtureIndex, tmp_path: Path, capsys: Capture
+) -> None:
+    index.add("app", app("missing; sys_platform == 'darwin'"))
+    archive = pack(tmp_path, index, "app", "--python-version=3.12")
+    assert installs(archive, "3.12.0", WINDOWS) == []
+    assert installs(archive, "3.12.0", MAC) is None
+    warning = "Python 3.12 on aarch64-apple-darwin: the requirements have no solution\n"
+    assert f"warning: cannot pack for {warning}" in capsys.readouterr().err
+
+
 def test_the_stable_abi_runs_on_future_pythons(compiled: FixtureIndex, tmp_path: Path) -> None:
     archive = pack(tmp_path, compiled, "app", "--python-platform=linux", "--python-version=3.14+")
     assert installs(archive, "3.30.0") == [f"lib-1-cp314-abi3-{LINUX}"]

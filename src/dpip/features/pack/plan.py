@@ -119,6 +119,14 @@ class PackPlan:
         return [f"{pythons} on {', '.join(places)}" for pythons, places in by_pythons.items()]
 
 
+class _Failure(NamedTuple):
+    """Why nothing can be packed for a platform."""
+
+    target: str
+    """The Python and the platform, in words, such as "Python 3.12 on aarch64-apple-darwin"."""
+    cause: CannotPack
+
+
 class PackPlanner:
     """Plans one archive.
 
@@ -149,20 +157,22 @@ class PackPlanner:
     def plan(self, platforms: Sequence[str | None], *, others_if_pure: bool) -> PackPlan:
         """Return the plan for these platforms. Raises CannotPack, and the errors of indexes."""
         for platform in platforms:
-            self._add_platform(platform)
+            if failure := self._add_platform(platform):
+                raise self._explained(failure)
         environments = self._plan.environments
         # Future Pythons do not count: many compiled packages have a slower pure wheel for them.
         existing = (each for each in environments if each.first_python[1] <= NEWEST_MINOR)
         if others_if_pure and any(each.is_pure and each.variables for each in existing):
             for platform in COMMON_PLATFORMS:
-                try:
-                    self._add_platform(platform)
-                except CannotPack as error:
-                    self._plan.warnings.append(error.message.partition("\n")[0])
+                # The user has not asked for this platform, so the others are packed without it.
+                if failure := self._add_platform(platform):
+                    warning = f"cannot pack for {failure.target}: {failure.cause.message}"
+                    self._plan.warnings.append(warning)
         self._plan.warnings = list(dict.fromkeys([*self._plan.warnings, *_surprises(environments)]))
         return self._plan
 
-    def _add_platform(self, platform: str | None) -> None:
+    def _add_platform(self, platform: str | None) -> _Failure | None:
+        """Add the environments of a platform to the plan, or return why that is impossible."""
         environments: list[PackedEnvironment] = []
         failures: dict[int, CannotPack] = {}
         where = f" on {platform}" if platform else ""
@@ -171,7 +181,7 @@ class PackPlanner:
                 environments += self._environments(minor, platform)
             except CannotPack as error:
                 if minor in self._named:
-                    raise self._failure(f"Python 3.{minor}{where}", error) from None
+                    return _Failure(f"Python 3.{minor}{where}", error)
                 failures[minor] = error
         if not environments:
             # A problem that remains where there is a solution says more than having none.
@@ -182,7 +192,7 @@ class PackPlanner:
                     each != sys.version_info.minor,
                 ),
             )
-            raise self._failure(f"Python 3.{minor}{where}", failures[minor])
+            return _Failure(f"Python 3.{minor}{where}", failures[minor])
         known = self._plan.environments
         known += [each for each in environments if not any(_covers(old, each) for old in known)]
         # It is no news that a program does not run on old Pythons, or compiled code on future ones.
@@ -195,8 +205,11 @@ class PackPlanner:
         for reason, minors in groupby(gaps, lambda minor: failures[minor].message):
             versions = ", ".join(f"3.{minor}" for minor in minors)
             self._plan.warnings.append(f"Python {versions}{where} left out: {reason}")
+        return None
 
-    def _failure(self, target: str, cause: CannotPack) -> CannotPack:
+    def _explained(self, failure: _Failure) -> CannotPack:
+        """Return the error for the user. If there is no solution, it has the resolver's proof."""
+        target, cause = failure.target, failure.cause
         message = cause.message
         if cause.unsolved is not None:
             # Hints take time, so they are sought only now that packing fails.
