@@ -86,6 +86,15 @@ def test_other_places(sides: Sides, option: str) -> None:
 
 
 @pytest.mark.full
+def test_the_warning_about_path_names_a_script_that_begins_with_an_underscore(
+    sides: Sides, index: FixtureIndex
+) -> None:
+    files = {"dimmer-1.0.dist-info/entry_points.txt": b"[console_scripts]\n_dim = dimmer:main\n"}
+    index.add("dimmer", wheel("dimmer", "1.0", files=files))
+    assert "The script _dim is installed in" in sides.step("install", "--user", "dimmer").output
+
+
+@pytest.mark.full
 def test_pip_is_upgraded_with_its_versioned_scripts(sides: Sides, index: FixtureIndex) -> None:
     scripts = b"[console_scripts]\npip = pip:main\npip3 = pip:main\npip3.7 = pip:main\n"
     for version in ("1.0", "2.0"):
