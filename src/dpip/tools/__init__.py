@@ -47,6 +47,7 @@ from dpip.tools.lookup import (
 )
 from dpip.tools.model import CommandLine, IndexChoice, NamedIndex, Tool, UserAgent, option_values
 from dpip.tools.programs import environment_managers_in, may_reuse_tox_environments, only_prints
+from dpip.tools.shell import commands_in_scripts, possible_arguments
 
 __all__ = [
     "TOOLS",
@@ -56,6 +57,7 @@ __all__ = [
     "Tool",
     "UserAgent",
     "command_line",
+    "commands_in_scripts",
     "environment_managers_in",
     "format_of",
     "is_lock",
@@ -65,6 +67,7 @@ __all__ = [
     "only_prints",
     "option_values",
     "package_tool",
+    "possible_arguments",
     "tool_of_file",
     "tool_of_lock",
     "tool_of_project",

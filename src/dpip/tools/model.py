@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.tools.files import nearest
+from dpip.tools.shell import possible_arguments
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -317,7 +318,7 @@ class CommandLine:
 
 def option_values(command: Sequence[str], *options: str) -> Iterator[str]:
     """Yield the values of options in a command. An argument may be a command too, for `sh -c`."""
-    for argv in (command, " ".join(command).split()):
+    for argv in possible_arguments(command):
         for arg, following in pairwise((*argv, "")):
             name, equals, value = arg.partition("=")
             if name in options and (value := value if equals else following):

@@ -110,6 +110,19 @@ def test_what_a_command_says_about_a_url(name: str, tmp_path: Path) -> None:
     assert found.origins == ({"https://forge.example"} if expected else set())
 
 
+@pytest.mark.parametrize(
+    ("script", "filename"),
+    [
+        ("pip install -r a.txt; pytest", "a.txt"),
+        ("(pip install -r a.txt)&&pytest", "a.txt"),
+        ("pip install -r 'my list.txt'", "my list.txt"),
+    ],
+)
+def test_a_file_is_found_in_a_shell_script(script: str, filename: str, tmp_path: Path) -> None:
+    (tmp_path / filename).write_text(f"lamp @ {URL} --hash=sha256:{HASH}")
+    assert named_files(ToolCommand(["sh", "-c", script], tmp_path, {})).get(URL) == HASHED
+
+
 def test_any_url_after_a_name_is_an_archive_but_no_repository(tmp_path: Path) -> None:
     command = ["pip", "install", f"lamp @ {TAG}", "desk @ git+https://git.example/desk"]
     found = named_files(ToolCommand(command, tmp_path, {}))

@@ -23,7 +23,7 @@ from dpip.resolver.project_files import (
     TomlDocument,
     script_metadata,
 )
-from dpip.tools import TOOLS, CommandLine, command_line, format_of, package_tool
+from dpip.tools import TOOLS, CommandLine, command_line, format_of, package_tool, possible_arguments
 from dpip.tools.files import nearest
 from dpip.tools.pdm import PDM, named_locks
 from dpip.tools.uv import UV
@@ -34,7 +34,8 @@ if TYPE_CHECKING:
     from dpip.resolver import UserRequirement
 
 MAX_FILES = 64
-# The options whose value is a file, such as `--requirement`, `--constraint` or `-Ur`.
+# The options whose value is a file, such as `--requirement`, `--constraint` or `-Ur`. pip accepts
+# any unambiguous beginning of a long option, so only the beginnings are matched.
 _LONG_OPTION = r"--(?:(?:with-)?requirem[\w-]*|(?:build-)?constr\w*|overrides?|script)"
 _SHORT_OPTION = r"-[UIqv]*[rcb]"
 _OPTION = re.compile(f"{_LONG_OPTION}|{_SHORT_OPTION}")
@@ -64,6 +65,7 @@ class CommandFiles:
         self.find_links: list[str] = []
         self.trusted_hosts: list[str] = []
         self.scripts: list[Path] = []
+        """The paths of Python scripts, which may have inline metadata."""
 
 
 class ToolCommand(CommandLine):
@@ -87,7 +89,7 @@ class ToolCommand(CommandLine):
         """The contents of the command's files, which are read at the first use."""
         return read_files(self.argv, self.folder, self.environ)
 
-    def scripts(self) -> dict[Path, TomlDocument]:
+    def script_metadata(self) -> dict[Path, TomlDocument]:
         """Return the inline metadata (PEP 723) of the command's scripts, where it is valid."""
         documents = {}
         for path in self.files.scripts:
@@ -128,23 +130,23 @@ def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str])
     # pdm can be told to use a lock file of another name, by which its format cannot be recognized.
     pdm_locks = {Path(name).name for name in named_locks(parsed)}
     for path in regular[:MAX_FILES]:
-        files = ProjectFiles()
+        file_reader = ProjectFiles()
         with suppress(UsageError):
             if format_of(path.name):  # the name of a lock file, such as uv.lock
-                contents.locks.append(LockText(path.name, files.text(path)))
+                contents.locks.append(LockText(path.name, file_reader.text(path)))
             elif path.suffix == ".lock" and path.name in pdm_locks:
-                contents.locks.append(LockText(PDM.lock_name, files.text(path)))
+                contents.locks.append(LockText(PDM.lock_name, file_reader.text(path)))
             elif path.suffix == ".py":
                 contents.scripts.append(path)
             elif path.suffix != ".toml":
                 # A requirements file can have any name, but a TOML file is certainly none.
-                _add_requirements(contents, path, files, folder, environ)
+                _add_requirements(contents, path, file_reader, folder, environ)
     return contents
 
 
 def _possible_file_names(command: CommandLine) -> Iterator[str]:
     """Yield the arguments that may be files. An argument may be a command too, for `sh -c`."""
-    for argv in (command.argv, " ".join(command.argv).split()):
+    for argv in possible_arguments(command.argv):
         for previous, arg in pairwise(("", *argv)):
             if option_with_value := _OPTION_WITH_VALUE.fullmatch(arg):
                 yield option_with_value[1]
@@ -160,16 +162,16 @@ def _possible_file_names(command: CommandLine) -> Iterator[str]:
 def _add_requirements(
     contents: CommandFiles,
     path: Path,
-    files: ProjectFiles,
+    file_reader: ProjectFiles,
     folder: Path,
     environ: Mapping[str, str],
 ) -> None:
     # Imported on demand: it takes 50 ms, and most commands name no such file.
     from dpip.resolver.formats.requirements_txt import RequirementsReader
 
-    reader = RequirementsReader(files.includes(), str(folder), environ, keep_going=True)
+    reader = RequirementsReader(file_reader.includes(), str(folder), environ, keep_going=True)
     inputs = reader.read(str(path))
-    contents.texts += files.texts.values()
+    contents.texts += file_reader.texts.values()
     contents.requirements += [*inputs.requirements, *inputs.constraints]
     contents.index_urls += [*filter(None, [inputs.index_url]), *inputs.extra_index_urls]
     contents.find_links += inputs.find_links

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 MAX_CACHED_LOCKS = 64
 _CACHE_FORMAT = 3
-"""Increase this if the same lock file gets another summary."""
+"""Increase this when the code that makes a summary changes, so that cached ones are not used."""
 
 
 class LockText(NamedTuple):
@@ -102,7 +102,8 @@ def _summarize(packages: list[LockedPackage]) -> LockSummary:
     for package in packages:
         hashes = [file.sha256 for file in package.files if file.sha256]
         summary.hashes.setdefault(package.name, []).extend(hashes)
-        if not (package.url or package.archive):
+        is_from_index = not (package.url or package.archive)
+        if is_from_index:
             summary.index_hashes.setdefault(package.name, []).extend(hashes)
         if archive := _without_secrets(package.archive):
             summary.archives.append((archive, hashes))

@@ -20,9 +20,8 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from contextlib import suppress
-from itertools import groupby, pairwise
+from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -37,7 +36,7 @@ from dpip.base.http.pip_config import (
 from dpip.base.system.places import PIP_FILE, environment_of, environment_program
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
-from dpip.tools import option_values, package_tool
+from dpip.tools import commands_in_scripts, option_values, package_tool
 from dpip.tools.pip import PIP
 from dpip.tools.uv import mentions_uv, mentions_uv_run
 
@@ -83,8 +82,6 @@ _LOCAL_COMMANDS = frozenset(
     {"cache", "check", "completion", "config", "freeze", "hash", "inspect", "show", "uninstall"}
 )
 """The commands of pip that ask no index, whatever their options are."""
-_SUBSTITUTION = r"\$\(([^()]*)\)|`([^`]*)`"
-"""A command substitution of the shell. The inner command is in the first or the second group."""
 _HANDLED_VARIABLES = frozenset({"PIP_PROXY", "PIP_CONFIG_FILE"})
 """Variables that are no bypass: dpip replaces PIP_PROXY, and checks the configuration file."""
 _FALSE = frozenset({"0", "n", "no", "f", "false", "off"})
@@ -143,10 +140,7 @@ def _pip_commands(command: Sequence[str]) -> Iterator[Sequence[str]]:
     if package_tool(command).takes_pip_options:
         yield command
         return
-    # An argument with spaces may be a script, as in `sh -c 'cd app && pip install six'`.
-    scripts = [arg for arg in command if len(arg.split()) > 1]
-    in_scripts = [arguments for script in scripts for arguments in _shell_commands(script)]
-    for arguments in (command, *in_scripts):
+    for arguments in (command, *commands_in_scripts(command)):
         if pip := _trailing_pip_command(arguments):
             yield pip
         for before, arg in pairwise(("", *arguments)):
@@ -174,31 +168,6 @@ def _trailing_pip_command(arguments: Sequence[str]) -> Sequence[str]:
     if _COMMANDS.isdisjoint(pip):
         return ()  # `npm install pip --save` runs no pip, and `pip show` asks no index
     return pip
-
-
-def _shell_commands(text: str) -> list[list[str]]:
-    """Split a shell script into its commands, each as a list of arguments."""
-    if inner := re.search(_SUBSTITUTION, text):
-        # In `pip install $(find . -name x) --upgrade`, pip gets the last option but not the first.
-        outer = f"{text[: inner.start()]}VALUE{text[inner.end() :]}"
-        return _shell_commands(outer) + _shell_commands(inner[1] or inner[2] or "")
-    # A newline ends a command like `;`, unless a backslash continues the line. `#` starts no
-    # comment here, because it also occurs in URLs.
-    lexer = shlex.shlex(text.replace("\\\n", ""), posix=True, punctuation_chars=";&|()\n")
-    lexer.whitespace, lexer.whitespace_split, lexer.commenters = " \t\r", True, ""
-    try:
-        arguments = list(lexer)
-    except ValueError:
-        # A quote is not closed. The argument may be no script, but a string such as "it's done".
-        arguments = text.split()
-    groups = groupby(arguments, _is_separator)
-    return [list(group) for is_separator, group in groups if not is_separator]
-
-
-def _is_separator(token: str) -> bool:
-    """Return whether a token of a shell script ends a command, as `;` and `&&` do."""
-    # The lexer joins adjacent punctuation, so `(a); b` has the token `);`.
-    return bool(re.fullmatch(r"[;&|\n]+", token.strip("()")))
 
 
 def _is_local(arguments: Sequence[str]) -> bool:

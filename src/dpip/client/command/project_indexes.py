@@ -151,7 +151,7 @@ def _all_indexes(command: ToolCommand) -> Iterator[NamedIndex]:
             is_additional = option == "--index" or "extra" in option
             yield NamedIndex(url, for_all_names=is_additional)
     yield from (NamedIndex(url, for_all_names=True) for url in command.files.index_urls)
-    for script in command.scripts().values():
+    for script in command.script_metadata().values():
         yield from _indexes_in_script(script)
     for lock in command.summaries([*command.files.locks, command.uv_lock()]):
         yield from (NamedIndex(url, file_origin=origin) for url, origin in lock.indexes)

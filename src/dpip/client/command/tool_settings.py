@@ -75,7 +75,7 @@ def has_own_certificates(command: ToolCommand) -> bool:
 
 def own_proxy(command: ToolCommand) -> tuple[str, Path | str] | None:
     """Return the name of a tool whose own proxy setting overrides dpip's, and where it is set."""
-    scripts = {path: metadata.data for path, metadata in command.scripts().items()}
+    scripts = {path: metadata.data for path, metadata in command.script_metadata().items()}
     for tool in TOOLS:
         if source := tool.own_proxy(command, scripts):
             return tool.name, source

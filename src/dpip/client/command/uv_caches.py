@@ -93,7 +93,7 @@ def _cache_settings(command: ToolCommand) -> Iterator[tuple[str, Path | None]]:
         yield name.strip("'\";"), None
     for name in command.values("XDG_CACHE_HOME"):
         yield f"{name}/uv", None
-    for path, script in command.scripts().items():
+    for path, script in command.script_metadata().items():
         if in_script := table(script.data, "tool", "uv").get("cache-dir"):
             yield str(in_script), folder / path
     # The command may run uv a second time, without `--cache-dir` or the other choices above. So the

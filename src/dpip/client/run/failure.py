@@ -93,7 +93,7 @@ def command_to_prefetch(command: ToolCommand) -> str:
         # Programs such as tox and pre-commit install packages by settings of their own.
         or environment_managers_in(command.argv)
         # A script with inline metadata has requirements of its own, and ignores the project.
-        or command.scripts()
+        or command.script_metadata()
     )
     if not must_be_run:
         return ""

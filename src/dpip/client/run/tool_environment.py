@@ -67,6 +67,7 @@ from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE, Admin
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, own_index_urls, plan_headers
 from dpip.settings import load as load_settings
 from dpip.simple.names import project_from_filename
+from dpip.tools import possible_arguments
 from dpip.tools.pip import REFRESH_ALL, is_cache_off, is_run_as_module
 from dpip.tools.pip_cache import cache_folders
 from dpip.tools.uv import fewer_downloads
@@ -465,7 +466,7 @@ def _add_tool_variables(
 def _turns_pip_cache_off(command: ToolCommand) -> bool:
     """Return whether a command's arguments, variables or pip.conf turn pip's cache off."""
     # An argument may be a whole command line too, as for `sh -c`.
-    words = " ".join(command.argv).split()
+    words = [word for arguments in possible_arguments(command.argv) for word in arguments]
     in_file = settings_on(["no-cache-dir"], command.environ).get("no-cache-dir")
     has_setting = bool(command.environ.get("PIP_NO_CACHE_DIR") or in_file)
     return is_cache_off(words, ["no-cache-dir"] if has_setting else [])

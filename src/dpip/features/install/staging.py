@@ -233,16 +233,19 @@ def _possible_roots(argv: Sequence[str], environ: Mapping[str, str]) -> list[Pat
 
     They are guessed, and Python is not asked, because its pip may be what needs the repair.
     """
-    # The last `--python` counts, if there is any. It may name a program or an environment.
-    python = Path([argv[0], *option_values(argv, "--python")][-1])
-    roots = [python if python.is_dir() else environment_of(python)]
-    if not (roots[0] / "pyvenv.cfg").exists():
-        roots += [environment_of(python.resolve()), Path(site.getuserbase())]
+    roots = []
+    # `--python` replaces the Python that runs pip. It may name a program or an environment.
+    pythons = [*option_values(argv, "--python")] or [argv[0]]
+    for python in map(Path, pythons):
+        environment = python if python.is_dir() else environment_of(python)
+        roots.append(environment)
+        if not (environment / "pyvenv.cfg").exists():
+            roots += [environment_of(python.resolve()), Path(site.getuserbase())]
     roots += map(Path, option_values(argv, "--target", "-t", "--prefix"))
     roots += [Path(environ[name]) for name in ("PIP_TARGET", "PIP_PREFIX") if environ.get(name)]
     # The Pythons of Debian and Fedora are in /usr, and install into /usr/local.
     roots += [root / "local" for root in roots]
-    return roots
+    return list(dict.fromkeys(roots))
 
 
 @contextlib.contextmanager
