@@ -297,5 +297,5 @@ def test_a_tool_that_rejects_the_certificate_of_the_proxy_gets_no_way_around_the
         proxy.note_rejection(origin_of(url))
     proxy.close()
     assert {
-        name for name, url in urls.items() if not proxy.routing.guards(origin_of(url))
+        name for name, url in urls.items() if not proxy.routing.may_intercept(origin_of(url))
     } == may_reach

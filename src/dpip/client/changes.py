@@ -9,8 +9,8 @@ The function's arguments and its result must be JSON values, and the node must k
 its name: see `StateChanges` in `node/admin/operations.py`.
 
 Do not check beforehand whether there is anything to do: leave that to the function. On a team with
-several servers, the answer "nothing to do" must also hold on all of them, and `change` waits until
-it does (`State.command`).
+several servers, this server's copy of the database may be behind the others. `change` allows for
+that, even if the function changes nothing (`State.command`).
 """
 
 from __future__ import annotations

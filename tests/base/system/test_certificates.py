@@ -71,7 +71,7 @@ def test_a_tool_that_leaves_after_the_handshake_is_named_and_gets_a_tunnel(tmp_p
                 connection.connect()
                 with contextlib.suppress(OSError):
                     connection.sock.unwrap()  # returns when the proxy has closed its end
-        assert ("https", HOST, 443) not in proxy.routing.guarded_origins
+        assert ("https", HOST, 443) not in proxy.routing.known_origins
     [line] = proxy.routing.report.lines()
     assert f"did not accept dpip's certificate for {HOST}; after `dpip setup`" in line
 

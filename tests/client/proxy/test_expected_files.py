@@ -25,7 +25,9 @@ def test_which_hosts_go_through_the_node(
     routing: Routing, takes_all: bool, guarded: list[str]
 ) -> None:
     routing.takes_all_hosts = takes_all
-    assert [url for url in (INDEX, OTHER, EXEMPT) if routing.guards(origin_of(url))] == guarded
+    assert [
+        url for url in (INDEX, OTHER, EXEMPT) if routing.may_intercept(origin_of(url))
+    ] == guarded
 
 
 def test_a_page_vouches_for_a_file_unless_the_command_requires_its_url(routing: Routing) -> None:

@@ -180,6 +180,14 @@ def test_a_command_repairs_the_folder_that_it_names(root: Path, way: str) -> Non
     assert read(root) == OLD
 
 
+def test_an_environment_whose_path_has_a_space_is_repaired(root: Path) -> None:
+    with killed_afterwards(root) as transaction:
+        upgrade(transaction)
+    moved = root.rename(root.with_name("My Projects"))
+    assert repair([str(root / "bin" / "python"), "--python", str(moved), "install"], {})
+    assert read(moved) == OLD
+
+
 def test_a_running_install_needs_no_repair(root: Path) -> None:
     assert not repair([str(root)], {})
     with staging(root):
@@ -292,6 +300,15 @@ def test_a_folder_is_removed_whole_only_if_nothing_else_is_in_it(tmp_path: Path)
     write(tmp_path, dict.fromkeys(["a/x", "a/b/x", "ab/x", "ab/deep/mine"], ""))
     removed = topmost(os.fspath(tmp_path / name) for name in ("a/x", "a/b/x", "ab/x", "gone"))
     assert removed == [str(tmp_path / "a"), str(tmp_path / "ab/x")]
+
+
+@needs_symlinks
+def test_a_link_in_a_package_does_not_stay_for_the_new_version_to_be_written_through(
+    tmp_path: Path,
+) -> None:
+    write(tmp_path, {"lamp/__init__.py": "", "mine/settings.txt": ""})
+    (tmp_path / "lamp/data").symlink_to(tmp_path / "mine")
+    assert topmost([str(tmp_path / "lamp/__init__.py")]) == [str(tmp_path / "lamp")]
 
 
 def test_a_second_signal_does_not_interrupt_the_rollback() -> None:

@@ -24,7 +24,8 @@ another process has written takes effect at once, and nothing has to be invalida
 *Upstream* is the node's default index, usually PyPI. A *followed* index is one on IPFS whose
 packages the node offers too, such as a *snapshot* (an offline bundle of packages). Each project
 name has one *source*: upstream, unless the user has *routed* the name to another, such as a private
-index. A *peer* is another node. In a *quarantine* (PEP 792), an index marks a project as unsafe.
+index. A followed index is *closed* if no other source may supply its projects. A *peer* is another
+node. In a *quarantine* (PEP 792), an index marks a project as unsafe.
 """
 
 from __future__ import annotations
@@ -134,11 +135,11 @@ class _Lookup:
     def is_patient(self) -> bool:
         """Whether to wait for an index that is only slow, rather than serve the stored page."""
         etag = self.stored.record.etag if self.stored else None
-        # The index is "optional" if the node has snapshots. `is_current` then says whether the
-        # index has confirmed the stored page. If not, the page may list the files of a snapshot in
-        # place of those of the index, and so is a poor substitute.
-        is_unconfirmed = self.client.health.is_optional() and not self.client.is_current(etag)
-        return self.client.is_tool or is_unconfirmed
+        # If the node has snapshots, a stored page that the index has not confirmed may list only
+        # their files. It is then worth waiting for the index's own page.
+        has_snapshots = self.client.health.is_optional()
+        may_be_incomplete = has_snapshots and not self.client.is_current(etag)
+        return self.client.is_tool or may_be_incomplete
 
 
 class PageCache:
@@ -165,7 +166,7 @@ class PageCache:
         self.client = client
         self._writes = writes
         self._timeouts = timeouts
-        self._source = source
+        self._source_name = source
         self._private_files = private_files
         self._now = now
         self._running: dict[tuple[str, Hashable], _Running] = {}
@@ -188,7 +189,8 @@ class PageCache:
         """Return a page as its index has it, or had it. No filter has been applied.
 
         `client` is a tool's client; by default the node's own is used. `others` are caches of the
-        same index for other credentials, whose pages are better than none in an outage. Raises
+        same index for other credentials, whose pages are better than none in an outage. The first
+        of them also stores the refusals that only a tool has got (see `_store_refusal`). Raises
         ProjectNotFound, UpstreamUnavailable and UpstreamInvalid.
         """
         client, name = client or self.client, request.name
@@ -201,6 +203,7 @@ class PageCache:
         is_nodes_client = client is self.client
         if is_nodes_client and client.policy.offline and self.client.is_readable_offline:
             # A followed index may have the page on the local disk, as an imported snapshot does.
+            # It is only stored here, and the steps below then find it in the catalog.
             with contextlib.suppress(DpipError):
                 await self._fetch_and_store(self._look_up(request, client))
         lookup = self._look_up(request, client, others)
@@ -240,15 +243,15 @@ class PageCache:
         record = self.catalog.page_record(name)
         if record is None:
             return None
-        if record.source != self._source:
+        if record.source != self._source_name:
             # The user has since routed the name to another source, or has removed its route.
             return None
         if not record.is_from(client.index_url):
             # Upstream was another index then, as before a change of `index-url` in pip.conf.
             return None
         if record.confirmed_at < self.client.valid_since:
-            # The user has since followed a *closed* index, one that is the only source of its
-            # projects. If it has this name, upstream's page must not be served.
+            # The user has since followed a closed index. If that has this name, upstream's page
+            # must not be served.
             return None
         if record.absent:
             # A 401 or a redirect that a tool has got does not mean that the index lacks the name.
@@ -376,15 +379,8 @@ class PageCache:
 
     def _after_failure(self, lookup: _Lookup, error: DpipError, *, otherwise: DpipError) -> Page:
         """Return the stored page after a request has failed with `error`, or raise `otherwise`."""
-        # If a followed index has this project and has failed, its error may give the prefix of its
-        # links. A stored page with other links must not be served: it may be upstream's, from
-        # before the followed index had the project.
-        url_prefix = error.context.get(ONLY_FILES_AT)
-        if url_prefix and (fallback := self._fallback(lookup)):
-            content = fallback.answer.content
-            files = content.project.files if content else ()
-            if not all(file.url.startswith(url_prefix) for file in files):
-                raise otherwise
+        if self._has_foreign_links(lookup, error):
+            raise otherwise
         if isinstance(error, UpstreamUnavailable):
             return self._during_outage(lookup, otherwise=otherwise)
         # The index has answered, but with an old or unreadable page. Its files can be downloaded.
@@ -397,6 +393,21 @@ class PageCache:
         return replace(
             self._stored_page(lookup.stored), is_stale=True, is_newer_than_index=is_older_page
         )
+
+    def _has_foreign_links(self, lookup: _Lookup, error: DpipError) -> bool:
+        """Return whether a followed index has failed, and the stored page has files of another.
+
+        Such a page may be upstream's, from before the followed index had the project.
+        """
+        # The error of a followed index says how the URLs of its own files begin.
+        url_prefix = error.context.get(ONLY_FILES_AT)
+        if not url_prefix:
+            return False
+        fallback = self._fallback(lookup)
+        if fallback is None or fallback.answer.content is None:
+            return False
+        files = fallback.answer.content.project.files
+        return not all(file.url.startswith(url_prefix) for file in files)
 
     def _during_outage(self, lookup: _Lookup, *, otherwise: DpipError) -> Page:
         """Return the last page of an index that cannot be asked, or repeat its last refusal."""
@@ -508,29 +519,39 @@ class PageCache:
         delivers the bytes of the response, because the tool may not need more. If the catalog has
         nothing about the project yet, those are usually decoded and stored in the background.
         """
-        name, client, now = lookup.name, lookup.client, self._now()
-        if fetched.project is None:
-            assert fetched.response is not None, "a page that is not decoded is a response"
-            received = _ReceivedContent(name, fetched.response, self.catalog)
-            page = Page(name, received, self.catalog.index_url)
-            if not client.may_store(fetched.response):
-                return page
-            # The rules have to know at once if this page begins or ends a quarantine. It can end
-            # one only if one is on record, and begin one only if it contains that status.
-            quarantine = last_quarantine(self.catalog, PageRecord(name, now, source=self._source))
-            is_urgent = quarantine is not None or QUARANTINED.encode() in fetched.response.body
-            if self.catalog.page_record(name) is None and not is_urgent:
-                # There is nothing to compare the page with, so the tool need not wait for it.
-                write = partial(self._store_first, lookup, fetched.response, now)
-                # A page that another node has passed on (its `sender`) is written without delay.
-                # Otherwise, files that are downloaded meanwhile would not be attributed to it.
-                postpone = client.may_postpone and not fetched.response.sender
-                self._writes.add(name, write, len(fetched.response.body), postpone=postpone)
-                return page
-            fetched = await decoded(fetched.response, name, client.index_url)
-            if not client.is_page(fetched):
-                # It is some other web page. The tool gets it, but it is not stored.
-                return page
+        if fetched.project is not None:
+            return await self._store_decoded(lookup, fetched, self._now())
+        assert fetched.response is not None, "a page that is not decoded is a response"
+        return await self._store_response(lookup, fetched.response, self._now())
+
+    async def _store_response(self, lookup: _Lookup, response: PageResponse, now: float) -> Page:
+        """Store the undecoded response that a tool's client has got, unless it is no page."""
+        name, client = lookup.name, lookup.client
+        received = _ReceivedContent(name, response, self.catalog)
+        page = Page(name, received, self.catalog.index_url)
+        if not client.may_store(response):
+            return page
+        # The rules have to know at once if this page begins or ends a quarantine. It can end
+        # one only if one is on record, and begin one only if it contains that status.
+        quarantine = last_quarantine(self.catalog, PageRecord(name, now, source=self._source_name))
+        is_urgent = quarantine is not None or QUARANTINED.encode() in response.body
+        if self.catalog.page_record(name) is None and not is_urgent:
+            # There is nothing to compare the page with, so the tool need not wait for it.
+            write = partial(self._store_first, lookup, response, now)
+            # A page that another node has passed on (its `sender`) is written without delay.
+            # Otherwise, files that are downloaded meanwhile would not be attributed to it.
+            postpone = client.may_postpone and not response.sender
+            self._writes.add(name, write, len(response.body), postpone=postpone)
+            return page
+        fetched = await decoded(response, name, client.index_url)
+        if not client.is_page(fetched):
+            # It is some other web page. The tool gets it, but it is not stored.
+            return page
+        return await self._store_decoded(lookup, fetched, now)
+
+    async def _store_decoded(self, lookup: _Lookup, fetched: Fetched, now: float) -> Page:
+        """Store a decoded page at once, and return it with what the catalog knows besides."""
+        name, client = lookup.name, lookup.client
         self._refuse_if_older(self.last_answer(name, client), fetched)
         with _ignoring_disk_errors(name):
             await self._store(name, fetched, now)
@@ -575,13 +596,13 @@ class PageCache:
         if self._private_files is not None and fetched.project is not None:
             project = self.catalog.with_known_facts(replace(fetched.project, name=name))
             self._private_files.add_page(list(to_records(project)))
-        await store_page(self.catalog, name, fetched, now=now, source=self._source)
+        await store_page(self.catalog, name, fetched, now=now, source=self._source_name)
 
     async def _store_refusal(self, lookup: _Lookup, error: ProjectNotFound) -> None:
         """Store that the index has no page, or none for this client."""
         name, client = lookup.name, lookup.client
         absent = PageRecord(
-            name, self._now(), absent=True, source=self._source, origin=client.index_url
+            name, self._now(), absent=True, source=self._source_name, origin=client.index_url
         )
         cache = self
         if isinstance(error, IndexRefusal):
@@ -632,9 +653,9 @@ class PageCache:
     async def mark_absent(self, name: str, at: float, sender: str) -> None:
         """Record that a trusted peer reports a project as deleted.
 
-        `at` is the time of the latest page that is known to be deleted: a later one is accepted.
+        `at` is in seconds since the epoch. A page that is newer than that is still accepted.
         """
-        absent = PageRecord(name, at, absent=True, source=self._source, sender=sender)
+        absent = PageRecord(name, at, absent=True, source=self._source_name, sender=sender)
         await asyncio.wrap_future(self.catalog.put_absence(absent))
 
     def expire(self, name: str) -> None:
@@ -668,7 +689,7 @@ class PageCache:
         while batch := self.catalog.page_names(after=last_name):
             for name, serial, source in batch:
                 last_name = name
-                if source == self._source:
+                if source == self._source_name:
                     yield ProjectEntry(name, serial)
 
     async def close(self) -> None:
@@ -749,9 +770,9 @@ def _replaces_stored_answer(refusal: IndexRefusal, stored: StoredAnswer | None) 
         # An expired token gets 401 or 403, or a redirect to a login form. The project still exists.
         return False
     # Some registries hide a private project behind 404 from those who have not authenticated.
-    page = stored.content.head
+    head = stored.content.head
     lacks_credentials = (
-        page is not None and page.has_credentials and not refusal.response.has_credentials
+        head is not None and head.has_credentials and not refusal.response.has_credentials
     )
     return not lacks_credentials
 

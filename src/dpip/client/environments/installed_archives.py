@@ -8,8 +8,8 @@ of its release are used. If there are none, pip's cache is searched. That cache 
 hash of their URL, so each cached file with the right size is hashed, and compared with the hashes
 on the project's page. Those pages are in the *catalog*, dpip's database of what indexes list.
 
-A parameter `contents` is the store, which has two layers. `contents.files` holds the complete files
-as they were downloaded. `contents` itself lists the archives that have been given a root.
+The store has two layers. The *downloads* (`content_store.files`) are the complete files as they
+came from an index. The *content store* lists the archives that have been given a root.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import PageFetcher
     from dpip.ipfs import CID
     from dpip.ipfs.archive import ArchiveStore
-    from dpip.ipfs.disk import Archives as Contents
+    from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
     from dpip.simple.filenames import Release
     from dpip.store.catalog.catalog import Catalog
@@ -67,7 +67,7 @@ class InstalledArchives(NamedTuple):
 
     roots: list[CID]
     """The CIDs of the archives that the store has now."""
-    taken: list[str]
+    from_pip_cache: list[str]
     """The names of the files that were imported from pip's cache."""
     missing: list[str]
     """The releases for which no archive was found, as "NAME VERSION"."""
@@ -94,18 +94,18 @@ def installed() -> dict[Release, str | None]:
 
 
 async def _fetch_missing_pages(
-    settings: Settings, names: Iterable[str], filtered: FilterUpstream
+    settings: Settings, names: Iterable[str], apply_mirror_rules: FilterUpstream
 ) -> None:
     """Fetch the pages that the catalog lacks, for projects from the default index (upstream).
 
-    Errors are ignored. The pages are stored, and dpip's server will serve them later. So `filtered`
-    applies the user's rules to upstream, as the server would have.
+    Errors are ignored. The pages are stored, and dpip's server will serve them later. So the user's
+    mirror rules are applied to upstream, as the server would have done.
     """
     upstream = ConfiguredIndex(settings)
     async with contextlib.aclosing(upstream):
         with Databases(settings.home) as databases:
             catalog, routes = databases.catalog, databases.routes()
-            source = filtered(upstream, settings.home, catalog)
+            source = apply_mirror_rules(upstream, settings.home, catalog)
             client = ConfiguredClient(upstream, source, FreshnessPolicy())
             pages = PageCache(catalog, client, PageWrites(settings.timeouts), settings.timeouts)
 
@@ -118,33 +118,35 @@ async def _fetch_missing_pages(
 
 
 def archives_of(
-    settings: Settings, contents: Contents, filtered: FilterUpstream
+    settings: Settings, content_store: Archives, apply_mirror_rules: FilterUpstream
 ) -> InstalledArchives:
     """Find the archives of the installed releases, and import those that only pip's cache has."""
     releases = installed()
-    result = InstalledArchives(roots=[], taken=[], missing=[])
+    result = InstalledArchives(roots=[], from_pip_cache=[], missing=[])
     if not settings.offline:
-        asyncio.run(_fetch_missing_pages(settings, [name for name, _ in releases], filtered))
+        asyncio.run(
+            _fetch_missing_pages(settings, [name for name, _ in releases], apply_mirror_rules)
+        )
     with Databases(settings.home) as databases:
         catalog = databases.catalog
         files_by_release = {release: _files_of_release(catalog, release) for release in releases}
         to_import = []
         for files in files_by_release.values():
-            if not any(_is_stored(contents, file) for file in files):
+            if not any(_is_stored(content_store, file) for file in files):
                 # `OWN_INDEX` is the index that dpip's server offers. Files of other indexes may be
                 # private, and only the server can mark them so.
                 to_import += [file for file in files if file.index_url == OWN_INDEX]
         if to_import:
-            result.taken.extend(_import_cached(to_import, contents.files, catalog))
+            result.from_pip_cache.extend(_import_cached(to_import, content_store.files, catalog))
 
-        stored_roots = _stored_roots_by_release(contents)
+        stored_roots = _stored_roots_by_release(content_store)
         for release, sha256 in releases.items():
             # A root is found by the hash that pip has recorded, by the files on the project's
             # pages, or by the name of a stored file. The key is the SHA-256, so each counts once.
             roots: dict[str, CID] = {}
-            if sha256 and (archive := contents.find(sha256)):
+            if sha256 and (archive := content_store.find(sha256)):
                 roots[sha256] = archive.root
-            roots |= _roots(contents, files_by_release[release])
+            roots |= _ensure_roots(content_store, files_by_release[release])
             roots |= stored_roots.get(release, {})
             result.roots.extend(roots.values())
             if not roots:
@@ -153,7 +155,7 @@ def archives_of(
     return result
 
 
-def files_named_by(text: str) -> tuple[str, Callable[[str], bool]] | None:
+def parse_selector(text: str) -> tuple[str, Callable[[str], bool]] | None:
     """Return the project of a file name or a requirement, and a test for the names of its files."""
     if release := release_of(text):
         project, _ = release
@@ -171,19 +173,21 @@ def files_named_by(text: str) -> tuple[str, Callable[[str], bool]] | None:
     return name, matches
 
 
-def matching_archives(home: Path, contents: Contents, text: str) -> list[CID]:
+def matching_archives(home: Path, content_store: Archives, text: str) -> list[CID]:
     """Return the roots of the stored archives that a file name or a requirement matches."""
-    if (selection := files_named_by(text)) is None:
+    if (selection := parse_selector(text)) is None:
         return []
     name, matches = selection
     with Databases(home) as databases:
         files = databases.catalog.files_of_all_indexes(name)
-    roots = _roots(contents, [file for file in files if matches(file.filename)])
+    roots = _ensure_roots(content_store, [file for file in files if matches(file.filename)])
     if release_of(text):
-        # The text is a file name, and not a requirement.
+        # The caller has already looked for this file name in the content store.
         return list(roots.values())
     stored_roots = {
-        archive.sha256: archive.root for archive in contents.listing() if matches(archive.filename)
+        archive.sha256: archive.root
+        for archive in content_store.listing()
+        if matches(archive.filename)
     }
     return list((stored_roots | roots).values())
 
@@ -195,44 +199,44 @@ def _files_of_release(catalog: Catalog, release: Release) -> list[FileRecord]:
     return [file for file in files if file.sha256 and release_of(file.filename) == release]
 
 
-def _is_stored(contents: Contents, file: FileRecord) -> bool:
+def _is_stored(content_store: Archives, file: FileRecord) -> bool:
     sha256 = file.sha256 or ""
-    return bool(contents.files.find(sha256, file.filename) or contents.find(sha256))
+    return bool(content_store.files.find(sha256, file.filename) or content_store.find(sha256))
 
 
-def _stored_roots_by_release(contents: Contents) -> dict[Release, dict[str, CID]]:
+def _stored_roots_by_release(content_store: Archives) -> dict[Release, dict[str, CID]]:
     """Return the roots of all stored archives, by their release and then by their SHA-256."""
     by_release: dict[Release, dict[str, CID]] = {}
-    for archive in contents.listing():
+    for archive in content_store.listing():
         release = release_of(archive.filename)
         if release is not None:
             by_release.setdefault(release, {})[archive.sha256] = archive.root
     return by_release
 
 
-def _roots(contents: Contents, files: list[FileRecord]) -> dict[str, CID]:
+def _ensure_roots(content_store: Archives, files: list[FileRecord]) -> dict[str, CID]:
     """Return the roots of those files that are completely downloaded, by their SHA-256.
 
     A file has a root only once it is in the IPFS content store, so it is added there if necessary.
     """
     roots = {}
     for file in files:
-        downloaded = contents.files.find(file.sha256 or "", file.filename)
+        downloaded = content_store.files.find(file.sha256 or "", file.filename)
         if downloaded is not None:
             with ipfs_errors():
-                archive = contents.add(downloaded.sha256)
+                archive = content_store.add(downloaded.sha256)
             roots[archive.sha256] = archive.root
     return roots
 
 
 def _import_cached(
-    files: list[FileRecord], archives: ArchiveStore, catalog: Catalog
+    files: list[FileRecord], downloads: ArchiveStore, catalog: Catalog
 ) -> Iterator[str]:
     """Import files from pip's cache; yield their names."""
     try:
         cache = Path(run_pip(environment_python(), "cache", "dir").strip())
     except PipMissing:
-        return  # the cache is disabled
+        return  # This is also raised if pip fails, as `pip cache dir` does when the cache is off.
     files_by_hash = {file.sha256: file for file in files}
     sizes = {file.size for file in files}
     # If the size of any file is unknown, all files in the cache have to be hashed.
@@ -241,10 +245,10 @@ def _import_cached(
         sha256 = hashlib.sha256(body).hexdigest()
         if (file := files_by_hash.pop(sha256, None)) is None:
             continue
-        part = inside(archives.scratch, f"{sha256}-{ORIGIN}.part")
+        part = inside(downloads.scratch, f"{sha256}-{ORIGIN}.part")
         with disk_errors(part):
             part.write_bytes(body)
-            stored = archives.put(part, sha256, file.filename)
+            stored = downloads.put(part, sha256, file.filename)
         record = ArchiveRecord(
             sha256=sha256,
             filename=file.filename,

@@ -52,13 +52,14 @@ _OPTIONS_WITH_VALUE = frozenset(
     }
 )
 """The options of `git clone`, `git fetch` and `git checkout` whose value is the next argument."""
-_LEAVE_PATH = """rest=":$PATH:"
+_REMOVE_SELF_FROM_PATH = """rest=":$PATH:"
 case "$rest" in *:"$own":*)
   rest="${rest%%:"$own":*}:${rest#*:"$own":}" && rest="${rest#:}" && PATH="${rest%:}"
 esac
 """
 """Shell code that removes the script's folder, `$own`, from PATH. The real `git` may be the shim of
-a version manager, which looks for git on PATH again and would find this script."""
+a version manager, which looks for git on PATH again and would find this script. PATH is enclosed
+in colons for the search, so that its first and last folders are found like the others."""
 _IF_PRUNING = """case " $* " in *" fetch "*|*" pull "*|*" remote "*)
   case " $* " in *" --prune "*|*" remote prune "*) {command};; esac
   for word; do
@@ -66,9 +67,10 @@ _IF_PRUNING = """case " $* " in *" fetch "*|*" pull "*|*" remote "*)
   done
 esac
 """
-"""Shell code that runs `command` if the call prunes branches, as `git fetch --prune` does. A stored
-repository lacks most branches, so pruning by it would delete them from a user's clone. Such a call
-therefore goes to the host, as it would without dpip. No package tool makes one."""
+"""Shell code that runs `command` if the call prunes branches, as `git fetch --prune` does. The
+loop finds the short option `-p`, also in a group such as `-qp`. A stored repository lacks most
+branches, so pruning by it would delete them from a user's clone. Such a call therefore goes to the
+host, as it would without dpip. No package tool makes one."""
 
 
 class GitCall(NamedTuple):
@@ -96,7 +98,10 @@ class GitWrapper:
         self._log = folder / "calls"
 
     def install(self, environ: Mapping[str, str], settings: Mapping[str, str]) -> dict[str, str]:
-        """Write the script, which gives git `settings`; return the new PATH, or {} on failure."""
+        """Write the script, which passes `settings` to git.
+
+        Returns the variables for the command, `{"PATH": …}`, or {} if no script can be used.
+        """
         program = find_program("git", absolute_search_path(environ))
         if os.name == "nt" or program is None:
             return {}
@@ -104,13 +109,14 @@ class GitWrapper:
         log = shlex.quote(str(self._log))
         self._programs.mkdir()
         script = self._programs / "git"
-        # The settings also reach git in variables, numbered after the user's own. Going back to the
-        # user's GIT_CONFIG_COUNT makes git ignore them.
+        # `redirects.py` also puts the settings into the variables GIT_CONFIG_KEY_<n>, after any of
+        # the user's. git reads only the first GIT_CONFIG_COUNT of them, so with the user's own
+        # count it ignores those of dpip.
         count = shlex.quote(environ.get("GIT_CONFIG_COUNT", "0"))
         run_without_settings = f'export GIT_CONFIG_COUNT={count}; exec {shlex.quote(program)} "$@"'
         script.write_text(
             "#!/bin/sh\n"
-            f"own={shlex.quote(str(self._programs))}\n{_LEAVE_PATH}"
+            f"own={shlex.quote(str(self._programs))}\n{_REMOVE_SELF_FROM_PATH}"
             f"{_IF_PRUNING.format(command=run_without_settings)}"
             f"""printf '%s\\0' {_CALL_MARKER} "$PWD" "$@" 2> /dev/null >> {log}\n"""
             f'exec {shlex.join([program, *options])} "$@"\n',
@@ -144,7 +150,8 @@ def fetched_sources(calls: Iterable[GitCall]) -> list[GitSource]:
     """
     sources: list[GitSource] = []
     awaiting_revision: dict[str, GitSource] = {}
-    """By folder, the repositories that were cloned or fetched, but whose revision is not known."""
+    """By folder, the repositories that were cloned or fetched, until a later call names a revision.
+    If none does, the source counts as it is: with the branch of `git clone -b`, or without any."""
     remotes: dict[str, GitSource] = {}
     """By folder, the remotes that were added, but from which nothing has been fetched yet."""
     for call in calls:
@@ -154,6 +161,7 @@ def fetched_sources(calls: Iterable[GitCall]) -> list[GitSource]:
             awaiting_revision[folder] = remotes.pop(folder)
         match subcommand, operands:
             case "clone", [url, *rest]:
+                # pip's first step.
                 name = rest[0] if rest else url.rstrip("/").removesuffix(".git").split("/")[-1]
                 target = os.path.realpath(os.path.join(folder, name))  # noqa: PTH118
                 if target in awaiting_revision:
@@ -161,18 +169,20 @@ def fetched_sources(calls: Iterable[GitCall]) -> list[GitSource]:
                     sources.append(awaiting_revision[target])
                 awaiting_revision[target] = GitSource(url, branch)
             case "remote", ["add", "origin", url]:
+                # pre-commit's first step.
                 remotes[folder] = GitSource(url, "")
             case ("fetch", ["origin", revision]) | (
                 "show-ref" | "checkout" | "switch" | "reset",
                 [revision],
             ):
-                # The first such call in a folder shows which revision the tool wants.
+                # The second step of pip or pre-commit. Only the first such call in a folder counts.
                 if source := awaiting_revision.pop(folder, None):
                     name = _revision_in(revision).removeprefix("origin/")
                     sources.append(source._replace(revision=name))
             case "fetch", ["origin", *_]:
                 pass  # The cases below would mistake "origin" for a URL.
             case "fetch", [url, *refspecs] if "*" not in "".join(refspecs):
+                # uv names the URL and the revision in one call.
                 sources += (GitSource(url, _revision_in(refspec)) for refspec in refspecs)
             case "fetch", [url, *_]:
                 # For the short id of a commit, uv fetches all branches, and then looks it up.

@@ -217,7 +217,7 @@ class _Requests:
         if proxy.routing.node.is_at(origin):
             # Any program that names the node gets its answer, with private packages.
             return True
-        if not proxy.routing.guards(origin):
+        if not proxy.routing.may_intercept(origin):
             return False
         if self._is_tool is None:
             self._is_tool = is_tool(proxy, self._client, request)

@@ -10,11 +10,13 @@ server. The proxy handles a connection in one of two ways:
 
 Plain HTTP requests are divided in the same way, without TLS.
 
+Only package tools are intercepted, which are recognized by their User-Agent or by their process.
+Other programs, such as git, npm or curl, are always tunnelled, even to the host of an index: they
+have their own ideas of whom to trust, and want the host's own answer.
+
 If the user has *rules*, such as blocked releases, package tools are intercepted for every host: a
 script may name an index that dpip has not found. The same holds with a `--find-links` page, whose
-files may be anywhere. Other programs, such as git, npm or curl, are always tunnelled, even to the
-host of an index: they have their own ideas of whom to trust, and want the host's own answer. A
-package tool is recognized by its User-Agent or by its process.
+files may be anywhere.
 
 Where the node answers 421, the request is not for an index, and the host itself gets it.
 Connections to hosts use the proxy and the certificates that the user has configured. The proxy
@@ -81,8 +83,8 @@ class Proxy:
         """Note whether a TLS connection was used, to detect a tool that rejects the certificate.
 
         A tool that verifies certificates through macOS or Windows completes the handshake, and then
-        leaves without a request. A tool that has opened a spare connection does so too, but it also
-        uses another one.
+        leaves without a request. A tool that has opened a spare connection does so too, but then
+        it sends a request on a second connection.
         """
         if has_request:
             self._accepted.add(origin)

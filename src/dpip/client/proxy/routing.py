@@ -13,8 +13,8 @@ The node's *upstream* is its main index, and an *extra index* is any other index
 A tool's request for a file says neither where the tool has found the URL, nor which hash it
 expects. So the `Routing` also keeps these facts, and `node_requests.py` sends them along:
 
-1. pip asks for https://index.example/simple/lamp/. `guards` says that the node answers for that
-   origin, and `note_page` remembers that the page of lamp came from this index.
+1. pip asks for https://index.example/simple/lamp/. `may_intercept` says that the node answers for
+   that origin, and `note_page` remembers that the page of lamp came from this index.
 2. pip asks for lamp-1.0.tar.gz. `expected` returns that index, in whose page the node can look up
    the file's hash. If the command has a lock file, `locked_for` adds what that allows.
 """
@@ -122,7 +122,7 @@ class Routing:
         self.add_extra(extra, {*map(origin_of, indexes)})
         self.index_origins = {*map(origin_of, indexes), *self.extra}
         """The origins of the indexes that are known at the start of the command."""
-        self.guarded_origins = {origin_of(node.url), *self.index_origins}
+        self.known_origins = {origin_of(node.url), *self.index_origins}
         """The node's origin and `index_origins`, less those that `leave_to_tools` has removed."""
         self._left_to_tools: set[Origin] = {*map(origin_of, exempt or ())}
         """Origins that tools reach by themselves: exempt ones, and those of `leave_to_tools`."""
@@ -161,13 +161,13 @@ class Routing:
             # place of the company's. The command fails, and dpip says why.
             self.report.refused.add(origin.host)
             return False
-        self.guarded_origins.discard(origin)
+        self.known_origins.discard(origin)
         self._left_to_tools.add(origin)
         return True
 
-    def guards(self, origin: Origin) -> bool:
+    def may_intercept(self, origin: Origin) -> bool:
         """Return whether package tools reach a host through the node."""
-        if origin in self.guarded_origins:
+        if origin in self.known_origins:
             return True
         return self.takes_all_hosts and origin not in self._left_to_tools
 
@@ -203,7 +203,7 @@ class Routing:
             may_be_from_page = (
                 project in self._read_from
                 or self.named_files.link_pages
-                or origin_of(url) in self.guarded_origins
+                or origin_of(url) in self.known_origins
             )
             # If the tool cannot have the URL from a page, it is from a requirement that dpip has
             # not found, as in a tox.ini.

@@ -47,7 +47,10 @@ class ProxyServer:
 
     def run(self) -> None:
         """Accept connections until the proxy is closed."""
-        while self._take_slot() and not self._proxy.closed.is_set():
+        while True:
+            self._take_slot()
+            if self._proxy.closed.is_set():
+                return
             try:
                 # Until its thread runs, the client is closed here if anything fails.
                 with contextlib.ExitStack() as unserved:
@@ -66,19 +69,19 @@ class ProxyServer:
                 self._free_slots.release()
                 self._proxy.closed.wait(ACCEPT_RETRY_DELAY)
 
-    def _take_slot(self) -> bool:
-        """Wait until another connection is allowed, and return True.
+    def _take_slot(self) -> None:
+        """Wait until another connection is allowed.
 
         If all slots are taken, first disconnect a client that has not sent the password.
         """
         if self._free_slots.acquire(blocking=False):
-            return True
+            return
         # Another user could open connections and send nothing, so the oldest such one is ended.
         # The newest may be a tool whose request is on its way.
         waiting = list(self._unauthenticated)
         if len(waiting) > 1:
             interrupt(waiting[0])
-        return self._free_slots.acquire()
+        self._free_slots.acquire()
 
     def _serve(self, client: socket.socket) -> None:
         try:
@@ -104,11 +107,11 @@ class ProxyServer:
             return
         proxy, origin = self._proxy, origin_of(f"https://{request.target}")
         # A company may have its npm registry on the host of its index, so the client matters too.
-        is_intercepted = proxy.routing.guards(origin) and is_tool(proxy, client, request)
+        is_intercepted = proxy.routing.may_intercept(origin) and is_tool(proxy, client, request)
         if not is_intercepted:
             serve_tunnel(proxy, client, origin, request)
             return
-        if origin in proxy.routing.guarded_origins or not proxy.routing.takes_all_hosts:
+        if origin in proxy.routing.known_origins or not proxy.routing.takes_all_hosts:
             context = self._certificates.context()
         else:
             # The command's certificate names only the hosts that were known at its start.

@@ -42,7 +42,7 @@ class ChangedValue(NamedTuple):
 
 
 def changed_values(path: Path, text: str) -> list[ChangedValue]:
-    """Return the settings that dpip has changed in `text`, the marked new content of a file."""
+    """Return the settings that dpip has changed. `text` is what it has written, with marks."""
     try:
         before = _parse(path, restore(text))
         written = _parse(path, text)
@@ -75,14 +75,15 @@ def _is_undone(path: Path, text: str, restored: str, changed: Sequence[ChangedVa
     """
     current = _parse(path, text)
     try:
-        settings = _parse(path, restored)
+        restored_settings = _parse(path, restored)
     except ValueError:
         # The marks no longer fit the lines below them.
         return False
     for change in changed:
-        value = _value_at(settings, change.keys)
+        value = _value_at(restored_settings, change.keys)
         if _value_at(current, change.keys) is None and value == change.before:
             # The user has deleted dpip's line, but kept the comment with their own earlier value.
+            # So it is right that the marks have restored that value.
             continue
         if value != _value_without_dpip(current, change):
             return False

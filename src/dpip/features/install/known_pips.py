@@ -2,11 +2,11 @@
 
 `commands.py` calls `check`. With an unknown pip, dpip does not imitate it, and runs it instead.
 
-The tests compare dpip with the oldest and the newest pip. But pip has a release each quarter, which
-many users get at once. So dpip also accepts the releases of the following year, if their source
-passes two checks: the options have the defaults that dpip expects, and the template for console
-scripts is one that dpip can fill in. The source is read and not imported, because importing it
-takes as long as starting pip.
+The tests compare dpip with the oldest and the newest pip that it supports. But pip has a release
+each quarter, which many users get at once. So dpip also accepts the releases of the following year,
+if their source passes two checks: the options have the defaults that dpip expects, and the
+template for console scripts is one that dpip can fill in. The source is read and not imported,
+because importing it takes as long as starting pip.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ def script_template(pip: PipFacts) -> str:
     """Return a pip's template for console scripts; empty if it is unfamiliar. Raises OSError."""
     source = Path(pip.folder, "_internal/operations/install/wheel.py").read_text("utf-8")
     if "script_template" not in source and not is_untested(pip.version):
-        # Older pips use the template of distlib.
+        # Older pips use the template of distlib. A pip that is new to dpip must have its own.
         source = Path(pip.folder, "_vendor/distlib/scripts.py").read_text("utf-8")
     match = _TEMPLATE.search(source)
     if not match:

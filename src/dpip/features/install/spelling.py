@@ -64,4 +64,6 @@ def check_extras(
     mentions += [extra for metadata in all_metadata for extra in metadata.provides_extra]
     for extra in _NAME.findall(" ".join(mentions)):
         if normalize(extra) in used_extras and normalize(extra) != extra:
-            raise FallbackToPip(f"this pip may not take the extra {extra} for {normalize(extra)}")
+            raise FallbackToPip(
+                f"this pip may treat {extra} and {normalize(extra)} as different extras"
+            )

@@ -119,7 +119,7 @@ class TreeWriter:
         # that bytecode, which needs its folders and its rows in RECORD.
         for file in prepared.manifest.bytecode:
             installation.add(file.path)
-        with self._workers.writing, closing(prepared.extract(tree)) as steps:
+        with self._workers.write_slots, closing(prepared.extract(tree)) as steps:
             for _ in steps:  # Each step creates one file.
                 self._stop_if_closed()
         if prepared.manifest.link_mode == "hardlink":
@@ -138,7 +138,7 @@ class TreeWriter:
             # `entry` writes each file both to the tree and to the cache. It is None if this wheel
             # is not going to be cached.
             with self._reuse.keeping(wheel.file, wheel.package, plan) as entry:
-                with self._workers.writing:
+                with self._workers.write_slots:
                     for file in plan.files:
                         self._stop_if_closed()
                         path, pieces = f"{tree}/{file.path}", archive.pieces(file.name)

@@ -2,8 +2,8 @@
 
 `fast_path.py` gets the list from `files_of`, and `placing.py` removes the files. The rules follow
 pip's `req_uninstall.py`, with one difference. Outside a virtual environment, pip removes whatever a
-RECORD names. dpip never removes anything outside the folder that it installs into, nor a shared
-folder such as `site-packages` or `bin`.
+RECORD names. dpip refuses a path outside the folder that it installs into, and a shared folder such
+as `site-packages` or `bin`. As with pip, any folder is removed together with its last file.
 
 Paths are strings, because `Path` is slow for 10,000 files.
 """
@@ -78,15 +78,17 @@ def topmost(paths: Iterable[str]) -> list[str]:
     """
     existing = set(filter(os.path.exists, paths))
     folders = set(map(os.path.dirname, existing))
-    emptied = {folder for folder in folders if _has_only(folder, existing)}
+    wholly_owned = {folder for folder in folders if _has_only(folder, existing)}
     result: list[str] = []
     # In this order, the contents of a folder come right after it.
-    for path in sorted(existing | emptied, key=lambda path: path + os.sep):
+    for path in sorted(existing | wholly_owned, key=lambda path: path + os.sep):
         if not result or not path.startswith(result[-1] + os.sep):
             result.append(path)
     return result
 
 
 def _has_only(folder: str, files: set[str]) -> bool:
+    # As with pip, a symbolic link to a folder does not count, and is removed with `folder`. If it
+    # stayed, the new version might be written through it, over the files of its target.
     walk = os.walk(folder)
     return all(os.path.join(parent, name) in files for parent, _, names in walk for name in names)

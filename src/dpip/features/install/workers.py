@@ -47,8 +47,8 @@ class Workers:
         # A task alternates between waiting for a process and writing files. With two tasks for each
         # process, the processes stay busy even while half of the tasks are writing.
         self._task_threads = ThreadPoolExecutor(2 * cores)
-        self.writing = threading.Semaphore(min(cores, MAX_WRITERS))
-        """A task holds this while it writes many files. More writers would contend for the GIL."""
+        self.write_slots = threading.Semaphore(min(cores, MAX_WRITERS))
+        """A task holds one while it writes many files. More writers would contend for the GIL."""
 
     def __enter__(self) -> Self:
         return self

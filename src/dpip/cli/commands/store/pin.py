@@ -17,8 +17,8 @@ from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.client.environments.installed_archives import (
     archives_of,
-    files_named_by,
     matching_archives,
+    parse_selector,
 )
 from dpip.ipfs import CID
 from dpip.ipfs.disk import PIN, ContentPin, Pins
@@ -112,7 +112,7 @@ def run(args: argparse.Namespace) -> int:
         notify(loaded, f"{result} on this node")
     answer = {word: [str(root) for root in roots]}
     if installed is not None:
-        answer |= {"taken": installed.taken, "missing": installed.missing}
+        answer |= {"taken": installed.from_pip_cache, "missing": installed.missing}
     print_result(answer, result[0].upper() + result[1:], as_json=args.json)
     return 0 if changed else 1
 
@@ -124,7 +124,7 @@ def _take_from_bucket(loaded: Settings, archives: Archives, arguments: list[str]
     with Databases(loaded.home) as databases:
         entries = PageEntries(loaded, databases.state)
         for text in arguments:
-            if (wanted := files_named_by(text)) is None:
+            if (wanted := parse_selector(text)) is None:
                 continue
             name, is_wanted = wanted
             if databases.routes().source_of(name) != DEFAULT_SOURCE:
@@ -202,7 +202,7 @@ def _installed(
     """Find the archives of all installed packages, in the store or in pip's cache."""
     with Progress("finding the installed packages"):
         installed = archives_of(loaded, archives, command_table.filtered_upstream)
-    for filename in installed.taken:
+    for filename in installed.from_pip_cache:
         sys.stderr.write(f"Imported from pip's cache: {filename}\n")
     for release in installed.missing:
         sys.stderr.write(f"warning: not stored: {release}\n")
