@@ -68,7 +68,8 @@ class Laptop:
                 self.environ |= dict.fromkeys(proxies, "http://proxy.invalid:3128")
             case "time-out":
                 self.pypi.connect_status = 0
-                self.environ |= {"UV_HTTP_TIMEOUT": "1", "DPIP_UPSTREAM_TIMEOUT": "1"}
+                # uv's time includes connecting to the proxy. What is left must exceed `LONG_WAIT`.
+                self.environ |= {"UV_HTTP_TIMEOUT": "4", "DPIP_UPSTREAM_TIMEOUT": "4"}
             case "proxy 403" | "proxy 407":
                 self.pypi.connect_status = int(way.removeprefix("proxy "))
             case "403 page":

@@ -105,11 +105,16 @@ def test_a_hostile_value_does_no_harm(world: World, row: str) -> None:
         pytest.fail("\n".join([*faults, "", "The input was:", text]), pytrace=False)
 
 
+NEVER_ASK_THE_LIAR = {
+    # These commands leave such a link to pip, which never runs here.
+    *itertools.product(("url", "relative-links"), ("install", "download")),
+    # This one ignores a link that has no scheme.
+    ("relative-links", "prefetch"),
+}
 LIE_ROWS = [
     f"{way}:{lie}:{command}:{habit}"
     for way, lie, command, habit in itertools.product(lies.WAYS, lies.LIES, lies.USES, lies.HABITS)
-    # These two leave a URL to pip, which never runs here.
-    if not (way == "url" and command in {"install", "download"})
+    if (way, command) not in NEVER_ASK_THE_LIAR
 ]
 BASIC_LIE_ROWS = (
     "index:true-hash:resolve:pypi",

@@ -32,7 +32,7 @@ MAX_OLDER = 20
 """The most releases that the line about `older_releases` names. It is higher than MAX_NAMED,
 because pinned releases, which are most of them, must not crowd out a release that is not pinned."""
 LONG_WAIT = 0.9
-"""Seconds after which a request counts as unanswered. A tool may have a time-out of one second."""
+"""Seconds after which a request counts as unanswered. Tools' time-outs are usually far longer."""
 OWN_NODE = "the node"
 """Takes the place of a host name if a tool has asked the node's own URL, as after `dpip setup`."""
 
