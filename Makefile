@@ -298,6 +298,12 @@ bench: bench-page ## Run all benchmarks, and write their tables
 bench-%: $(STAMP) ## Run one module of benchmarks/, as in make bench-install
 	$(BIN)/python -m benchmarks.$* $(OPTIONS)
 
+# uv is the only program that this benchmark needs. nginx adds some rows, if it is installed.
+.PHONY: uv
+bench-install: uv
+uv:
+	.ci/environment "$(TOOLS)/uv" peers/uv "$(PYTHON)"
+
 .PHONY: openapi
 openapi: $(STAMP) ## Write koinode's OpenAPI document
 	$(BIN)/python -m koinode.openapi > koinode/src/koinode/openapi.json

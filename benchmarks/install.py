@@ -16,7 +16,9 @@ to standard output, single runs to standard error. The exit code is 1 if a comma
 has chosen other files through a node. Linux only.
 
 The part `first-start` has a table of its own, with warm caches: see `first_start.py`. So has the
-part `empty-caches`, which also knows the case `pytorch`: see `empty_caches.py`.
+part `empty-caches` (`empty_caches.py`). Its case `pytorch` needs about 30 GB of disk space.
+
+`make bench-install OPTIONS="…"` installs uv first, and then runs this module with those options.
 
 `--choices` measures nothing. It compares the files that pip chooses with and without dpip, or its
 errors, for the applications and for all public projects in `projects.py`.
@@ -286,15 +288,19 @@ def report(bench: Bench, index: str, args: argparse.Namespace) -> bool:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--short", action="store_true", help="one project, one round")
     parser.add_argument("--choices", action="store_true", help="only compare what pip chooses")
-    parser.add_argument("--cases", default=",".join(APPLICATIONS))
+    parser.add_argument("--cases", default=",".join(APPLICATIONS), help="the projects to install")
     parser.add_argument(
-        "--parts", default=",".join([*PARTS, *SITUATIONS, "idle", "floor", FIRST_START])
+        "--parts",
+        default=",".join([*PARTS, *SITUATIONS, "idle", "floor", FIRST_START]),
+        help="the comparisons to make",
     )
-    parser.add_argument("--indexes", default="near,distant")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--indexes", default="near,distant", help="near, distant, or both")
+    parser.add_argument("--rounds", type=int, default=3, help="runs of each command")
     parser.add_argument("--recording", type=Path, default=RECORDING)
     if parser.parse_args().short:
         parser.set_defaults(**SHORT)
