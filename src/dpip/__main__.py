@@ -8,7 +8,8 @@ import sys
 
 def _write_no_bytecode_for_other_user() -> None:
     """Keep root's files out of a user's installation of dpip, who could not upgrade it then."""
-    if sys.platform == "win32" or os.geteuid() != 0 or os.stat(__file__).st_uid == 0:  # noqa: PTH116
+    is_root = sys.platform != "win32" and os.geteuid() == 0
+    if not is_root or os.stat(__file__).st_uid == 0:  # noqa: PTH116
         return
     sys.dont_write_bytecode = True
     from pathlib import Path  # noqa: PLC0415 - slow
