@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections import deque
 from functools import lru_cache
 from itertools import groupby
 from typing import TYPE_CHECKING
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
 
 _SUBSTITUTION = r"\$\(([^()]*)\)|`([^`]*)`"
 """A command substitution of the shell. The inner command is in the first or the second group."""
+_WINDOWS_SEPARATOR = r"\\[\w.]"
+"""A backslash before a character that a script for a POSIX shell has no reason to escape."""
 
 
 def commands_in_scripts(argv: Sequence[str]) -> list[tuple[str, ...]]:
@@ -31,19 +34,35 @@ def commands_in_scripts(argv: Sequence[str]) -> list[tuple[str, ...]]:
 
 def possible_arguments(argv: Sequence[str]) -> list[Sequence[str]]:
     """Return the lists of arguments that a tool may get from a command line, likeliest first."""
-    # A split at spaces suits scripts of other kinds. For `cmd /c`, a backslash is part of a path.
-    words = " ".join(argv).split()
-    return [argv, *commands_in_scripts(argv), words]
+    text = " ".join(argv)
+    # A split at spaces suits scripts of other kinds, such as those of `cmd /c`.
+    words = text.split()
+    commands = commands_in_scripts(argv)
+    if re.search(_WINDOWS_SEPARATOR, text):
+        # A POSIX shell would drop the backslash, and turn `--project libs\app` into `libsapp`.
+        return [argv, words, *commands]
+    return [argv, *commands, words]
 
 
 # A command line is searched for many options, and a long script is slow to split.
 @lru_cache(maxsize=64)
-def _shell_commands(text: str) -> list[tuple[str, ...]]:
-    """Split a shell script into its commands, each as a tuple of arguments."""
-    if inner := re.search(_SUBSTITUTION, text):
+def _shell_commands(script: str) -> list[tuple[str, ...]]:
+    """Split a shell script into its commands, including those in command substitutions."""
+    commands = []
+    pending = deque([script])
+    while pending:
+        text = pending.popleft()
         # In `pip install $(find . -name x) --upgrade`, pip gets the last option but not the first.
-        outer = f"{text[: inner.start()]}VALUE{text[inner.end() :]}"
-        return _shell_commands(outer) + _shell_commands(inner[1] or inner[2] or "")
+        # So each substitution is taken out, from the innermost, and split as a script of its own.
+        while substitutions := re.findall(_SUBSTITUTION, text):
+            pending.extend(in_parentheses or in_ticks for in_parentheses, in_ticks in substitutions)
+            text = re.sub(_SUBSTITUTION, "VALUE", text)
+        commands += _split_commands(text)
+    return commands
+
+
+def _split_commands(text: str) -> list[tuple[str, ...]]:
+    """Split a script without command substitutions into commands, each a tuple of arguments."""
     # A newline ends a command like `;`, unless a backslash continues the line. `#` starts no
     # comment here, because it also occurs in URLs.
     lexer = shlex.shlex(text.replace("\\\n", ""), posix=True, punctuation_chars=";&|()\n")

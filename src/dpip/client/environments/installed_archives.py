@@ -155,8 +155,12 @@ def archives_of(
     return result
 
 
-def parse_selector(text: str) -> tuple[str, Callable[[str], bool]] | None:
-    """Return the project of a file name or a requirement, and a test for the names of its files."""
+def parse_filename_or_requirement(text: str) -> tuple[str, Callable[[str], bool]] | None:
+    """Parse an argument such as `six-1.17.0.tar.gz` or `six<2`, and return None if it is neither.
+
+    The result is the project's normalized name, and a function that returns whether the argument
+    matches a file name.
+    """
     if release := release_of(text):
         project, _ = release
         return project, lambda filename: filename == text
@@ -175,9 +179,9 @@ def parse_selector(text: str) -> tuple[str, Callable[[str], bool]] | None:
 
 def matching_archives(home: Path, content_store: Archives, text: str) -> list[CID]:
     """Return the roots of the stored archives that a file name or a requirement matches."""
-    if (selection := parse_selector(text)) is None:
+    if (parsed := parse_filename_or_requirement(text)) is None:
         return []
-    name, matches = selection
+    name, matches = parsed
     with Databases(home) as databases:
         files = databases.catalog.files_of_all_indexes(name)
     roots = _ensure_roots(content_store, [file for file in files if matches(file.filename)])

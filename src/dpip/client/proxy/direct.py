@@ -96,6 +96,5 @@ class NodeRelay:
         note_status(self._routing, origin_of(response.url), path, response.status)
 
     def _is_for_node(self, url: str) -> bool:
-        return self._routing.node.is_at(origin_of(url)) or self._routing.may_intercept(
-            origin_of(url)
-        )
+        origin = origin_of(url)
+        return self._routing.node.is_at(origin) or self._routing.may_intercept(origin)

@@ -12,7 +12,7 @@ Plain HTTP requests are divided in the same way, without TLS.
 
 Only package tools are intercepted, which are recognized by their User-Agent or by their process.
 Other programs, such as git, npm or curl, are always tunnelled, even to the host of an index: they
-have their own ideas of whom to trust, and want the host's own answer.
+have their own CA certificates, and want the host's own answer.
 
 If the user has *rules*, such as blocked releases, package tools are intercepted for every host: a
 script may name an index that dpip has not found. The same holds with a `--find-links` page, whose

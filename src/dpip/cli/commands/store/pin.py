@@ -18,7 +18,7 @@ from dpip.cli.streams import print_summary
 from dpip.client.environments.installed_archives import (
     archives_of,
     matching_archives,
-    parse_selector,
+    parse_filename_or_requirement,
 )
 from dpip.ipfs import CID
 from dpip.ipfs.disk import PIN, ContentPin, Pins
@@ -124,13 +124,13 @@ def _take_from_bucket(loaded: Settings, archives: Archives, arguments: list[str]
     with Databases(loaded.home) as databases:
         entries = PageEntries(loaded, databases.state)
         for text in arguments:
-            if (wanted := parse_selector(text)) is None:
+            if (parsed := parse_filename_or_requirement(text)) is None:
                 continue
-            name, is_wanted = wanted
+            name, matches = parsed
             if databases.routes().source_of(name) != DEFAULT_SOURCE:
                 continue
             for entry in entries.read(name):
-                if is_wanted(entry.file.filename):
+                if matches(entry.file.filename):
                     entry.adopt(databases, archives, loaded.max_file_size)
 
 
