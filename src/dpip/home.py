@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import errno
 import os
 import stat
 import sys
@@ -23,7 +22,7 @@ from dpip.base.errors import (
     SqliteTooOld,
 )
 from dpip.base.system import machines, users
-from dpip.base.system.files import create, is_private, make_private, user_id
+from dpip.base.system.files import NO_SPACE, create, is_private, make_private, user_id
 from dpip.base.system.locks import is_held
 
 if TYPE_CHECKING:
@@ -508,7 +507,7 @@ def disk_errors(where: Path) -> Iterator[None]:
 
 def from_os(error: OSError, where: Path) -> DpipError:
     """Convert an error of the file system."""
-    if error.errno in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}:
+    if error.errno in NO_SPACE:
         return DiskFull(f"no space left in {where}")
     return HomeNotWritable(f"cannot write {where}: {error.strerror or error}")
 

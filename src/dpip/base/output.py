@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 
     Path = str | os.PathLike[str]
 
-_FULL = (errno.ENOSPC, errno.EDQUOT)
-
 
 def check(path: "Path") -> None:
     """Raise OutputNotWritable if a file cannot be written. Call this before long work."""
@@ -80,7 +78,7 @@ def report(path: "Path", text: str) -> None:
 
 def raise_if_full(path: "Path", error: "BaseException | None") -> None:
     """Raise DiskFull if an error says that there is no room for an output file."""
-    if isinstance(error, OSError) and error.errno in _FULL:
+    if isinstance(error, OSError) and error.errno in files.NO_SPACE:
         from dpip.base.errors import DiskFull
 
         # The usual hint is `dpip store gc`, which frees space in the home only.

@@ -73,6 +73,10 @@ class Unwritable(IpfsError):
     """A store cannot be read or written: disk full, no permission, or a disk error."""
 
 
+class OutOfSpace(Unwritable):
+    """A store cannot be written, because its disk is full or a quota is exceeded."""
+
+
 class NewerFormat(IpfsError):
     """A file was written by a newer version, in a format that this version cannot read."""
 

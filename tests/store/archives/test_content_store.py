@@ -1,6 +1,8 @@
 from __future__ import annotations
 
+import errno
 import hashlib
+import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -12,6 +14,7 @@ from tests.ipfs.disk.conftest import path_of
 from dpip.base.errors import DiskFull, HomeNotWritable
 from dpip.ipfs import errors
 from dpip.ipfs.archive.store import LocalArchives as Whole
+from dpip.ipfs.disk.index import store_errors
 from dpip.node.maintenance.schedule import arguments
 from dpip.settings import Settings
 from dpip.store.archives.content_store import (
@@ -130,7 +133,7 @@ def test_unreadable_archive_does_not_block_the_others(
 
         def failing(sha256: str, **rest: Any) -> Archive:
             if sha256 == kept[2]:
-                raise errors.Unwritable("no space left")
+                raise errors.OutOfSpace("no space left")
             return add(sha256, **rest)
 
         with monkeypatch.context() as patched:
@@ -157,7 +160,7 @@ def test_stops_on_request(tmp_path: Path) -> None:
         (errors.NotFound("x"), NotInStore),
         (errors.Damaged("x"), StoreDamaged),
         (errors.Unavailable("x"), StoreBusy),
-        (errors.Unwritable("no space left"), DiskFull),
+        (errors.OutOfSpace("no space left"), DiskFull),
         (errors.Unwritable("permission denied"), HomeNotWritable),
         (errors.InvalidArchive("x"), BadContent),
     ],
@@ -165,6 +168,17 @@ def test_stops_on_request(tmp_path: Path) -> None:
 def test_errors_are_mapped(inner: errors.IpfsError, outer: type[Exception]) -> None:
     with pytest.raises(outer), ipfs_errors():
         raise inner
+
+
+@pytest.mark.parametrize(
+    ("code", "expected"),
+    [(errno.ENOSPC, DiskFull), (errno.EDQUOT, DiskFull), (errno.EACCES, HomeNotWritable)],
+)
+def test_the_error_number_decides_whether_the_disk_is_full(
+    code: int, expected: type[Exception]
+) -> None:
+    with pytest.raises(expected), ipfs_errors(), store_errors(Path("workspace", "fullstack")):
+        raise OSError(code, os.strerror(code))
 
 
 def test_unwritable_home_is_reported(tmp_path: Path) -> None:

@@ -8,6 +8,7 @@ files without allowing anything, but only for a moment: these two functions wait
 Imports only modules that are tiny or loaded anyway, because repeated commands must be fast.
 """
 
+import errno
 import os
 import stat
 import sys
@@ -38,6 +39,8 @@ REMOVED = ".removed"
 """The suffix of a file that was moved out of the way, and could not be deleted yet."""
 PATIENCE = 2.0
 """Seconds to wait for another program to close a file, on Windows."""
+NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
+"""The error numbers of a write that fails for lack of space: on the disk, in a quota or a limit."""
 _OTHERS = 0o077
 
 

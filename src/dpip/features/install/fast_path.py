@@ -42,7 +42,7 @@ from packaging.version import Version
 from dpip.base.errors import DpipError
 from dpip.base.hashes import InvalidHash
 from dpip.base.http.urls import local_path, without_credentials
-from dpip.base.system.files import user_id
+from dpip.base.system.files import NO_SPACE, user_id
 from dpip.base.system.names import UnsafePath
 from dpip.base.units import counted, format_duration
 from dpip.cli.streams import print_summary
@@ -56,7 +56,7 @@ from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.order import installation_order
 from dpip.features.install.placing import place_in_environment, place_in_target
-from dpip.features.install.preparing import NO_SPACE, CacheTookSpace, Preparation
+from dpip.features.install.preparing import CacheTookSpace, Preparation
 from dpip.features.install.requirements import WantedPackages
 from dpip.features.install.staging import FileTransaction, RepairFailed, staging
 from dpip.features.install.trees import NewWheel

@@ -20,13 +20,13 @@ missing, the tree is dropped and made from the archive.
 
 from __future__ import annotations
 
-import errno
 import os
 import shutil
 import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple, Self
 
+from dpip.base.system.files import NO_SPACE
 from dpip.features.install.fetching import AwaitedPackages, progress
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.reuse import WheelReuse
@@ -49,8 +49,6 @@ if TYPE_CHECKING:
     from dpip.features.install.fetching import PipFetcher
     from dpip.resolver.installing import PipChoice
     from dpip.resolver.search.facts import CandidateFile
-
-NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 
 
 class CacheTookSpace(Exception):

@@ -36,7 +36,15 @@ from dpip.ipfs import (
     unixfs,
 )
 from dpip.ipfs.disk import PARTIAL, Batch
-from dpip.ipfs.errors import InvalidPath, IpfsError, LimitExceeded, NoLink, Unavailable, Unwritable
+from dpip.ipfs.errors import (
+    InvalidPath,
+    IpfsError,
+    LimitExceeded,
+    NoLink,
+    OutOfSpace,
+    Unavailable,
+    Unwritable,
+)
 from dpip.ipfs.unixfs import Kind, named_links
 from dpip.store.archives.pin_names import IMPORTED, WHOLE
 
@@ -284,7 +292,7 @@ def _check_space(archives: Archives) -> None:
     space = shutil.disk_usage(archives.store.folder)
     # A small disk may never have SPARE bytes free, so there a tenth is enough.
     if space.free < min(SPARE, space.total // 10):
-        raise Unwritable(f"the disk is nearly full: {space.free / 2**20:,.0f} MiB are free")
+        raise OutOfSpace(f"the disk is nearly full: {space.free / 2**20:,.0f} MiB are free")
 
 
 def _stated_size(cid: CID, data: bytes) -> int:

@@ -22,9 +22,10 @@ from dpip.base.system.databases import (
     connect,
     is_full,
 )
+from dpip.base.system.files import NO_SPACE
 from dpip.base.system.read_pool import ReadPool
 
-from ..errors import Damaged, NewerFormat, OlderFormat, Unavailable, Unwritable
+from ..errors import Damaged, NewerFormat, OlderFormat, OutOfSpace, Unavailable, Unwritable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -150,14 +151,17 @@ def store_errors(where: Path) -> Iterator[None]:
     except OSError as error:
         if error.errno == errno.ENOENT:
             raise
-        raise Unwritable(f"{where}: {error.strerror or error}") from None
+        kind = OutOfSpace if error.errno in NO_SPACE else Unwritable
+        raise kind(f"{where}: {error.strerror or error}") from None
 
 
 def _of_sqlite(error: sqlite3.DatabaseError, where: Path) -> Damaged | Unavailable | Unwritable:
-    text = "no space left on device" if is_full(error, where) else str(error)
+    if is_full(error, where):
+        return OutOfSpace(f"{where}: no space left on device")
+    text = str(error)
     if "locked" in text or "busy" in text:
         return Unavailable(f"{where} is in use by another process")
-    if "readonly" in text or "space" in text or "unable to open" in text or "disk I/O" in text:
+    if "readonly" in text or "unable to open" in text or "disk I/O" in text:
         return Unwritable(f"{where}: {text}")
     if "syntax error" in text or "no such function" in text:
         # The statement is at fault, or this SQLite. A repair of the store would not help.

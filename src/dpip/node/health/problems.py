@@ -26,6 +26,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.base.system.files import NO_SPACE
 from dpip.base.units import format_duration
 from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
 from dpip.node.health.forgotten_database import ForgottenDatabase
@@ -246,7 +247,7 @@ def disk_problem(home: Path) -> Problem | None:
     except OSError as error:
         if error.errno in {errno.EMFILE, errno.ENFILE}:
             return None
-        if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+        if error.errno not in NO_SPACE:
             reason = error.strerror or str(error)
             return Problem(
                 "disk", "The node's data directory cannot be written.", _WRITE_HINT, reason

@@ -51,6 +51,7 @@ from dpip.ipfs.errors import (
     NewerFormat,
     NotFound,
     OlderFormat,
+    OutOfSpace,
     Unavailable,
     Unwritable,
 )
@@ -129,10 +130,10 @@ def ipfs_errors() -> Iterator[None]:
         raise HomeTooOld(str(error)) from None
     except Unavailable as error:
         raise StoreBusy(str(error)) from None
+    except OutOfSpace as error:
+        raise DiskFull(str(error)) from None
     except Unwritable as error:
-        # The library has one error for both, and only its text tells them apart.
-        kind = DiskFull if "space" in str(error) or "full" in str(error) else HomeNotWritable
-        raise kind(str(error)) from None
+        raise HomeNotWritable(str(error)) from None
     except IpfsError as error:
         raise BadContent(str(error)) from None
 
