@@ -81,6 +81,8 @@ class IndexConfig(msgspec.Struct, frozen=True):
     Unless it is 0, so is the first wheel of each project whose page gives no sizes."""
     rule: IndexRule = IndexRule()
     """Decides about a project that several of the `indexes` have."""
+    best_match_setting: str = "--index-strategy unsafe-best-match"
+    """What a hint tells the user to write, so that the versions of all indexes are considered."""
     chosen_index: str = ""
     """The index that the user has put in the place of PyPI, if no relay sees to that.
 

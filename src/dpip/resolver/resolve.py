@@ -207,7 +207,7 @@ class Resolver:
                 by_index.setdefault((index, ", ".join(skipped)), []).append(name)
         hints = [
             f"{index} is the first index that has {', '.join(names)}, so it hides any versions on"
-            f" {others}; if you trust all indexes equally, use --index-strategy unsafe-best-match"
+            f" {others}; if you trust all indexes equally, use {self.config.best_match_setting}"
             for (index, others), names in by_index.items()
         ]
         further = tuple(map(self._naming_hiding_indexes, explanation.further))

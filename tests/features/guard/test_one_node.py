@@ -86,6 +86,20 @@ def test_cooldown_its_remedy_and_hashed_requirements(home: Path) -> None:
     assert "urgent fix" in (home / "node.log").read_text()
 
 
+def test_a_failed_resolve_blames_only_the_rules_for_projects_in_the_conflict(
+    home: Path, index: FixtureIndex
+) -> None:
+    # This name is also a word of the explanation: "no solution found".
+    index.add("solution", wheel("solution", "1.0"), wheel("solution", "2.0"))
+    command(home, "block", "solution==2.0", "--why", "steals tokens")
+    assert "steals tokens" in said("resolve", "Solution>1", fails=True)
+
+    unrelated = dpip("resolve", "demo>2")
+
+    assert "no solution found" in unrelated.stderr
+    assert "steals tokens" not in unrelated.stderr
+
+
 def test_a_lock_through_the_proxy_and_a_packed_application(home: Path) -> None:
     uv = str(require("uv"))
     Path("pyproject.toml").write_text('[project]\nname="x"\nversion="0"\ndependencies=["demo"]\n')

@@ -22,7 +22,7 @@ from dpip.tools import environment_managers_in, named_packages
 from dpip.tools.files import nearest
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
     from pathlib import Path
 
     from dpip.client.command.command_files import ToolCommand
@@ -100,22 +100,22 @@ def command_to_prefetch(command: ToolCommand) -> str:
     return shlex.join(map(without_secrets, command.argv))[:MAX_COMMAND]
 
 
-def no_solution_reason(explanation: str, began: float) -> str:
-    """Return why the home's node lacks or withholds what a failed resolve needs; may be empty."""
+def no_solution_reason(projects: Sequence[str], began: float) -> str:
+    """Return why the node lacks or withholds files of the projects in a conflict, or ""."""
     home = load_settings().home
     try:
-        return withheld_reason(home, explanation) or failure_reason(began)
+        return withheld_reason(home, projects) or failure_reason(began)
     except DpipError:
         return ""
 
 
-def withheld_reason(home: Path, text: str) -> str:
-    """Return why the node's rules hide files of a project that `text` mentions, or "".
+def withheld_reason(home: Path, projects: Sequence[str]) -> str:
+    """Return why the node's rules hide files of one of some projects, or "" if they hide none.
 
-    Every word of the text that could be a project's name is sent to the node. Raises DpipError.
+    `projects` are normalized names. Raises DpipError if the node cannot be asked.
     """
-    words = list(dict.fromkeys(re.findall(r"[a-z0-9][a-z0-9-]{0,60}", text)))[:100]
-    notice = control.admin(home).get(WITHHELD, names=",".join(words))
+    # The names are sent in a URL, whose length is limited.
+    notice = control.admin(home).get(WITHHELD, names=",".join(projects[:100]))
     return f"{notice['message']}; {notice['hint']}" if notice else ""
 
 

@@ -86,6 +86,13 @@ class Explanation(msgspec.Struct, frozen=True):
     """The last step's premises as one clause for another message, such as "lib has no files". It
     does not address the user, so it also suits the requirements of a build."""
 
+    def projects(self) -> list[str]:
+        """Return the normalized names of the projects in this conflict and the further ones."""
+        names = [bound.name for bound in self.bounds]
+        for conflict in self.further:
+            names += conflict.projects()
+        return list(dict.fromkeys(names))
+
     def text(self) -> str:
         """Return the message for the terminal."""
         return self.first_conflict() + self.advice()

@@ -111,6 +111,8 @@ class PrefetchClient:
                 may_build=False,
                 uses_listed_dependencies=True,
                 rule=rule.with_urls({index: self.url_of(index) for index in indexes}),
+                # This command has no such option, but obeys uv's settings.
+                best_match_setting="UV_INDEX_STRATEGY=unsafe-best-match",
             )
             # A cache of its own would hide from the node which pages are needed.
             cache, folder = ResolveCache(None), Path(default_directory())
@@ -137,12 +139,12 @@ class PrefetchClient:
             return UnavailableFact("broken", in_one_line(error))
         return page
 
-    def why_withheld(self, text: str) -> str:
-        """Return why the node withholds files of a project that a string names; may be empty."""
+    def why_withheld(self, projects: Sequence[str]) -> str:
+        """Return why the node withholds files of one of some projects; may be empty."""
         with suppress(DpipError):
             # The node answers from the stored pages.
             self.relay.wait_for_pages()
-            return withheld_reason(self._node.settings.home, text)
+            return withheld_reason(self._node.settings.home, projects)
         return ""
 
     def store_metadata(self, wheels: Collection[CandidateFile]) -> None:

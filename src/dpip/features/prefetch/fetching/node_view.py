@@ -87,9 +87,9 @@ class NodeView(IndexView):
         self._node.relay.named_files.add_direct(file.url, file.sha256 or "")
         return file
 
-    def why_withheld(self, text: str, /) -> str:
-        """Return why the node withholds files of a project that a text names; may be empty."""
-        return self._node.why_withheld(text)
+    def why_withheld(self, *projects: str) -> str:
+        """Return why the node withholds files of one of some projects; may be empty."""
+        return self._node.why_withheld(projects)
 
     def expect(self, name: str, order: IndexOrder) -> None:
         """Send the request for a page, without waiting for the answer."""

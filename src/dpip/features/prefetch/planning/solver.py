@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.recordings import RecordedFile
     from dpip.features.prefetch.stored.offered import IndexOrder
-    from dpip.resolver import Impossible, Pin, ResolveRequest
+    from dpip.resolver import Explanation, Pin, ResolveRequest
     from dpip.resolver.search.facts import Dependencies
     from dpip.resolver.stored import PipRules
 
@@ -125,25 +125,23 @@ class ToolSolver:
             result = self._view.solve(request, order, self._note_git_requirements)
             if isinstance(result, Solution):
                 return result
-            reason = _conclusion(result)
+            reason = self._conclusion(result.explanation)
         except DpipError as error:
             reason = " ".join(error.message.split())
             needs_build = isinstance(error, DirectNeedsBuild)
-        if why := self._view.why_withheld(reason):
-            reason = f"{reason.removesuffix('.')}; {why}"
         return unsolved(without_stand_ins(reason, request.target), needs_build=needs_build)
+
+    def _conclusion(self, explanation: Explanation) -> str:
+        """Return the last line of an explanation, and which index or rule has hidden versions."""
+        conclusion = " ".join([explanation.lines[-1], *explanation.hints])
+        if why := self._view.why_withheld(*explanation.projects()):
+            return f"{conclusion.removesuffix('.')}; {why}"
+        return conclusion
 
     def _note_git_requirements(self, records: Iterable[Dependencies]) -> None:
         for record in records:
             from_git = [each for each in record.requires if each.url.startswith("git+")]
             self._required_from_git.update(each.name for each in from_git)
-
-
-def _conclusion(result: Impossible) -> str:
-    """Return the conclusion of an explanation, and the index that has hidden versions, if any."""
-    # The option is not one of this command, which obeys uv's setting.
-    hints = (x.replace("--index-strategy ", "UV_INDEX_STRATEGY=") for x in result.explanation.hints)
-    return " ".join([result.explanation.lines[-1], *hints])
 
 
 def request_without(request: ResolveRequest, names: Collection[str]) -> ResolveRequest:

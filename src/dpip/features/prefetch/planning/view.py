@@ -57,8 +57,8 @@ class IndexView:
             return replace(file, sha256=hashes[0].removeprefix("sha256:"))
         return file
 
-    def why_withheld(self, _text: str, /) -> str:
-        """Return why pages lack files of a project that a text names. Stored pages lack none."""
+    def why_withheld(self, *_projects: str) -> str:
+        """Return why the page of one of some projects lacks files. Stored pages lack none."""
         return ""
 
     def expect(self, name: str, order: IndexOrder) -> None:
