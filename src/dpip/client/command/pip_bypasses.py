@@ -36,6 +36,7 @@ from dpip.base.http.pip_config import (
 from dpip.base.system.places import PIP_FILE, environment_of, environment_program
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
+from dpip.client.command.pip_commands import LOCAL, REMOTE
 from dpip.tools import commands_in_scripts, option_values, package_tool
 from dpip.tools.pip import PIP
 from dpip.tools.uv import mentions_uv, mentions_uv_run
@@ -76,12 +77,6 @@ _BUILD_OPTIONS = frozenset(
 """Options whose values look like options."""
 _PIP_ARGS_OPTIONS = frozenset({"--pip-args", "--extra-pip-args"})
 """Options of pip-tools, pipx and pipenv whose value is passed on to pip."""
-_COMMANDS = frozenset({"download", "index", "install", "list", "lock", "search", "wheel"})
-"""The commands of pip that may ask an index."""
-_LOCAL_COMMANDS = frozenset(
-    {"cache", "check", "completion", "config", "freeze", "hash", "inspect", "show", "uninstall"}
-)
-"""The commands of pip that ask no index, whatever their options are."""
 _HANDLED_VARIABLES = frozenset({"PIP_PROXY", "PIP_CONFIG_FILE"})
 """Variables that are no bypass: dpip replaces PIP_PROXY, and checks the configuration file."""
 _FALSE = frozenset({"0", "n", "no", "f", "false", "off"})
@@ -165,7 +160,7 @@ def _trailing_pip_command(arguments: Sequence[str]) -> Sequence[str]:
     before, pip = arguments[:start], arguments[start:]
     if mentions_uv(before) and not mentions_uv_run(before):
         return ()  # `uv pip install` is a command of uv, with options of its own
-    if _COMMANDS.isdisjoint(pip):
+    if REMOTE.isdisjoint(pip):
         return ()  # `npm install pip --save` runs no pip, and `pip show` asks no index
     return pip
 
@@ -173,7 +168,7 @@ def _trailing_pip_command(arguments: Sequence[str]) -> Sequence[str]:
 def _is_local(arguments: Sequence[str]) -> bool:
     """Return whether a command of pip certainly asks no index."""
     # The name of a local command is not enough: in `pip --log show install six`, it is a value.
-    return _COMMANDS.isdisjoint(arguments) and not _LOCAL_COMMANDS.isdisjoint(arguments)
+    return REMOTE.isdisjoint(arguments) and not LOCAL.isdisjoint(arguments)
 
 
 def _options_in_arguments(arguments: Sequence[str]) -> Iterator[PipOption]:

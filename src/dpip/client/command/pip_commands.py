@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from dpip.base.http.pip_config import PipMissing, environment_python
@@ -20,12 +21,28 @@ REMOTE = frozenset({"download", "index", "install", "list", "lock", "search", "w
 """Commands of pip that may use an index."""
 INSTALLS = frozenset({"download", "install"})
 """Commands during which dpip asks the index for each page only once, even if builds ask again."""
+_GENERAL_FLAGS = frozenset(
+    {
+        "--debug",
+        "--disable-pip-version-check",
+        "--isolated",
+        "--no-cache-dir",
+        "--no-color",
+        "--no-input",
+        "--no-node",
+        "--quiet",
+        "--require-virtualenv",
+        "--use-pip",
+        "--verbose",
+    }
+)
+"""The options of pip and dpip that may come before a command, and are known to have no value."""
 
 
 def is_command(argv: Sequence[str]) -> bool:
-    """Return whether the environment's pip has the command that pip's arguments name.
+    """Return whether the subcommand in `argv` is one that the environment's pip has.
 
-    The result is also True if they name no command, as in `--version`.
+    The result is also True if there is no subcommand, as in `--version`.
     """
     name = command_name(argv)
     if not name or name in LOCAL | REMOTE:
@@ -42,4 +59,21 @@ def command_name(argv: Sequence[str]) -> str:
     """Return pip's command, which may follow options, as in `--quiet install flask`."""
     if not argv[0].startswith("-"):
         return argv[0]
-    return next((arg for arg in argv if arg in LOCAL | REMOTE), "")
+    name = ""
+    for previous, arg in pairwise(argv):
+        if arg in REMOTE:
+            return arg
+        if arg in LOCAL:
+            # In `--cache-dir cache install six`, "cache" is a value. Taking it for the command
+            # would run the install without the node, so the search goes on.
+            if not _may_take_value(previous):
+                return arg
+            name = name or arg
+    return name
+
+
+def _may_take_value(arg: str) -> bool:
+    """Return whether an argument before pip's command may be an option whose value follows it."""
+    if not arg.startswith("--") or "=" in arg:
+        return False  # The short options of pip itself, such as -q, have no values.
+    return arg not in _GENERAL_FLAGS
