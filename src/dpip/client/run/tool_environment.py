@@ -297,10 +297,10 @@ def _takes_all_hosts(
     """Return whether the node also answers for hosts that dpip has not found in the command.
 
     A script may name such a host as its index. `is_recorded` means that `dpip prefetch` is
-    recording the command, or may have done so. Routes, rules and certificates count for the same
-    reasons as in `_is_relayed`.
+    recording the command, or may have done so. Routes, offline mode, rules and certificates count
+    for the same reasons as in `_is_relayed`.
     """
-    if node.plan["has_routes"]:
+    if node.plan["has_routes"] or node.plan.get("is_offline"):
         return True
     if not settings.cache_extra_indexes:
         return False

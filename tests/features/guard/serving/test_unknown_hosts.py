@@ -77,6 +77,20 @@ def test_rules_hold_for_an_index_that_only_a_script_names(
     assert "dpip: hidden from the resolver: desk 2.0 (blocked)" in done.stderr
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells whose connection it is")
+def test_offline_mode_holds_for_an_index_that_only_a_script_names(
+    network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # This home has no rules, which would make the node answer for all hosts anyway.
+    home = tmp_path / "offline-home"
+    monkeypatch.setenv("DPIP_HOME", str(home))
+    with node(home, "--offline"):
+        done = script(f"{require('uv')} pip install --target here -i https://{STORE}/simple/ desk")
+    assert done.returncode != 0
+    assert "offline" in done.stderr
+    assert not network.requests
+
+
 def test_rules_hold_for_the_pip_of_dpip_on_a_host_that_dpip_has_not_found(network: Network) -> None:
     blocked = dpip("download", f"https://{STORE}/packages/{DESKS[1].filename}")
     assert (blocked.returncode, "steals" in blocked.stderr) == (1, True), blocked.stderr
