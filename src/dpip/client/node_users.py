@@ -51,8 +51,10 @@ def register_and_lock(home: Path) -> Iterator[bool]:
                 stack.callback(wait_for_lock(folder / "users.lock", seconds))
             for path in folder.glob("*.pid"):
                 # The saved start time tells an ended command from a later process with its ID.
-                if path.read_text() != start_time(int(path.stem)):
-                    path.unlink()
+                # A process that unregisters deletes its file at any time, without the lock.
+                with contextlib.suppress(FileNotFoundError):
+                    if path.read_text() != start_time(int(path.stem)):
+                        path.unlink()
             has_others = any(path.name != own_filename for path in folder.glob("*.pid"))
             (folder / own_filename).write_text(start_time(os.getpid()) or "")
         yield has_others
