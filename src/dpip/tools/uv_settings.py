@@ -104,7 +104,7 @@ def value_of_variable(name: str, environ: Mapping[str, str]) -> bool | str | lis
     """Return the value of one of `VARIABLES`, with the type that its key has in a file."""
     key, text = VARIABLES[name], environ.get(name, "")
     if key in {"no-binary", "no-build", "no-build-isolation", "no-sources", "offline"}:
-        return _is_on(environ, name)
+        return is_variable_on(environ, name)
     if key == "find-links":
         return [each for each in text.split(",") if each]
     is_list = key in {"index", "extra-index-url", "allow-insecure-host"}
@@ -202,13 +202,15 @@ def _settings(call: UvCall, folder: Path, environ: Mapping[str, str]) -> UvSetti
     if name := _named(call, environ, "--config-file", "UV_CONFIG_FILE"):
         path = folder / _named(call, environ, *_DIRECTORY) / name
         return UvSettings({path: read_toml(path)})
-    if "--no-config" in call.arguments or _is_on(environ, "UV_NO_CONFIG"):
+    if "--no-config" in call.arguments or is_variable_on(environ, "UV_NO_CONFIG"):
         return UvSettings({})
     files = {}
     if call.group not in {"tool", "self"}:
         project = project_of(call, folder, environ)
         files = _nearest_settings(workspace_root(project) or project)
-    for scope in ("user",) if _is_on(environ, "UV_NO_SYSTEM_CONFIG") else ("user", "global"):
+    for scope in (
+        ("user",) if is_variable_on(environ, "UV_NO_SYSTEM_CONFIG") else ("user", "global")
+    ):
         path = uv_configuration(scope, environ)
         files[path] = read_toml(path)
     return UvSettings(files)
@@ -229,7 +231,17 @@ def _named(call: UvCall, environ: Mapping[str, str], option: str, *variables: st
     return next(filter(None, values), "")
 
 
-def _is_on(environ: Mapping[str, str], variable: str) -> bool:
+def own_arguments(argv: Sequence[str]) -> Sequence[str]:
+    """Return a command line without the arguments that uv only passes on to a program.
+
+    >>> own_arguments(["uv", "run", "--frozen", "cargo", "build", "--locked"])
+    ['run', '--frozen']
+    """
+    return parse(argv).arguments if _is_uv(argv) else argv
+
+
+def is_variable_on(environ: Mapping[str, str], variable: str) -> bool:
+    """Return whether uv takes a variable such as UV_NO_CONFIG for true. It is false if unset."""
     return environ.get(variable, "").lower() in {"1", "true", "t", "yes", "y", "on"}
 
 

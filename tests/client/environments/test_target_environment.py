@@ -211,5 +211,6 @@ def test_never_a_tool_environment(file: str, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(sys, "prefix", str(Path(file).parent))
     with pytest.raises(NoEnvironment):
         pip_command("install", ["install", "demo"], {})
-    for argv in (["download", "demo"], ["install", "--target=here", "demo"]):
+    for line in ("download demo", "install --target=here demo", "install -Ut./here demo"):
+        argv = line.split()
         assert pip_command(argv[0], argv, {}) == [sys.executable, "-m", "pip", *argv]

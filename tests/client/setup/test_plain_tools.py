@@ -44,6 +44,7 @@ def test_pip(values: dict[str, str], uses_node: bool, reason: str) -> None:
         ([OTHER], VARIABLES | {"UV_NO_CONFIG": "1"}, True, ""),
         ([], VARIABLES | {"UV_PROXY_INDEX": "a-b=http://127.0.0.1:9/"}, False, "dpip setup"),
         (["", SET_UP], {"UV_NO_CONFIG": "1"}, False, "UV_NO_CONFIG"),
+        (["", SET_UP], {"UV_NO_CONFIG": "0"}, True, ""),
         (["", SET_UP], {"UV_DEFAULT_INDEX": PUBLIC + "/"}, True, ""),
         ([OTHER, SET_UP], {}, False, "it uses https://other.example/simple: use"),
         (["", SET_UP], {"UV_INDEX_URL": "https://x.example"}, False, "x.example"),

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from tests import programs
+from tests.node.nodes import node_process
 
 from dpip.base.system import services
 from dpip.client.command.uv_caches import caches_of_user, remember_caches
@@ -43,6 +44,19 @@ def test_a_service_is_installed_and_removed(manager: Path, tmp_path: Path) -> No
     assert manager.read_text().splitlines()[-1] == f"--user disable --now {path.name}"
     assert not path.exists()
     assert service.uninstall(tmp_path / "home") is None
+
+
+@pytest.mark.process
+def test_a_node_that_was_started_by_hand_is_not_taken_for_the_service(
+    manager: Path, tmp_path: Path
+) -> None:
+    home = tmp_path / "home"
+    path = service.install(home, {})
+    manager.unlink()
+    # The user has disabled the service, whose file is still there.
+    with node_process(home):
+        service.install(home, {})
+    assert manager.read_text().splitlines()[-1] == f"--user enable --now {path.name}"
 
 
 @pytest.mark.process

@@ -36,6 +36,16 @@ def test_uv_gets_the_credentials_even_if_it_cannot_use_the_node(tmp_path: Path, 
     assert restore(change.text) == own
 
 
+@pytest.mark.process
+def test_a_uv_that_would_fail_on_an_index_in_its_settings_gets_none(tmp_path: Path) -> None:
+    old_uv = tmp_path / "bin" / "uv"
+    old_uv.parent.mkdir()
+    old_uv.write_text("#!/bin/sh\necho uv 0.4.20\n")
+    old_uv.chmod(0o755)
+    environ = settings_of_uv(tmp_path, "") | {"PATH": str(old_uv.parent)}
+    assert with_credentials([], INVITATION, environ) == []
+
+
 def test_poetry_gets_the_credentials_and_a_file_that_cannot_take_them_is_left(
     tmp_path: Path,
 ) -> None:

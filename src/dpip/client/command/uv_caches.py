@@ -25,7 +25,13 @@ from dpip.base.system import users
 from dpip.home import Home
 from dpip.tools.files import table
 from dpip.tools.uv import UV
-from dpip.tools.uv_settings import UvSettings, possible_folders, readings, settings_of_uv
+from dpip.tools.uv_settings import (
+    UvSettings,
+    is_variable_on,
+    possible_folders,
+    readings,
+    settings_of_uv,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -98,7 +104,7 @@ def _cache_settings(command: ToolCommand) -> Iterator[tuple[str, Path | None]]:
             yield str(in_script), folder / path
     # The command may run uv a second time, without `--cache-dir` or the other choices above. So the
     # cache in the variables or the settings counts as well.
-    if environ.get("UV_NO_CACHE", "").lower() in {"1", "true"}:
+    if is_variable_on(environ, "UV_NO_CACHE"):
         return
     if environ.get(VARIABLE):
         yield environ[VARIABLE], None

@@ -87,6 +87,8 @@ def pip_command(
                 return pip_command(name, arguments, environ)
         return [str(_own_python()), "-m", "pip", *arguments]
     options = {arg.partition("=")[0] for arg in arguments}
+    if any(re.match(r"-[IqUv]*t", arg) for arg in arguments):
+        options.add("-t")  # It may follow other letters, or have its value attached: `-Utvendor`.
     if "--python" in options or environ.get("PIP_PYTHON"):
         return _for_named_python(name, arguments, environ)
     python = target_python(environ, for_pip=True)

@@ -21,6 +21,7 @@ from dpip.client.run.node_session import NodeSession
 from dpip.client.run.tool_environment import open_node_session
 from dpip.tools import CommandLine, lock_files_of
 from dpip.tools.pip import without_cert_option
+from dpip.tools.uv_settings import own_arguments
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -77,7 +78,7 @@ def run_through_node(
     # `report.followed` has the projects with files from a snapshot or another published index, for
     # which the node makes up URLs. It leads to a warning that a lock file may now work only through
     # dpip. The warning is dropped in the three cases where that cannot have happened.
-    if "--locked" in command or "--frozen" in command:
+    if not {"--locked", "--frozen"}.isdisjoint(own_arguments(command)):
         # With these options uv writes no lock file.
         # https://docs.astral.sh/uv/concepts/projects/sync/
         report.followed.clear()

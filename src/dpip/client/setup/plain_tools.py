@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from dpip.base.http.connection_settings import from_environment
 from dpip.base.http.urls import origin_of, without_credentials
 from dpip.tools.files import rows, table
+from dpip.tools.uv_settings import is_variable_on
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -126,7 +127,7 @@ def plain_uv(
     for entry in environ.get(PROXY_VARIABLE, "").split():
         name, _, url = entry.partition("=")
         proxies.append({"url": url, "proxy-for": environ.get(proxy_variable(name, "proxy-for"))})
-    if environ.get("UV_NO_CONFIG"):
+    if is_variable_on(environ, "UV_NO_CONFIG"):
         # Without its configuration files, uv knows only the public index, and stops at a proxy for
         # any other. So only a single proxy can work.
         if len(proxies) != 1:

@@ -71,8 +71,12 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
     variables = node_variables(environ)
     text = services.describe(path, command, variables, root.resolve(), writable, user=owner)
     is_unchanged = path.is_file() and path.read_text("utf-8") == text
-    if is_unchanged and _as_owner(home, _url_of_up_to_date_node):
-        return path
+    if is_unchanged and (pid := _as_owner(home, _pid_of_up_to_date_node)):
+        # The user may have disabled the service, and started this node by hand. Only systemd can
+        # be asked about that.
+        is_systemd = path.suffix == ".service"
+        if not is_systemd or services.is_process_of(path, int(pid)):
+            return path
     _as_owner(home, _stop_node)
     path.parent.mkdir(parents=True, exist_ok=True)
     # The file is private, because the URLs of proxies and of the index may hold passwords.
@@ -109,10 +113,10 @@ def _prepare_home(home: Path) -> str:
     return ""
 
 
-def _url_of_up_to_date_node(home: Path) -> str:
-    """Return the URL of the home's node; "" if none runs, or an outdated one."""
+def _pid_of_up_to_date_node(home: Path) -> str:
+    """Return the process ID of the home's node; "" if none runs, or an outdated one."""
     node = read_record(home)
-    return node.url if node and not is_outdated(node) else ""
+    return str(node.pid) if node and not is_outdated(node) else ""
 
 
 def _stop_node(home: Path) -> str:

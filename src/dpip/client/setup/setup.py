@@ -278,10 +278,12 @@ def _why_uv_cannot_be_set_up(scope: str, environ: Mapping[str, str], way: UvWay)
     # All uvs read the same file, and an old one stops at a key that it does not know ("unknown
     # field"). So one such uv is enough to leave the file alone, even with the user's consent.
     minimum_version = FIRST_UV_WITH_PROXIES if way is UvWay.FILE else FIRST_UV_WITH_INDEXES
-    for uv in (*uv_programs(environ), *project_uvs(Path.cwd())):
+    for uv in _all_uvs(environ):
         if uv.is_older_than(minimum_version):
-            can_use_variables = way is UvWay.FILE and shell_files.startup_files(scope, environ)
-            alternative = "--uv variables" if can_use_variables else "dpip run -- uv"
+            alternative = "dpip run -- uv"
+            has_startup_files = bool(shell_files.startup_files(scope, environ))
+            if way is UvWay.FILE and has_startup_files and can_each_uv_read_indexes(environ):
+                alternative = "--uv variables"
             return (
                 f"{uv.name} could not read the settings: update it to {FIRST_UV_TEXT} or later, or"
                 f" use `{alternative}`"
@@ -387,6 +389,15 @@ def _inline_tables(tables: Iterable[Mapping[str, object]]) -> str:
         pairs = [f"{key} = {json.dumps(value)}" for key, value in table.items()]
         inline_tables.append("{" + ", ".join(pairs) + "}")
     return "[" + ", ".join(inline_tables) + "]"
+
+
+def can_each_uv_read_indexes(environ: Mapping[str, str]) -> bool:
+    """Return whether no uv of the user is so old that it fails on `[[index]]` in uv.toml."""
+    return not any(uv.is_older_than(FIRST_UV_WITH_INDEXES) for uv in _all_uvs(environ))
+
+
+def _all_uvs(environ: Mapping[str, str]) -> list[UvProgram]:
+    return [*uv_programs(environ), *project_uvs(Path.cwd())]
 
 
 def uv_programs(environ: Mapping[str, str]) -> list[UvProgram]:

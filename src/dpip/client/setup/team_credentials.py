@@ -21,7 +21,13 @@ from typing import TYPE_CHECKING
 from dpip.base.config_lines import add_more, append, restore
 from dpip.base.system.places import uv_configuration
 from dpip.client.command.project_indexes import PROXIED_INDEX
-from dpip.client.setup.setup import ConfigChange, poetry_file, read, toml_change
+from dpip.client.setup.setup import (
+    ConfigChange,
+    can_each_uv_read_indexes,
+    poetry_file,
+    read,
+    toml_change,
+)
 from dpip.ipc.owner import with_token
 
 if TYPE_CHECKING:
@@ -55,7 +61,7 @@ def with_credentials(
     # A uv that cannot be set up for the node contacts the team server, and so needs the token.
     uv_path = uv_configuration("user", environ)
     is_uv_left_out = all(change.path != uv_path for change in changes)
-    if is_uv_left_out and _is_file_or_missing(uv_path):
+    if is_uv_left_out and _is_file_or_missing(uv_path) and can_each_uv_read_indexes(environ):
         changes.append(ConfigChange(UV_CREDENTIALS, uv_path, text=restore(read(uv_path))))
     changes = [
         _with_uv_token(change, team) if change.path == uv_path else change for change in changes

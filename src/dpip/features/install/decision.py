@@ -100,7 +100,8 @@ def confirms_pages(options: PipOptions, pip: PipFacts, *, has_rules: bool) -> bo
 def check_sources(options: PipOptions, pip: PipFacts) -> None:
     """Check that pip would read each index, and would accept the options for other platforms."""
     connection = ConnectionSettings().trusting(options.values(Option.TRUSTED_HOST))
-    remote_links = [url for url in options.values(Option.FIND_LINKS) if url.startswith("http")]
+    links = options.values(Option.FIND_LINKS)
+    remote_links = [link for link in links if link.lower().startswith(("http://", "https://"))]
     for url in (*options.indexes(pip.default_index), *remote_links):
         scheme, host, _ = origin_of(url)
         is_trusted_http = scheme == "http" and (host in _LOOPBACK or connection.is_trusted(url))

@@ -1,6 +1,7 @@
 """pip's warnings and notices, for installs that dpip does without pip (`fast_path.py`).
 
-They keep pip's exact wording, because people and scripts search the output for it.
+They keep pip's wording, because people and scripts search the output for it. Only the advice at the
+end of AS_ROOT differs, as it does between versions of pip.
 """
 
 from __future__ import annotations

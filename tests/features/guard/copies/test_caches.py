@@ -426,3 +426,6 @@ def test_an_offline_uv_is_recognized_so_that_it_keeps_its_pages(
     monkeypatch.setenv("UV_OFFLINE", variable)
     Path("uv.toml").write_text(setting)
     assert _is_offline(["uv", "sync", option]) == is_offline
+    # The options of a program that uv runs are not uv's.
+    for of_program in ("--offline", "--no-offline"):
+        assert _is_offline(["uv", "run", option, "app.py", of_program]) == is_offline

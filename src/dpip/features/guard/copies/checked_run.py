@@ -30,7 +30,7 @@ from dpip.features.guard.copies.installs import (
 from dpip.features.guard.copies.uv_cache import UvCache, UvCacheNotCleaned, urls_in
 from dpip.features.guard.rules import PackageBlocked, short_line
 from dpip.tools import package_tool
-from dpip.tools.uv_settings import settings_of_uv, value_of_variable
+from dpip.tools.uv_settings import own_arguments, settings_of_uv, value_of_variable
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
@@ -183,10 +183,11 @@ class CheckedRun:
 
 def _is_offline(command: Sequence[str]) -> bool:
     """Return whether uv is told to use only its cache, so that it could not get a page again."""
-    # This comes first: in `uv run --offline PROGRAM --no-offline`, the latter is not uv's option.
-    if "--offline" in command:
+    # In `uv run app.py --offline`, the option is the program's, and uv is online.
+    arguments = own_arguments(command)
+    if "--offline" in arguments:
         return True
-    if "--no-offline" in command:
+    if "--no-offline" in arguments:
         return False
     if os.environ.get("UV_OFFLINE"):
         return bool(value_of_variable("UV_OFFLINE", os.environ))
