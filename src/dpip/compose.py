@@ -95,7 +95,7 @@ def build(
     """
     # 1. The stores
     stores = Stores(settings.home)
-    # This comes first, because the team's stored rules also say which names are private.
+    # The team's rules are activated before `Foundation` reads which names are private.
     choose_team(settings, stores)
     foundation = Foundation(settings, stores)
     # KOI-net is the protocol by which nodes find each other and exchange events. Its client starts
@@ -187,7 +187,7 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
             *web.routes,
         ],
         owner_choices=owner_choices,
-        remote_blocks=published.remote_blocks,
+        blockstore_wrappers=published.blockstore_wrappers,
         before_packages=team.before_packages,
         admin_handlers=[
             *private.admin_handlers,

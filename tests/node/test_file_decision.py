@@ -23,8 +23,8 @@ from dpip.node.relay.files.model import (
     LastDownload,
     Listing,
     Lookup,
+    RequestKind,
     SourceKind,
-    WayIn,
 )
 from dpip.simple.repository import FileNotFound, UpstreamUnavailable
 from dpip.store.catalog.file_records import OWN_INDEX, OWNER_URLS, UNVERIFIED, FileRecord
@@ -42,14 +42,14 @@ REVEALS = {
     Lookup.BLOCK: {"refusal": "block"},
     Lookup.NAME: {"is_closed": "is_closed", "is_on_upstreams_page": "is_on_upstreams_page"},
     Lookup.HASH_AND_DIGEST: {"is_hash_refuted": "is_hash_refuted"},
-    Lookup.COPY_BY_DIGEST: {"copy_by_digest": "copy_by_digest"},
+    Lookup.COPY_BY_DIGEST: {"stored_sha256": "stored_sha256"},
     Lookup.STORED_PAGE: {"is_on_stored_page": "is_on_stored_page"},
     Lookup.PAGE: {"listing": "listing", "closed_index_error": "outage"},
     Lookup.DELETION: {"deleted": "deleted"},
     Lookup.LAST_DOWNLOAD: {"last_download": "copy", "host_error": "host_error", "refusal": "gone"},
 }
 """The fields of `FileState` that each lookup sets, and the facts of a test that they are set to."""
-AT_HAND = {"is_host_down", "is_stored", "is_copy_private"}
+AT_HAND = {"is_host_down", "is_stored", "is_stored_file_private"}
 OF_QUERY = {field.name for field in fields(FileQuery)}
 
 
@@ -79,12 +79,12 @@ def listed(file: FileRecord, trust: ClaimDecision = ClaimDecision.USE) -> Facts:
     return {"listing": Listing(file=file, trust=trust)}
 
 
-LOCK: Facts = {"way": WayIn.INDEX, "sha256": SHA256}
-PAGE: Facts = {"way": WayIn.INDEX, "has_read_page": True}
-DIRECT: Facts = {"way": WayIn.DIRECT_URL}
-PLAIN_UV: Facts = {"way": WayIn.PYPI}
-IMAGE: Facts = {"way": WayIn.LISTED_HOST}
-MEMBER: Facts = {"way": WayIn.MEMBER, "sha256": SHA256}
+LOCK: Facts = {"kind": RequestKind.INDEX, "sha256": SHA256}
+PAGE: Facts = {"kind": RequestKind.INDEX, "has_read_page": True}
+DIRECT: Facts = {"kind": RequestKind.DIRECT_URL}
+PLAIN_UV: Facts = {"kind": RequestKind.PYPI}
+IMAGE: Facts = {"kind": RequestKind.LISTED_HOST}
+MEMBER: Facts = {"kind": RequestKind.MEMBER, "sha256": SHA256}
 
 UPSTREAM: Facts = {"is_at_default_host": True, **listed(OF_UPSTREAM)}
 PYPI: Facts = UPSTREAM | {
@@ -179,11 +179,11 @@ EXPECTED = {(situation, way): plan for situation, way, plan in ROWS}
 @pytest.mark.parametrize("situation", SITUATIONS)
 def test_each_way_in_each_situation(situation: str, way: str) -> None:
     facts = SITUATIONS[situation] | WAYS[way]
-    if facts["way"] is WayIn.LISTED_HOST and facts.get("is_at_pypi"):
+    if facts["kind"] is RequestKind.LISTED_HOST and facts.get("is_at_pypi"):
         facts |= PLAIN_UV
-    if not facts["way"].has_proxy:
+    if not facts["kind"].has_proxy:
         # These callers' credentials are dropped. But the owner may have stored the file with some.
-        facts["is_copy_private"] = facts.pop("has_credentials", False)
+        facts["is_stored_file_private"] = facts.pop("has_credentials", False)
         facts.pop("gone", None)
     assert outline(facts) == EXPECTED[situation, way]
 
@@ -191,7 +191,7 @@ def test_each_way_in_each_situation(situation: str, way: str) -> None:
 OWNERS = "owner: store, host, tool"
 SHARED = "everybody: store, peers, host, tool"
 OF_PRIVATE = COMPANY | PRIVATE | UNLISTED
-HIDDEN: Facts = {"is_copy_private": True}
+HIDDEN: Facts = {"is_stored_file_private": True}
 RESTRICTED: Facts = {"is_restricted": True, "is_at_default_host": True}
 PRIVACY: dict[str, tuple[Facts, str]] = {
     "a host that is not listed": (LOCK | COMPANY, f"caller, {OWNERS}"),
@@ -239,7 +239,7 @@ PRIVACY: dict[str, tuple[Facts, str]] = {
         MEMBER | LISTED | RESTRICTED,
         "caller, everybody: store, peers, host",
     ),
-    "an upload by its digest": (PLAIN_UV | PYPI | HIDDEN | {"copy_by_digest": SHA256}, "own index"),
+    "an upload by its digest": (PLAIN_UV | PYPI | HIDDEN | {"stored_sha256": SHA256}, "own index"),
     "an upload by its URL": (
         IMAGE | LISTED | UNLISTED | HIDDEN | {"copy": COPY},
         "nobody, everybody: host",
@@ -355,7 +355,7 @@ ANY_FACTS = st.fixed_dictionaries(
     {field.name: st.booleans() for field in fields(FileQuery) if field.type == "bool"}
     | {name: st.booleans() for name in (*sorted(AT_HAND), "is_hash_refuted", "is_closed")}
     | dict[str, st.SearchStrategy[Any]](
-        way=st.sampled_from(WayIn),
+        kind=st.sampled_from(RequestKind),
         sha256=st.sampled_from(["", SHA256]),
         digest_key=st.sampled_from(["", "blake2b-0"]),
         indexes=st.sampled_from([(), (EXTRA,)]),
@@ -374,9 +374,9 @@ def test_in_any_situation(facts: Facts) -> None:
         assert SourceKind.PEERS not in plan.sources
     if facts["is_offline"]:
         assert SourceKind.HOST not in plan.sources
-    if not facts["way"].has_proxy:
+    if not facts["kind"].has_proxy:
         assert SourceKind.TOOL not in plan.sources
-        assert not (facts["is_copy_private"] and SourceKind.STORE in plan.sources)
+        assert not (facts["is_stored_file_private"] and SourceKind.STORE in plan.sources)
         assert not (facts["is_private"] and SourceKind.HOST in plan.sources)
 
 
@@ -384,15 +384,15 @@ WITHOUT_CHECK = {
     "is_private": False,
     "is_closed": False,
     "is_restricted": False,
-    "is_copy_private": False,
+    "is_stored_file_private": False,
     "has_credentials": False,
     "has_signature": False,
     "verify_tls": True,
     "is_public_url": True,
     "is_shareable": True,
-    "is_for_anybody": True,
+    "is_publicly_downloadable": True,
     "has_other_credentials": False,
-    "_must_hide_copy": False,
+    "_must_download_again": False,
 }
 """The facts and functions about privacy, each with the value that lets everything pass."""
 
@@ -434,7 +434,7 @@ def test_the_tables_notice_a_missing_check_of_privacy(
     ("facts", "plan"),
     [
         pytest.param(
-            PAGE | COMPANY | {"is_nodes_link": True}, "own index", id="a link of the node"
+            PAGE | COMPANY | {"is_synthetic_url": True}, "own index", id="a link of the node"
         ),
         pytest.param(
             PAGE | COMPANY | {"is_replaced": True, "url": EXTRA + NAME},

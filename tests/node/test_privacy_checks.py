@@ -31,7 +31,14 @@ from dpip.node.relay import public_indexes
 from dpip.node.relay.assembly import build_own_index
 from dpip.node.relay.files.file_claims import ClaimDecision
 from dpip.node.relay.files.lookups import FileLookups
-from dpip.node.relay.files.model import FileQuery, FileState, LastDownload, Listing, Lookup, WayIn
+from dpip.node.relay.files.model import (
+    FileQuery,
+    FileState,
+    LastDownload,
+    Listing,
+    Lookup,
+    RequestKind,
+)
 from dpip.node.relay.relay import Relay
 from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.page import PageResponse
@@ -64,7 +71,9 @@ def request_for(url: str, credentials: str = "", **context: Any) -> ToolRequest:
     return ToolRequest(Request(scope), RelayContext(url.partition(":")[0], **context))
 
 
-async def look_up(office: Office, lookup: Lookup, way: WayIn, url: str, **known: Any) -> FileState:
+async def look_up(
+    office: Office, lookup: Lookup, way: RequestKind, url: str, **known: Any
+) -> FileState:
     await office.server.core.defaults.load()
     lookups = lookups_of(office)
     request = request_for(url)
@@ -82,7 +91,7 @@ async def store_upstreams_file(office: Office) -> str:
 @in_office()
 async def test_the_decision_is_told_the_facts_of_a_request(office: Office) -> None:
     def query(url: str, credentials: str = "", **context: Any) -> FileQuery:
-        return lookups_of(office).query(request_for(url, credentials, **context), WayIn.INDEX)
+        return lookups_of(office).query(request_for(url, credentials, **context), RequestKind.INDEX)
 
     defaults = office.server.core.defaults
     await defaults.load()
@@ -113,17 +122,17 @@ async def test_the_decision_is_told_the_facts_of_a_request(office: Office) -> No
 @in_office()
 async def test_a_closed_index_is_asked_about_public_names_only(office: Office) -> None:
     with mock.patch.object(office.server.index, "may_ask", return_value=False) as may_ask:
-        assert (await look_up(office, Lookup.NAME, WayIn.MEMBER, AT_COMPANY)).is_closed
+        assert (await look_up(office, Lookup.NAME, RequestKind.MEMBER, AT_COMPANY)).is_closed
         office.route("demo", "private")
-        await look_up(office, Lookup.NAME, WayIn.MEMBER, AT_COMPANY)
+        await look_up(office, Lookup.NAME, RequestKind.MEMBER, AT_COMPANY)
     assert may_ask.call_count == 1
 
 
 @in_office()
 async def test_a_private_copy_is_recognized_wherever_its_hash_is_from(office: Office) -> None:
     async def is_private(**known: Any) -> bool:
-        state = await look_up(office, Lookup.BLOCK, WayIn.LISTED_HOST, AT_COMPANY, **known)
-        return state.is_copy_private
+        state = await look_up(office, Lookup.BLOCK, RequestKind.LISTED_HOST, AT_COMPANY, **known)
+        return state.is_stored_file_private
 
     await store_upstreams_file(office)
     last = LastDownload(sha256=GOOD.sha256)
@@ -134,7 +143,7 @@ async def test_a_private_copy_is_recognized_wherever_its_hash_is_from(office: Of
     await office.server.index.private_files.mark([CPU.sha256])
     file = record_at(AT_COMPANY, "lamp", CPU.filename, CPU.sha256)
     assert await is_private(listing=Listing(file=file, trust=ClaimDecision.USE))
-    assert await is_private(copy_by_digest=CPU.sha256)
+    assert await is_private(stored_sha256=CPU.sha256)
 
 
 @in_office()
@@ -142,9 +151,9 @@ async def test_upstreams_page_is_neither_used_nor_fetched_for_a_private_name(
     office: Office,
 ) -> None:
     url = await store_upstreams_file(office)
-    assert (await look_up(office, Lookup.PAGE, WayIn.INDEX, url)).listing
+    assert (await look_up(office, Lookup.PAGE, RequestKind.INDEX, url)).listing
     office.route("demo", "private")
-    assert not (await look_up(office, Lookup.PAGE, WayIn.INDEX, url)).listing
+    assert not (await look_up(office, Lookup.PAGE, RequestKind.INDEX, url)).listing
     assert not await lookups_of(office).tool_listings.addresses(request_for(url))
 
 
@@ -164,7 +173,9 @@ async def test_a_secret_url_is_not_noted_as_a_deleted_public_file(office: Office
     with mock.patch.object(lookups.tool_listings.pages, "note_unlisted") as note:
         for suffix in ("", "?token=secret"):
             request = request_for(file_at(office.index) + suffix, PASSWORD, sha256=CPU.sha256)
-            await lookups.tool_listings.note_unlisted(request, lookups.query(request, WayIn.INDEX))
+            await lookups.tool_listings.note_unlisted(
+                request, lookups.query(request, RequestKind.INDEX)
+            )
     note.assert_called_once_with(mock.ANY, mock.ANY, may_share=False)
 
 
@@ -177,9 +188,9 @@ async def test_what_the_owner_got_with_credentials_is_not_searched_for_others(
     for each in (f"{index.url}lamp/", url):
         assert await relay(office.server, office.url, each, index=index.url, credentials=PASSWORD)
     index.switches.credentials = ("me", "secret")
-    assert not (await look_up(office, Lookup.PAGE, WayIn.LISTED_HOST, url)).listing
+    assert not (await look_up(office, Lookup.PAGE, RequestKind.LISTED_HOST, url)).listing
     with mock.patch.object(lookups_of(office).direct_urls, "usable_copy") as owners_copy:
-        await look_up(office, Lookup.LAST_DOWNLOAD, WayIn.LISTED_HOST, url)
+        await look_up(office, Lookup.LAST_DOWNLOAD, RequestKind.LISTED_HOST, url)
     owners_copy.assert_not_called()
 
 
@@ -190,7 +201,7 @@ async def test_a_page_counts_for_others_as_far_as_its_index_is_listed(office: Of
 
     async def trust(listed_path: str) -> ClaimDecision | None:
         office.server.core.defaults.public_hosts = PublicHosts([index.origin + listed_path])
-        listing = (await look_up(office, Lookup.PAGE, WayIn.LISTED_HOST, url)).listing
+        listing = (await look_up(office, Lookup.PAGE, RequestKind.LISTED_HOST, url)).listing
         return listing.trust if listing else None
 
     assert await trust("") is ClaimDecision.USE
@@ -232,7 +243,7 @@ async def test_upstreams_file_is_not_found_once_its_name_is_private(office: Offi
     token = f"Bearer {(await office.invite()).token}"
     assert await ask(office, url) == await ask(office, url, authorization=token) == 404
     await upload(office, PATCH)
-    own = relay_of(office).own
+    own = relay_of(office).own_index
     with pytest.raises(FileNotFound):
         await own.key_of(own.request(request_for(url).http, location_of(url)))
 
@@ -313,7 +324,7 @@ async def test_the_own_index_finds_no_upload_for_a_stranger(office: Office) -> N
     await upload(office, PATCH)
     view = mock.Mock(pages=office.server.core.pages, is_reader=False)
     for_strangers = build_own_index(office.server.core, view, mock.Mock())
-    for_readers = relay_of(office).own
+    for_readers = relay_of(office).own_index
     asked = request_for(f"{office.index.origin}/files/{PATCH.sha256}/{PATCH.filename}")
     assert await for_readers.key_of(for_readers.request(asked.http, asked.location)) == PATCH.sha256
     with pytest.raises(FileNotFound):
@@ -355,7 +366,7 @@ async def test_a_claim_is_judged_with_its_certificate_and_the_credentials(office
     request = request_for(AT_COMPANY, PASSWORD)
     file = record_at(AT_COMPANY, "demo", GOOD.filename, GOOD.sha256, COMPANY + UNVERIFIED)
     assert not lookups.tool_listings._claim(file).was_tls_verified
-    query = lookups.query(request, WayIn.INDEX)
+    query = lookups.query(request, RequestKind.INDEX)
     assert lookups.tool_listings._wanted(request, query).has_credentials
 
 

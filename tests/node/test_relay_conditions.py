@@ -25,7 +25,7 @@ def test_a_stranger_can_neither_name_a_host_nor_learn_upstreams_url(
 ) -> None:
     monkeypatch.setattr("dpip.node.relay.relay.has_token", lambda *_: False)
     public = AsyncMock()
-    relay = relay_with(public=public, index=Mock(named_sources={}))
+    relay = relay_with(public_hosts=public, index=Mock(named_sources={}))
     assert asyncio.run(relay.answer(request(headers), location)) is public.answer.return_value
 
 

@@ -30,9 +30,9 @@ def test_each_tool_has_a_manual_and_names_of_its_own() -> None:
         (
             'pip/26.3 {"ci":null}',
             "pip",
-            "only_installs takes_any_source skips_placeholders has_pip_cache",
+            "only_installs keeps_no_lock_file skips_placeholders has_pip_cache",
         ),
-        ('pip/23.1.2 {"ci":null}', "pip", "only_installs takes_any_source has_pip_cache"),
+        ('pip/23.1.2 {"ci":null}', "pip", "only_installs keeps_no_lock_file has_pip_cache"),
         (
             'pip/26.3 {"user_data":"pipenv"}',
             "pip",

@@ -97,7 +97,7 @@ def test_an_unknown_subcommand_may_write_a_lock_file(subcommand: str) -> None:
     agent = user_agent(f'uv/9.0 {{"installer":{{"subcommand":[{subcommand}]}}}}')
     assert agent.locks_all_files
     assert not agent.only_installs
-    assert not agent.takes_any_source
+    assert not agent.keeps_no_lock_file
 
 
 @pytest.mark.parametrize(

@@ -216,7 +216,7 @@ class ConfiguredIndex:
 
         async def check() -> None:
             # This is no failure yet: the next command may not need upstream at all.
-            self.health.is_doubted = not await self.health.accepts_connections()
+            self.health.last_connect_failed = not await self.health.accepts_connections()
 
         is_running = self._network_check is not None and not self._network_check.done()
         if not (is_running or self.is_offline or self.health.failure):

@@ -55,7 +55,7 @@ class HostHealth:
         """A URL of the host and how it is reached; None for a source without a host."""
         self.failure: UpstreamUnavailable | None = None
         """Why the last request has failed; None if it has not."""
-        self.is_doubted = False
+        self.last_connect_failed = False
         """Whether the last check could not connect to the host, and it has not answered since."""
         self.has_failed = asyncio.Event()
         """Set at each failure, for a task that watches the host."""
@@ -128,7 +128,7 @@ class HostHealth:
         """Note that the host has answered."""
         self._answered_at, self.failure, self._down_since = time.monotonic(), None, None
         self._unresponsive_until = self._slow_until = -inf
-        self.is_doubted = False
+        self.last_connect_failed = False
         self.has_ever_answered = True
 
     def note_failure(self, error: UpstreamUnavailable, began: float) -> None:
@@ -179,19 +179,19 @@ class HostHealth:
         now, brief = time.monotonic(), self._timeouts.second_look
 
         async def look() -> None:
-            self.is_doubted = not await self.accepts_connections()
+            self.last_connect_failed = not await self.accepts_connections()
             # A name server that is unresponsive holds a thread for each look, far beyond its end.
             was_slow = time.monotonic() - now > brief
             self._next_look = now + LOOK_INTERVAL if was_slow else -inf
 
-        is_due = not self.is_doubted or now >= self._next_look
+        is_due = not self.last_connect_failed or now >= self._next_look
         if self._looking is None or (self._looking.done() and is_due):
             self._looking, self._looked_at = asyncio.create_task(look()), now
         # Behind a firewall that drops packets, each look takes all its time. So only the first one
         # is waited for. The others go on in the background, and notice a network that comes back.
         left = max(self._looked_at + brief - now, 0)
-        await asyncio.wait([self._looking], timeout=left if self.is_doubted else None)
-        if self.is_doubted:
+        await asyncio.wait([self._looking], timeout=left if self.last_connect_failed else None)
+        if self.last_connect_failed:
             raise NoResponse(
                 f"{origin_of(self.address[0]).host} cannot be reached",
                 hint="without it, only snapshots and stored packages can be installed: see"

@@ -378,7 +378,7 @@ def make_plan(
             rows.pop(name, None)
         else:
             planned[path] = PlannedFile(name, path, size, mode)
-            rows[name] = [in_record(path, layout), *rows.get(name, ["", "", ""])[1:]]
+            rows[name] = [to_record_path(path, layout), *rows.get(name, ["", "", ""])[1:]]
     rows.setdefault(f"{info}/RECORD", [f"{info}/RECORD", "", ""])
     files = [each for each in planned.values() if isinstance(each, PlannedFile)]
     scripts = [each for each in planned.values() if isinstance(each, PlannedScript)]
@@ -386,7 +386,7 @@ def make_plan(
     return InstallPlan(layout, info, files, scripts, generated, folders, sorted(rows.values()))
 
 
-def in_record(path: str, layout: Layout) -> str:
+def to_record_path(path: str, layout: Layout) -> str:
     """Return the name that RECORD has for a path."""
     site = f"{layout.site}/"
     if path.startswith(site):
@@ -440,7 +440,7 @@ class Installation:
 
     def add(self, path: str, digest: str = "", size: str = "") -> str:
         """List another file in RECORD, and create its folder. Returns where to write it."""
-        self._rows.append([in_record(path, self.plan.layout), digest, size])
+        self._rows.append([to_record_path(path, self.plan.layout), digest, size])
         self._create_folder(path.rpartition("/")[0])
         return f"{self.target}/{path}"
 

@@ -105,9 +105,10 @@ class NodeApplication:
             core.pages,
             rules=core.rules,
             require_open=self._require_open,
-            remote_blocks=extensions.remote_blocks,
-            # These checks run before any page or file is served. They refuse while the node may
-            # lack some rules: after a change in a shared home, or without its team's database.
+            blockstore_wrappers=extensions.blockstore_wrappers,
+            # These checks refuse all pages and files while the node's rules may be incomplete:
+            # another machine has changed the shared data directory, or this server of a team has
+            # been started without the team's database.
             before_packages=[
                 self.shared_home.require_current,
                 core.problems.forgotten_database.refuse_packages,
@@ -118,7 +119,11 @@ class NodeApplication:
         # The relay also sends files from the store, with the same checks as the route `/files/`.
         self._serve_file = policy.protect(Access.FILES, self._packages.archives)
         self.relay = build_relay(core, build_own_index(core, policy.readers, self._serve_file))
-        self.routes = (*self._package_routes(), *extensions.routes, *self._owner_routes())
+        self.routes = (
+            *self._package_routes(),
+            *extensions.routes,
+            *self._admin_and_monitoring_routes(),
+        )
         self.asgi = self._build_asgi()
 
     def _package_routes(self) -> list[Route]:
@@ -130,8 +135,8 @@ class NodeApplication:
             return build_own_index(self._core, view, self._serve_file).json.answer
 
         def upstream(view: View) -> Endpoint:
-            # Only the owner's commands have a proxy, and the owner is a reader. So a stranger's
-            # request never comes from a proxy.
+            # Only the owner, who is a reader, sends requests through dpip's proxy. So a stranger
+            # gets the handler for direct requests, with an index that has no private packages.
             if view.is_reader:
                 return self.relay.answer
             own_index = build_own_index(self._core, view, self._serve_file)
@@ -151,14 +156,16 @@ class NodeApplication:
             ),
         ]
 
-    def _owner_routes(self) -> list[Route]:
+    def _admin_and_monitoring_routes(self) -> list[Route]:
         """Return the paths for the owner's commands, and for operators."""
         core, services = self._core, self._extensions.services
         admin = self._admin_endpoint()
         metrics = partial(answer_metrics, core, self._stats, services)
         health = partial(answer_health, core, services)
         ready = partial(answer_ready, core)
+        # /proof lets a command verify that it has reached its own node.
         prove = partial(answer_proof, core.owner)
+        # /open exchanges a ticket for a session on the node's web page.
         sign_in = partial(open_page, core.owner)
         # These handlers are the same for each view. `None` leaves the HTTP method to the handler,
         # and `AND_BELOW` also matches all longer paths.

@@ -52,17 +52,20 @@ class CacheExtensions:
     file_sources: Sequence[BlobSource] = ()
     """Sources that are asked for a file by its hash, in order, before it is fetched by its URL."""
     peers: Peers | None = None
-    """Tells whether the node has peers, which may ask for a file as soon as a page lists it."""
+    """Reports whether the node has peers, or expects to find some soon.
+    """
     metadata_peers: MetadataPeers | None = None
     """Peers that are asked for a wheel's metadata file (PEP 658) if its host does not send it."""
     remote_files: Sequence[RemoteFiles] = ()
-    """Stores outside this node whose files a page can still offer while upstream is down."""
+    """Other holders of upstream's files, such as peers. While upstream is down, a page still lists
+    the files that one of them has.
+    """
     file_names: FileNames | None = None
     """Finds the file name for a hash in a lock file, if the project's page does not list it."""
 
     # Access
     rules: ReleaseRules = field(default_factory=ReleaseRules)
-    """Decides which releases are refused, as by a block. The default allows all."""
+    """Decides which releases are refused, such as blocked ones. The default allows all."""
     tokens: Sequence[TokenSource] = ()
     """The issuers of access tokens. They are asked in order whether a client's token is valid."""
 
@@ -74,9 +77,11 @@ class ServerExtensions:
     # HTTP
     routes: Sequence[Route] = ()
     owner_choices: Callable[[], OwnerChoices] = OwnerChoices
-    """Returns the user's choices, such as adding a peer, that open routes to anonymous clients."""
-    remote_blocks: Sequence[Callable[[Blockstore], Blockstore]] = ()
-    """Functions that wrap the node's IPFS block store, so that it finds another store's blocks."""
+    """Reports what the owner has set up, such as peers or a published index. That decides which
+    routes anonymous clients may use (`access/public_services.py`).
+    """
+    blockstore_wrappers: Sequence[Callable[[Blockstore], Blockstore]] = ()
+    """Wrappers that make the node's IPFS block store fall back to another store, such as Kubo's."""
     before_packages: Sequence[Callable[[], Awaitable[None]]] = ()
     """Checks that are awaited before any page or file is served. They refuse by raising."""
 

@@ -251,7 +251,7 @@ class UserAgent(NamedTuple):
     tool: Tool
     only_installs: bool = False
     """It is known to write the URLs that it gets into no file."""
-    takes_any_source: bool = False
+    keeps_no_lock_file: bool = False
     """It keeps no lock file, so the node may answer for another index than it has asked."""
     locks_all_files: bool = False
     """It may write all files of a release into a lock file, so it needs them even in an outage."""

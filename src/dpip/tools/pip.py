@@ -52,7 +52,7 @@ class _Pip(Tool):
         return UserAgent(
             self,
             only_installs=not locks,
-            takes_any_source=not locks,
+            keeps_no_lock_file=not locks,
             locks_all_files=locks,
             skips_placeholders=version >= pip_versions.FIRST_WITH_METADATA_IN_JSON,
             has_pip_cache=bool(own),

@@ -71,7 +71,7 @@ class _Uv(Tool):
             self,
             only_installs=not effect.writes_urls,
             # Like pip-compile, this one mostly writes a requirements file, which has no URLs.
-            takes_any_source=not effect.writes_urls or subcommand == "pip compile",
+            keeps_no_lock_file=not effect.writes_urls or subcommand == "pip compile",
             locks_all_files=effect.writes_urls,
             needs_files=effect.needs_files,
             builds=effect.builds,

@@ -273,7 +273,7 @@ def test_when_a_prepared_wheel_with_a_hidden_edit_is_found(
     with opened(str(archive)) as files:
         plan = make_plan(files, FLAT, trusts_modes=True)
     plan = plan._replace(files=[plan.files[0]._replace(size=4)])
-    with reuse().keeping(file, read_wheel(archive, to_install=True), plan) as entry:
+    with reuse().new_entry(file, read_wheel(archive, to_install=True), plan) as entry:
         assert entry
         entry.write(plan.files[0], str(path), [b"good"])
     modified = path.stat().st_mtime
@@ -289,6 +289,10 @@ def test_plain_http_needs_a_trusted_host(option: str) -> None:
     check_sources(parse_arguments([*arguments, "index.example"]), PIP)
     with pytest.raises(FallbackToPip):
         check_sources(parse_arguments([*arguments, "other.example"]), PIP)
+
+
+def test_a_folder_whose_name_begins_with_http_needs_no_trusted_host() -> None:
+    check_sources(parse_arguments(["install", "--find-links", "httpx-wheels", "httpx"]), PIP)
 
 
 @pytest.mark.parametrize(

@@ -385,7 +385,7 @@ def test_an_install_that_fits_only_without_its_entries_succeeds(
     tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The wheel and its files fit on the disk, but a third copy does not."""
-    monkeypatch.setattr(reuse, "LEFT_FREE", -(2**30))  # as if all were free when it is kept
+    monkeypatch.setattr(reuse, "MIN_FREE_BYTES", -(2**30))  # as if all were free when it is kept
     wood = noise(4 * 2**20)
     index.add("desk", wheel("desk", "1.0", files={"desk/wood.bin": wood}))
     (disk := tmp_path / "disk").mkdir()
@@ -402,7 +402,7 @@ def test_entries_give_way_if_little_of_the_disk_is_left_in_the_end(
     sides, finish = environment(tmp_path, index, "copy"), EntryWriter.finish
 
     def fill_the_disk(*arguments: Any) -> int:
-        monkeypatch.setattr(reuse, "LEFT_FREE", 2**62)
+        monkeypatch.setattr(reuse, "MIN_FREE_BYTES", 2**62)
         return finish(*arguments)
 
     with patch.object(EntryWriter, "finish", autospec=True, side_effect=fill_the_disk) as finished:

@@ -157,6 +157,16 @@ def test_finished_packages_stay_if_pip_has_installed_on_top_of_them(root: Path) 
     assert repaired(root) == NEW | package("oil", 3)
 
 
+def test_a_repair_does_not_bring_back_what_pip_has_uninstalled_since(root: Path) -> None:
+    with killed_afterwards(root) as transaction, failing_to_add("wick-2.dist-info"):
+        upgrade(transaction)
+    for folder in ("lib/lamp", "lib/lamp-2.dist-info"):
+        shutil.rmtree(root / folder)
+    files = repaired(root)
+    assert not list(root.glob("lib/lamp*"))
+    assert package("wick", 1).items() <= files.items()
+
+
 @pytest.mark.parametrize(("by_pip", "wick_is_back"), [("oil", True), ("Wick", False)])
 def test_an_unfinished_package_is_undone_unless_pip_has_installed_it(
     root: Path, by_pip: str, wick_is_back: bool
@@ -253,7 +263,7 @@ def test_what_a_wheel_may_not_replace_is_left_to_pip(root: Path, name: str) -> N
 
 def test_packages_outside_the_root_are_left_to_pip(root: Path) -> None:
     with pytest.raises(FallbackToPip), staging(root) as transaction:
-        transaction.watch([root / "lib", root.parent], [])
+        transaction.begin_journal([root / "lib", root.parent], [])
 
 
 @pytest.mark.parametrize(("upgrades", "text"), [(False, "mine"), (True, "new")])

@@ -80,6 +80,20 @@ def test_the_environment_is_as_pip_leaves_it(
     assert not [*folder.rglob("demo*")]
 
 
+def test_what_pip_has_installed_before_it_failed_is_compiled(
+    environ: dict[str, str], tmp_path: Path
+) -> None:
+    archive = wheel("app", "1.0", requires=["other"])
+    (tmp_path / archive.filename).write_bytes(archive.content)
+    (site,) = tmp_path.glob("venv/lib/*/site-packages")
+    (site / "app").write_text("a file where pip needs a folder")
+
+    assert run_pip(pip(tmp_path, "install", "app"), NodeSession(environ)) == 1
+
+    assert list(site.glob("other/__pycache__/__init__.*.pyc"))
+    assert ".pyc" in (site / "other-1.0.dist-info/RECORD").read_text()
+
+
 def test_the_same_sources_are_compiled_once_whatever_record_claims(
     environ: dict[str, str], tmp_path: Path
 ) -> None:

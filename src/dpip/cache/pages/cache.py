@@ -21,11 +21,14 @@ A tool (`PageClient.is_tool`) believes that it talks to the index, so it is trea
 No page is kept in memory here. Each request reads the catalog, so what a sync, a download or
 another process has written takes effect at once, and nothing has to be invalidated.
 
-*Upstream* is the node's default index, usually PyPI. A *followed* index is one on IPFS whose
-packages the node offers too, such as a *snapshot* (an offline bundle of packages). Each project
-name has one *source*: upstream, unless the user has *routed* the name to another, such as a private
-index. A followed index is *closed* if no other source may supply its projects. A *peer* is another
-node. In a *quarantine* (PEP 792), an index marks a project as unsafe.
+Terms:
+
+    upstream    the node's default index, usually PyPI
+    source      the one index that may supply a project: upstream, unless the user has routed the
+                project's name to another
+    followed    said of an index on IPFS whose packages the node offers too, such as a snapshot (an
+                offline bundle). If it is *closed*, no other source may supply its projects.
+    quarantine  the status by which an index marks a project as unsafe (PEP 792)
 """
 
 from __future__ import annotations
@@ -79,8 +82,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 _NOT_FOUND = frozenset({404, 410})
-_LASTING_REFUSALS = frozenset({*_NOT_FOUND, 401, 403, *range(301, 400)})
-"""The statuses after which a tool goes on to its next index, or to another URL."""
+_STORABLE_REFUSALS = frozenset({*_NOT_FOUND, 401, 403, *range(301, 400)})
+"""The statuses other than 200 that are stored, and are repeated to a tool during an outage."""
 
 
 class OlderPage(UpstreamInvalid):
@@ -115,7 +118,7 @@ class _Failures(NamedTuple):
     last_at: float
     last_error: DpipError
     recoveries: int
-    """How often the host had recovered by then. The next recovery voids these failures."""
+    """`HostHealth.recoveries` at the last failure. Once that changes, the back-off is reset."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,25 +128,25 @@ class _Lookup:
     request: PageRequest
     client: PageClient
     stored: StoredAnswer | None
-    others: Sequence[PageCache]
+    fallback_caches: Sequence[PageCache]
 
     @property
     def name(self) -> str:
         return self.request.name
 
     @property
-    def is_patient(self) -> bool:
+    def waits_for_slow_index(self) -> bool:
         """Whether to wait for an index that is only slow, rather than serve the stored page."""
         etag = self.stored.record.etag if self.stored else None
-        # If the node has snapshots, a stored page that the index has not confirmed may list only
-        # their files. It is then worth waiting for the index's own page.
+        # A host is "optional" if the node has snapshots to fall back on. A stored page that the
+        # index has not confirmed may then list only their files, so it is worth waiting.
         has_snapshots = self.client.health.is_optional()
         may_be_incomplete = has_snapshots and not self.client.is_current(etag)
         return self.client.is_tool or may_be_incomplete
 
 
 class PageCache:
-    """The pages of one source in the catalog of one index.
+    """Caches the project pages of one source, such as upstream or the team server, in `catalog`.
 
     `client` asks the source in the node's own name. `source` is its name in the routing table:
     stored pages of other sources are ignored. `writes` stores pages in the background.
@@ -184,21 +187,22 @@ class PageCache:
         self,
         request: PageRequest,
         client: PageClient | None = None,
-        others: Sequence[PageCache] = (),
+        fallback_caches: Sequence[PageCache] = (),
     ) -> Page:
         """Return a page as its index has it, or had it. No filter has been applied.
 
-        `client` is a tool's client; by default the node's own is used. `others` are caches of the
-        same index for other credentials, whose pages are better than none in an outage. The first
-        of them also stores the refusals that only a tool has got (see `_store_refusal`). Raises
-        ProjectNotFound, UpstreamUnavailable and UpstreamInvalid.
+        `client` is a tool's client; by default the node's own is used. `fallback_caches` have pages
+        of the same index that were fetched with other credentials, for use in an outage. For
+        upstream, the first of them must be the cache for tools with credentials of their own,
+        because `_store_refusal` writes to it. Raises ProjectNotFound, UpstreamUnavailable and
+        UpstreamInvalid.
         """
         client, name = client or self.client, request.name
         # An earlier answer for this project may still be waiting to be stored.
         await self._writes.finish(name)
         if not (client.index_url or client.policy.offline):
-            # The node has just started, and pip has not yet said which index is upstream. Until
-            # then, the stored page of a former upstream would pass for a page of the present one.
+            # The node has just started, and does not know upstream's URL yet. Without that URL,
+            # `last_answer` could not reject a page that was stored from another index.
             await client.prepare()
         is_nodes_client = client is self.client
         if is_nodes_client and client.policy.offline and self.client.is_readable_offline:
@@ -206,7 +210,7 @@ class PageCache:
             # It is only stored here, and the steps below then find it in the catalog.
             with contextlib.suppress(DpipError):
                 await self._fetch_and_store(self._look_up(request, client))
-        lookup = self._look_up(request, client, others)
+        lookup = self._look_up(request, client, fallback_caches)
         state = self._state(lookup)
         match decide(request, state, self._now(), client.policy):
             case FreshnessDecision.FRESH:
@@ -234,9 +238,9 @@ class PageCache:
     # What is stored
 
     def _look_up(
-        self, request: PageRequest, client: PageClient, others: Sequence[PageCache] = ()
+        self, request: PageRequest, client: PageClient, fallback_caches: Sequence[PageCache] = ()
     ) -> _Lookup:
-        return _Lookup(request, client, self.last_answer(request.name, client), others)
+        return _Lookup(request, client, self.last_answer(request.name, client), fallback_caches)
 
     def last_answer(self, name: str, client: PageClient) -> StoredAnswer | None:
         """Return the index's last stored answer about a page, unless it is invalid for a client."""
@@ -250,8 +254,8 @@ class PageCache:
             # Upstream was another index then, as before a change of `index-url` in pip.conf.
             return None
         if record.confirmed_at < self.client.valid_since:
-            # The user has since followed a closed index. If that has this name, upstream's page
-            # must not be served.
+            # The page is older than the user's decision to follow a closed index. That index may
+            # own this project, so the page must not be served, even in an outage.
             return None
         if record.absent:
             # A 401 or a redirect that a tool has got does not mean that the index lacks the name.
@@ -265,7 +269,7 @@ class PageCache:
         client, health = lookup.client, lookup.client.health
         state = PageState(
             is_index_answering=health.is_answering,
-            is_index_failing=health.is_doubted or health.failure is not None,
+            is_index_failing=health.last_connect_failed or health.failure is not None,
         )
         failures = self._failures.get(lookup.name)
         if failures is not None and failures.recoveries == health.recoveries:
@@ -274,8 +278,8 @@ class PageCache:
             return state
         record, content = lookup.stored
         is_expired = lookup.name in self._expired or record.confirmed_at < self._expired_before
-        # A page from the bucket (the object store of a team's servers) was put together during an
-        # outage. It is never fresh, because the outage may have ended before the node's restart.
+        # A page from the bucket (the object store of a team's servers) is only a stand-in that was
+        # built during an outage. The outage may be over, so the index is always asked again.
         is_expired = is_expired or is_from_bucket(record.sender)
         if content is None:
             return replace(
@@ -301,7 +305,7 @@ class PageCache:
         client = lookup.client
         has_fallback = self._fallback(lookup) is not None
         no_response = NoResponse(f"the index does not respond for {lookup.name!r}", retry_after=0)
-        if has_fallback and client.health.is_unresponsive(patient=lookup.is_patient):
+        if has_fallback and client.health.is_unresponsive(patient=lookup.waits_for_slow_index):
             return self._during_outage(lookup, otherwise=no_response)
         task = self._join_or_start(lookup)
         if has_fallback:
@@ -310,7 +314,7 @@ class PageCache:
             # Not `await task`: a client that disconnects must not cancel a shared request.
             await asyncio.wait([task])
         if not task.done():
-            if not client.health.is_unresponsive(patient=lookup.is_patient):
+            if not client.health.is_unresponsive(patient=lookup.waits_for_slow_index):
                 # Only this request is slow. That is no outage: files can still be downloaded.
                 return replace(self._stored_page(lookup.stored), is_stale=True)
             # The connection may be dead, so the next request gets a new one.
@@ -319,7 +323,7 @@ class PageCache:
         try:
             return task.result()
         except DpipError as error:
-            if _is_answer(lookup, error):
+            if _is_definite_refusal(lookup, error):
                 raise
             page = self._after_failure(lookup, error, otherwise=error)
             log.warning("serving the stale page of %s: %s", lookup.name, error.message)
@@ -350,7 +354,7 @@ class PageCache:
             return
         # `prepare` may ask pip which index is upstream. That must not count towards the time-out.
         await client.prepare()
-        seconds = None if lookup.is_patient else self._timeouts.stored_page
+        seconds = None if lookup.waits_for_slow_index else self._timeouts.stored_page
         await client.health.wait_for(task, seconds)
 
     def _on_done(self, lookup: _Lookup, running: _Running) -> None:
@@ -362,7 +366,7 @@ class PageCache:
         if task.cancelled():
             return
         error, seconds = task.exception(), time.monotonic() - running.began
-        if not isinstance(error, DpipError) or _is_answer(lookup, error):
+        if not isinstance(error, DpipError) or _is_definite_refusal(lookup, error):
             self._failures.pop(name, None)
         elif not client.is_tool:
             previous, recoveries = self._failures.get(name), client.health.recoveries
@@ -372,14 +376,14 @@ class PageCache:
             )
         elif isinstance(error, NoResponse) and seconds > self._timeouts.slow_page:
             # A tool's failure may be due to its own settings, so it makes no other client back off.
-            # But the other pages of its install need not wait as long.
+            # But the host is marked, so that the next requests get their stored pages sooner.
             client.health.note_unresponsive()
 
     # Doing without the index
 
     def _after_failure(self, lookup: _Lookup, error: DpipError, *, otherwise: DpipError) -> Page:
         """Return the stored page after a request has failed with `error`, or raise `otherwise`."""
-        if self._has_foreign_links(lookup, error):
+        if self._is_page_from_other_index(lookup, error):
             raise otherwise
         if isinstance(error, UpstreamUnavailable):
             return self._during_outage(lookup, otherwise=otherwise)
@@ -394,8 +398,8 @@ class PageCache:
             self._stored_page(lookup.stored), is_stale=True, is_newer_than_index=is_older_page
         )
 
-    def _has_foreign_links(self, lookup: _Lookup, error: DpipError) -> bool:
-        """Return whether a followed index has failed, and the stored page has files of another.
+    def _is_page_from_other_index(self, lookup: _Lookup, error: DpipError) -> bool:
+        """Return whether `error` is from a followed index, and the stored page links elsewhere.
 
         Such a page may be upstream's, from before the followed index had the project.
         """
@@ -424,7 +428,8 @@ class PageCache:
         """Return the best stored answer: a page rather than a refusal, and then the latest."""
         answers = [(self, lookup.stored)]
         answers += [
-            (cache, cache.last_answer(lookup.name, lookup.client)) for cache in lookup.others
+            (cache, cache.last_answer(lookup.name, lookup.client))
+            for cache in lookup.fallback_caches
         ]
         # A stored refusal is of use only to a tool, which then goes on to its next index, as it did
         # before the outage.
@@ -470,8 +475,8 @@ class PageCache:
                 self._expired.add(name)
             raise
         if client is self.client and source_at_start is not self.client.source:
-            # The followed indexes have changed while the request was under way. That replaces the
-            # source, and may have closed this name.
+            # The followed indexes have changed during the request, and a closed one may now own
+            # this project. So the answer is discarded, and the new source is asked.
             return await self._fetch_and_store(self._look_up(lookup.request, client))
         if isinstance(answer, ProjectNotFound):
             await self._store_refusal(lookup, answer)
@@ -566,8 +571,8 @@ class PageCache:
             return page
         kept_yanks = _yanked_filenames(await page.decode()) - _yanked_filenames(fetched.project)
         if kept_yanks:
-            # `store_page` has kept a yank that this answer lacks. The tool would get another page
-            # without dpip, so its user is told.
+            # The stored page marks a file as yanked and this answer does not, but `store_page` has
+            # kept the yank. The tool would get another page without dpip, so its user is told.
             return replace(page, is_newer_than_index=True)
         return page
 
@@ -614,8 +619,9 @@ class PageCache:
             if error.status not in _NOT_FOUND and self.catalog.index_url == OWN_INDEX:
                 # This cache is also that of the node's own index. Its other clients would take a
                 # 401, a 403 or a redirect for a deleted project. So the refusal is stored in the
-                # first of `others`, which is upstream's cache for tools with other credentials.
-                cache = lookup.others[0]
+                # first of `fallback_caches`, which is upstream's cache for tools with other
+                # credentials.
+                cache = lookup.fallback_caches[0]
                 if not _replaces_stored_answer(error, cache.last_answer(name, client)):
                     return
         with _ignoring_disk_errors(name):
@@ -718,7 +724,7 @@ class _ReceivedContent:
         """Keep `project` in memory: all requests that have waited for this response share it."""
 
 
-def _is_answer(lookup: _Lookup, error: DpipError) -> bool:
+def _is_definite_refusal(lookup: _Lookup, error: DpipError) -> bool:
     """Return whether an error is what the index says about a page, and not a failure."""
     if isinstance(error, AccessDenied):
         # Indexes on object stores answer 403 for the names that they lack.
@@ -740,8 +746,8 @@ def _was_overwritten(
     if stored is None:
         # The other tool has got 404.
         return True
-    # If the stored page has no response, it is not another tool's answer. It has the yanks that a
-    # peer has reported, and all tools should get those.
+    # `stored.response` is None if the node has edited the page, to add yanks that a peer has
+    # reported. That does not count as overwritten, because every tool should see those yanks.
     return stored.response is not None and stored.response.body != response.body
 
 
@@ -756,7 +762,7 @@ def _has_older_serial(stored: PageRecord, project: Project) -> bool:
 
 def _replaces_stored_answer(refusal: IndexRefusal, stored: StoredAnswer | None) -> bool:
     """Return whether an index's refusal of a tool's request replaces the stored answer."""
-    if refusal.status not in _LASTING_REFUSALS:
+    if refusal.status not in _STORABLE_REFUSALS:
         return False
     if stored is None:
         return True

@@ -66,6 +66,8 @@ class InstalledFiles:
                 self._rows = [[line] for line in file.read().splitlines()]
             else:
                 self._rows = [row for row in csv.reader(file) if row]
+        # A package that pip has put back after a failed upgrade lists its bytecode already.
+        self._listed_without_hash = {row[0] for row in self._rows if not any(row[1:])}
 
     def path(self, name: str) -> str:
         """Return the full path for a relative name in the list."""
@@ -94,7 +96,8 @@ class InstalledFiles:
         if folder not in self._folders:
             self._folders[folder] = self.path(folder)
             os.makedirs(self._folders[folder], exist_ok=True)
-        self._rows.append([name, "", ""])
+        if name not in self._listed_without_hash:
+            self._rows.append([name, "", ""])
         return f"{self._folders[folder]}/{filename}"
 
     def save(self) -> None:
@@ -149,7 +152,7 @@ class Compiler:
         self,
         key: str,
         paths: Mapping[str, str],
-        not_stored: Collection[str],
+        uncached_sources: Collection[str],
         before_storing: Callable[[], object] = lambda: None,
     ) -> dict[str, bytes]:
         """Return the bytecode of each source by name, from the cache or newly compiled.
@@ -158,23 +161,23 @@ class Compiler:
         it. Raises OSError.
 
         Args:
-            key: The cache key, a SHA-256 that covers all sources except `not_stored`. It also
+            key: The cache key, a SHA-256 that covers all sources except `uncached_sources`. It also
                 serves as the placeholder for each source's path. That is safe because no module can
                 contain a hash of itself, so the text occurs nowhere else in the bytecode.
             paths: The path of each source, by name.
-            not_stored: The names of the sources that are always compiled, and never cached.
+            uncached_sources: The names of the sources that are always compiled, and never cached.
             before_storing: Called before new bytecode is cached. It can raise to prevent that.
         """
         stored = self._cache.bytecode(key, self._facts.identity)
         if paths:
             debug_log.cache_lookup("bytecode", f"{min(paths)} and its package", is_hit=bool(stored))
-        missing = [name for name in paths if name in not_stored or name not in stored]
+        missing = [name for name in paths if name in uncached_sources or name not in stored]
         batches = list(_in_batches({name: os.stat(paths[name]).st_size for name in missing}))
         tasks = [self._workers.compile([paths[name] for name in names], key) for names in batches]
         compiled: dict[str, bytes] = {}
         for names, task in zip(batches, tasks, strict=True):
             compiled.update(zip(names, task.result(), strict=True))
-        new = {name: compiled[name] for name in missing if name not in not_stored}
+        new = {name: compiled[name] for name in missing if name not in uncached_sources}
         if new:
             before_storing()
             self._cache.put_bytecode(key, self._facts.identity, stored | new)

@@ -56,7 +56,7 @@ from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.order import installation_order
 from dpip.features.install.placing import place_in_environment, place_in_target
-from dpip.features.install.preparing import CacheTookSpace, Preparation
+from dpip.features.install.preparing import Preparation, RetryWithoutCaching
 from dpip.features.install.requirements import WantedPackages
 from dpip.features.install.staging import FileTransaction, RepairFailed, staging
 from dpip.features.install.trees import NewWheel
@@ -117,10 +117,10 @@ def run(examined: ExaminedCommand, kept: KeptBuilds) -> None:
         # project, whose build must not find that folder among its files.
         built = _build_direct(examined, wanted, builds) if destination and wanted.direct else {}
 
-        def attempt(*, may_keep: bool) -> tuple[_Job, int]:
+        def attempt(*, may_write_cache: bool) -> tuple[_Job, int]:
             """Do the job in one transaction; return it and the number of packages.
 
-            `may_keep` says whether unpacked wheels may be added to the cache.
+            `may_write_cache` says whether unpacked wheels may be added to the cache.
             """
             # This line is shown for as long as `staging` waits for the destination's lock.
             waiting = progress(options, "waiting")
@@ -130,13 +130,13 @@ def run(examined: ExaminedCommand, kept: KeptBuilds) -> None:
                 job = _Job(examined, wanted, transaction, builds)
                 if destination is None:
                     return job, job.download(target)
-                return job, job.install(destination, built, may_keep=may_keep)
+                return job, job.install(destination, built, may_write_cache=may_write_cache)
 
         try:
-            job, count = attempt(may_keep=True)
-        except CacheTookSpace:
+            job, count = attempt(may_write_cache=True)
+        except RetryWithoutCaching:
             # The disk ran full. Try once more, without adding unpacked wheels to the cache.
-            job, count = attempt(may_keep=False)
+            job, count = attempt(may_write_cache=False)
         if destination is None or destination.kind == "target":
             target.mkdir(parents=True, exist_ok=True)  # pip does so even if it stays empty
     except (RepairFailed, UnsafeWheel, InvalidHash):
@@ -277,12 +277,12 @@ class _Job:
         return len(choices)
 
     def install(
-        self, destination: Destination, built: Mapping[str, BuiltWheel], *, may_keep: bool
+        self, destination: Destination, built: Mapping[str, BuiltWheel], *, may_write_cache: bool
     ) -> int:
         """Install what is missing or has to be replaced; return the number of packages.
 
-        `built` has the wheels of the direct requirements. `may_keep` says whether unpacked wheels
-        may be added to the cache.
+        `built` has the wheels of the direct requirements. `may_write_cache` says whether unpacked
+        wheels may be added to the cache.
         """
         options = self._options
         self._check_destination(destination)
@@ -294,7 +294,7 @@ class _Job:
         with (
             closing(PipFetcher(self._examined, self._folder)) as fetcher,
             Preparation(
-                self._examined, destination, self._folder, fetcher, may_keep=may_keep
+                self._examined, destination, self._folder, fetcher, may_write_cache=may_write_cache
             ) as preparation,
         ):
             requirements = [*self._wanted.named, *self._add_direct(built)]

@@ -48,7 +48,7 @@ def place_in_environment(
     site_names = {scheme.purelib, scheme.platlib}
     staged_sites = [tree / site for tree in trees.values() for site in site_names]
     # If this install is killed, the repair must know which packages it may expect to find.
-    transaction.watch(destination.sites(), staged_sites)
+    transaction.begin_journal(destination.sites(), staged_sites)
     for name in (*order.certain, *order.uncertain):
         with transaction.package(name):
             if name in removals:
@@ -92,7 +92,7 @@ def place_in_target(
         for path in merged.iterdir()
         if not any(str(site).startswith(str(path)) for site in sites)
     ]
-    transaction.watch(destination.sites(), sites)
+    transaction.begin_journal(destination.sites(), sites)
     module_paths = [path for site in sites for path in sorted(site.iterdir())]
     warnings = []
     for source in (*module_paths, *data_paths):

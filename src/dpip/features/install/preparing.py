@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from dpip.resolver.search.facts import CandidateFile
 
 
-class CacheTookSpace(Exception):
+class RetryWithoutCaching(Exception):
     """The disk ran full, and this install's new cache entries were deleted, so a retry may fit."""
 
 
@@ -67,8 +67,9 @@ class Preparation:
     """Fetches, unpacks and compiles the wheels of one install, in `folder` and on all cores.
 
     Use it in a `with` block; afterwards, no thread writes any more. The methods raise
-    FallbackToPip, OSError, and the errors of the fetcher and of `read_wheel`. If `may_keep` is
-    false, no prepared wheels are added to the cache, and the block cannot raise CacheTookSpace.
+    FallbackToPip, OSError, and the errors of the fetcher and of `read_wheel`. If `may_write_cache`
+    is false, no prepared wheels are added to the cache, and the block cannot raise
+    RetryWithoutCaching.
     """
 
     def __init__(
@@ -78,13 +79,15 @@ class Preparation:
         folder: Path,
         fetcher: PipFetcher,
         *,
-        may_keep: bool = True,
+        may_write_cache: bool = True,
     ) -> None:
         self._options = examined.options
         self._destination = destination
         self._folder = folder
         self._fetcher = fetcher
-        self._reuse = WheelReuse(examined, destination.scheme, folder, may_keep=may_keep)
+        self._reuse = WheelReuse(
+            examined, destination.scheme, folder, may_write_cache=may_write_cache
+        )
         self._workers = Workers(examined.python.executable, examined.command.environ)
         self._writer = TreeWriter(examined, destination.root, self._reuse, self._workers)
         self._packages: dict[tuple[str | None, str], PackageMetadata] = {}
@@ -106,14 +109,14 @@ class Preparation:
         if is_disk_full:
             # The install may fit without the cache entries that it has added. Deleting them also
             # keeps the error message true, which says that nothing was changed.
-            if self._reuse.give_back_space():
-                raise CacheTookSpace from None
+            if self._reuse.delete_added_entries():
+                raise RetryWithoutCaching from None
         elif self._unsafe_errors and isinstance(error, Exception):
             # Any other error would hand the job to pip, which might choose the unsafe wheel.
             raise self._unsafe_errors[0] from None
         elif not self._reuse.has_disk_space():
             # There was room when the first wheels were cached, but later ones have used it up.
-            self._reuse.give_back_space()
+            self._reuse.delete_added_entries()
 
     def describe_link_mode(self) -> str:
         """Return how files get from the cache into the destination, for the user."""
@@ -135,8 +138,9 @@ class Preparation:
             package = self._read_metadata(file, path)
             wheel = NewWheel(package, name in requested, file, self._reuse.find(file))
             if package.has_headers:
-                # The folder for C headers is not known before `finish`. This error only ends the
-                # task, because `add` never uses the early tree of a wheel with headers.
+                # The folder for C headers is not known before `finish`, so this early tree is
+                # abandoned. Nobody sees the exception: `add` never uses the early tree of a wheel
+                # with headers.
                 raise FallbackToPip(f"{name} has headers")
             return self._write_tree(wheel, _layout(package, [name], self._destination.scheme))
 
@@ -157,9 +161,9 @@ class Preparation:
         """Get a chosen wheel, begin its tree, and return its metadata. Any thread may call this."""
         prepared = self._reuse.find(file)
         package = read_prepared(prepared) if prepared else None
-        # A prepared wheel replaces the download only if it has the metadata that was resolved, and
-        # if the node (dpip's caching server) would still serve the file, which may have been
-        # blocked since. Otherwise the download reports any problem, as it would without the cache.
+        # Skip the download only if the cached metadata equals what the resolver has seen, and the
+        # node (dpip's caching server) confirms that the file has not been blocked since. Otherwise
+        # download it, so that any problem is reported as it would be without the cache.
         if package is None or package.record != choice.record or not self._fetcher.confirm(file):
             package = self._read_metadata(file, self._fetcher.download(choice, file))
         self.add(NewWheel(package, bool(choice.by_user), file, prepared))

@@ -20,11 +20,12 @@ import sys
 import sysconfig
 
 
-def about_pip(question: "dict[str, str]") -> "dict[str, object]":
+def get_pip_facts(arguments: "dict[str, str]") -> "dict[str, object]":
     """Return the fields of `PipFacts`."""
-    if question["pip"]:
-        # Only pip is taken from there, and not the packages beside it.
-        spec = importlib.machinery.PathFinder.find_spec("pip", [question["pip"]])
+    if arguments["pip"]:
+        # Import pip by its spec. Adding its folder to sys.path would also expose the other packages
+        # in that folder.
+        spec = importlib.machinery.PathFinder.find_spec("pip", [arguments["pip"]])
         assert spec is not None
         assert spec.loader is not None
         sys.modules["pip"] = importlib.util.module_from_spec(spec)
@@ -34,7 +35,7 @@ def about_pip(question: "dict[str, str]") -> "dict[str, object]":
     from pip._internal.utils import appdirs, compatibility_tags
     from pip._vendor.packaging.markers import default_environment
 
-    tags = compatibility_tags.get_supported(**json.loads(question["tags"]))
+    tags = compatibility_tags.get_supported(**json.loads(arguments["tags"]))
     name, old_folder = ("pip.ini", "pip") if os.name == "nt" else ("pip.conf", ".pip")
     global_folders = appdirs.site_config_dirs("pip")
     user_folders = [
@@ -50,11 +51,11 @@ def about_pip(question: "dict[str, str]") -> "dict[str, object]":
         "global_files": [os.path.join(folder, name) for folder in global_folders],
         "user_files": [os.path.join(folder, name) for folder in user_folders],
         "site_file": os.path.join(sys.prefix, name),
-        "schemes": schemes(os.path.dirname(pip.__file__)),
+        "schemes": get_pip_schemes(os.path.dirname(pip.__file__)),
     }
 
 
-def scheme(name: str, base: str = "") -> "dict[str, str] | None":
+def get_scheme(name: str, base: str = "") -> "dict[str, str] | None":
     """Return the fields of `Scheme` for the sysconfig scheme `name`, optionally below `base`.
 
     Returns None if modules or scripts would go outside the scheme's data folder, which is its root.
@@ -78,30 +79,33 @@ def scheme(name: str, base: str = "") -> "dict[str, str] | None":
     return {"root": os.path.relpath(paths["data"], base) if base else paths["data"], **folders}
 
 
-def schemes(pip_folder: str) -> "dict[str, dict[str, str] | None]":
+def get_pip_schemes(pip_folder: str) -> "dict[str, dict[str, str] | None]":
     """Return where this pip installs: by default, and with --user, --prefix and --target."""
     preferred = getattr(sysconfig, "get_preferred_scheme", None)
     if preferred is None or not getattr(sysconfig, "_PIP_USE_SYSCONFIG", True):
         return {}  # pip asks distutils, which has configuration files of its own
     for_prefix = preferred("prefix")
     if for_prefix in {"osx_framework_library", "posix_local"}:
-        # These are the schemes of Apple and Debian. A pip that knows one uses "posix_prefix" in its
-        # place for --prefix, and its source tells whether it does.
+        # For --prefix, some versions of pip replace these schemes of Apple and Debian with
+        # "posix_prefix". Search this pip's source code to find out whether it does.
         with open(os.path.join(pip_folder, "_internal/locations/_sysconfig.py"), "rb") as source:
             if f'scheme_name == "{for_prefix}"'.encode() in source.read():
                 for_prefix = "posix_prefix"
     # Any folder will do as the base, because the result is relative to it.
     sample_base = os.path.abspath("/anywhere")
     return {
-        "environment": scheme(preferred("prefix")),
-        "user": scheme(preferred("user")) if site.ENABLE_USER_SITE else None,
-        "prefix": scheme(for_prefix, sample_base),
-        "target": scheme(preferred("home"), sample_base),
+        "environment": get_scheme(preferred("prefix")),
+        "user": get_scheme(preferred("user")) if site.ENABLE_USER_SITE else None,
+        "prefix": get_scheme(for_prefix, sample_base),
+        "target": get_scheme(preferred("home"), sample_base),
     }
 
 
-def compiler() -> "dict[str, str] | None":
-    """Return the fields of `CompilerFacts`, if bytecode is CPython's and beside its source."""
+def get_compiler_facts() -> "dict[str, str] | None":
+    """Return the fields of `CompilerFacts`, which describe this Python's .pyc files.
+
+    Returns None unless this is CPython 3.8 or later, and writes them to `__pycache__` folders.
+    """
     is_supported = sys.implementation.name == "cpython" and sys.version_info[:2] >= (3, 8)
     if not is_supported or sys.pycache_prefix:
         return None
@@ -135,11 +139,11 @@ def main() -> None:
         "is_managed": os.path.isfile(
             os.path.join(sysconfig.get_path("stdlib"), "EXTERNALLY-MANAGED")
         ),
-        "compiler": compiler(),
+        "compiler": get_compiler_facts(),
         "platform": sysconfig.get_platform(),
     }
     try:
-        answer["pip"] = about_pip(json.loads(sys.argv[1]))
+        answer["pip"] = get_pip_facts(json.loads(sys.argv[1]))
     except Exception:  # noqa: BLE001 - pip's modules may fail in any way
         answer["pip"] = None
     answer["pip_version"] = getattr(sys.modules.get("pip"), "__version__", "")

@@ -151,6 +151,7 @@ class WantedPackages:
         """Add the lines of a requirements file or a constraints file."""
         is_url = "://" in path or path.startswith("file:")
         # A stream, such as a pipe, can be read only once: pip would find it empty if it took over.
+        # A name such as `pyproject.toml` or `pyproject.toml[test]` is no requirements file.
         if is_url or is_stream(Path(path)) or path.endswith((".toml", "]")):
             raise FallbackToPip("a requirements file is no plain file")
         if depth > MAX_DEPTH:

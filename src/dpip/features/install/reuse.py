@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from dpip.resolver.search.facts import CandidateFile
     from dpip.store.archives.prepared_wheel import PreparedWheel
 
-LEFT_FREE = 2**28
+MIN_FREE_BYTES = 2**28
 """The bytes that must stay free on the disk after adding an entry, so the install can finish."""
 
 
@@ -49,11 +49,16 @@ class WheelReuse:
     """Finds and adds prepared wheels for one install, whose staging folder is `folder`.
 
     Thread-safe. Problems with the cache raise no errors: an unusable cache acts like an empty one.
-    If `may_keep` is false, entries are found but none are added.
+    If `may_write_cache` is false, entries are found but none are added.
     """
 
     def __init__(
-        self, examined: ExaminedCommand, scheme: Scheme, folder: Path, *, may_keep: bool = True
+        self,
+        examined: ExaminedCommand,
+        scheme: Scheme,
+        folder: Path,
+        *,
+        may_write_cache: bool = True,
     ) -> None:
         self._settings = settings.load(environ=examined.command.environ)
         self.cache = InstallCache(self._settings.home)
@@ -63,7 +68,7 @@ class WheelReuse:
         """The link mode in use: the configured one if it works for this destination."""
         if self._is_enabled and self._supports_link_mode(configured_mode, folder):
             self.link_mode = configured_mode
-        self._may_keep = may_keep and self._is_enabled
+        self._may_write_cache = may_write_cache and self._is_enabled
         self._key = _key(examined, scheme, folder, self.link_mode)
         # People use --force-reinstall to repair an environment, whose damage may have come from the
         # cache. So the files of each entry are then checked against their hashes.
@@ -124,7 +129,7 @@ class WheelReuse:
         self.cache.discard(self._entry_name(file))
 
     @contextmanager
-    def keeping(
+    def new_entry(
         self, file: CandidateFile | None, package: PackageMetadata, plan: InstallPlan
     ) -> Iterator[EntryWriter | None]:
         """Yield a writer for a new entry, which is added to the cache unless the block raises.
@@ -132,7 +137,7 @@ class WheelReuse:
         Yields None if the wheel is not to be cached, or if there is no room for it.
         """
         # A wheel that pip has built has no hash by which it could be found.
-        if not (file and file.sha256 and self._may_keep):
+        if not (file and file.sha256 and self._may_write_cache):
             yield None
             return
         name = self._entry_name(file)
@@ -149,10 +154,11 @@ class WheelReuse:
                 with self._lock:
                     self._entry_sizes[name] = size
 
-    def give_back_space(self) -> bool:
+    def delete_added_entries(self) -> bool:
         """Delete the entries that this install has added; return whether that frees disk space.
 
-        Only copies do. Clones and hard links share their space with the installed files.
+        It frees space only in the link mode "copy". Clones and hard links share their space with
+        the installed files.
         """
         for name in self._added_entries:
             self.cache.discard(name)
@@ -163,7 +169,7 @@ class WheelReuse:
         if self.link_mode != "copy":
             return True  # Clones and hard links share their space with the installed files.
         try:
-            return size + LEFT_FREE <= shutil.disk_usage(self.cache.prepared_folder).free
+            return size + MIN_FREE_BYTES <= shutil.disk_usage(self.cache.prepared_folder).free
         except OSError:
             return False
 
@@ -176,7 +182,8 @@ class WheelReuse:
     def _reserve(self, name: str, size: int) -> bool:
         """Return whether there is room for an entry of up to `size` bytes, and count it if so."""
         with self._lock:
-            self._entry_sizes.pop(name, None)  # A damaged entry may be getting replaced.
+            # If this entry replaces a damaged one of the same name, the old size must not count.
+            self._entry_sizes.pop(name, None)
             total_size = sum(self._entry_sizes.values()) + size
             fits = self.has_disk_space(size) and total_size <= self._size_budget
             if fits:
@@ -210,7 +217,8 @@ def _key(examined: ExaminedCommand, scheme: Scheme, folder: Path, link_mode: str
     The key can omit what each install writes anew: scripts, files such as INSTALLER, and the
     permissions of copies and clones. The bytecode of copies and clones has a cache of its own.
     """
-    # A prepared wheel is not checked again, and a newer dpip may refuse what an older one has kept.
+    # The key has dpip's version because a prepared wheel skips the safety checks of `wheels.py`,
+    # and a newer dpip may check more strictly.
     key: list[object] = [__version__, link_mode]
     key += [scheme.purelib, scheme.platlib, scheme.scripts, scheme.include]
     if link_mode == "hardlink":

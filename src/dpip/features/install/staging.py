@@ -10,9 +10,10 @@ first: the same command after an error or a signal, and the next command after a
 Each move has a path of its own in the staging folder, and whether that path exists tells whether
 the move has been made. So the undoing can itself be interrupted and begun again.
 
-Between a kill and the repair, pip or uv may have installed something that relies on what they have
-found. Going back would then break their work. So the journal also lists the packages that dpip knew
-of. If the repair finds any other package, it puts back only the one that was left half-way.
+After dpip was killed, pip or uv may install packages that depend on what dpip had installed so far,
+or uninstall one of those. A full rollback would destroy their work. So the journal also lists the
+packages that dpip expects. If the repair finds that another installer has changed the set of
+packages, it rolls back only the package that dpip had not finished.
 Likewise, another installer may have added files to a folder that dpip has created, such as `bin`.
 The repair then removes only dpip's own files from that folder.
 
@@ -65,7 +66,7 @@ if TYPE_CHECKING:
 JOURNAL = f"{STAGING_FOLDER}/journal"
 _LOCK = f"{STAGING_FOLDER}.lock"
 _RESERVE = f"{STAGING_FOLDER}/reserve"
-"""A file that is deleted before moves are undone: on a full disk, even renaming can fail."""
+"""A filler file. A rollback deletes it first to free space: on a full disk, renames can fail."""
 _RESERVE_BYTES = 2**18
 
 
@@ -97,7 +98,7 @@ class FileTransaction:
         self.folder = root / STAGING_FOLDER
         self._numbers = itertools.count()
 
-    def watch(self, sites: Sequence[Path], staged_sites: Iterable[Path]) -> None:
+    def begin_journal(self, sites: Sequence[Path], staged_sites: Iterable[Path]) -> None:
         """Begin the journal with the packages that dpip knows of, so a repair can spot any others.
 
         `sites` are the destination's folders with .dist-info folders, and `staged_sites` are the
@@ -131,7 +132,7 @@ class FileTransaction:
     def add(self, tree: Path) -> None:
         """Merge the contents of a staged folder into the root. Its files replace existing ones."""
         # The .dist-info comes last, because it makes the package count as installed.
-        moves = self._moves(tree, self.root)
+        moves = self._plan_moves(tree, self.root)
         self.replace(sorted(moves, key=lambda move: move[0].suffix == ".dist-info"))
 
     def replace(self, moves: Sequence[tuple[Path, Path]]) -> None:
@@ -151,13 +152,14 @@ class FileTransaction:
         if inherited_ownership(folder) != inherited_ownership(self.folder):
             raise FallbackToPip(f"files in {folder} get another group or other permissions")
 
-    def _moves(self, tree: Path, folder: Path) -> Iterator[tuple[Path, Path]]:
+    def _plan_moves(self, tree: Path, folder: Path) -> Iterator[tuple[Path, Path]]:
         """Yield the files of a tree, and whole folders where they are new, each with its target."""
         for staged in tree.iterdir():
             path = folder / staged.name
             if staged.is_dir() and path.is_dir():
-                # It may be a link, as `man` is in images and `lib64` in virtual environments.
-                yield from self._moves(staged, path.resolve() if path.is_symlink() else path)
+                # Follow a link to a folder, such as /usr/local/man in a Docker image, or lib64 in a
+                # virtual environment.
+                yield from self._plan_moves(staged, path.resolve() if path.is_symlink() else path)
             elif not os.path.lexists(path) or (staged.is_file() and path.is_file()):
                 yield staged, path
             else:
@@ -193,7 +195,7 @@ def staging(target: Path) -> Iterator[FileTransaction]:
         _roll_back(root)
         lock.unlink(missing_ok=True)
 
-    with _created(root), writing(lock):
+    with _ensure_folder(root), writing(lock):
         _refuse_planted_journal(root)
         try:
             if _roll_back(root):
@@ -249,7 +251,7 @@ def _possible_roots(argv: Sequence[str], environ: Mapping[str, str]) -> list[Pat
 
 
 @contextlib.contextmanager
-def _created(target: Path) -> Iterator[None]:
+def _ensure_folder(target: Path) -> Iterator[None]:
     """Create a folder and its parents. In the end, remove those that are new and still empty."""
     missing = [folder for folder in (target, *target.parents) if not folder.exists()]
     try:
@@ -309,7 +311,7 @@ def _moves_to_undo(root: Path) -> list[_Move]:
     sites = []
     known_digests = set()
     moves: list[_Move] = []
-    unfinished: list[str] = []  # the name of the package that was left half-way, if any
+    unfinished_package = ""
     first_unfinished_move = 0
     # The text after the last newline is empty, or an entry that was cut off before its move.
     *lines, _incomplete = (root / JOURNAL).read_text("ascii").split("\n")
@@ -320,20 +322,33 @@ def _moves_to_undo(root: Path) -> list[_Move]:
             known_digests.update(values)
         elif kind == "package":
             # ["package", NAME] begins the moves of a package, and ["package"] ends them.
-            unfinished = values
+            unfinished_package = values[0] if values else ""
             first_unfinished_move = len(moves)
         else:
             staged, path, *files = values
             moves.append(_Move(kind, root / staged, root / path, frozenset(files)))
     packages = _packages_in(sites)
-    installed_by_others = {name for digest, name in packages.items() if digest not in known_digests}
-    if not installed_by_others:
+    changed_by_others = {name for digest, name in packages.items() if digest not in known_digests}
+    changed_by_others |= {_project_of(move.path) for move in moves if _is_uninstalled(move)}
+    if not changed_by_others:
         return moves
     # Another installer has run since. Only the unfinished package is put back, unless that
-    # installer has replaced it.
-    if unfinished and installed_by_others.isdisjoint(unfinished):
+    # installer has replaced or removed it.
+    if unfinished_package and unfinished_package not in changed_by_others:
         return moves[first_unfinished_move:]
     return []
+
+
+def _is_uninstalled(move: _Move) -> bool:
+    """Return whether a move has added a .dist-info folder that somebody else has removed since."""
+    if move.kind != "add" or move.path.suffix != ".dist-info":
+        return False
+    # The staged path exists before the move is made, and again after it has been undone.
+    return not os.path.lexists(move.staged) and not os.path.lexists(move.path)
+
+
+def _project_of(dist_info: Path) -> str:
+    return normalize(dist_info.name.partition("-")[0])
 
 
 def _packages_in(sites: Iterable[Path]) -> dict[str, str]:
@@ -345,7 +360,7 @@ def _packages_in(sites: Iterable[Path]) -> dict[str, str]:
     packages = {}
     for record in (path for folder in sites for path in folder.glob("*.dist-info/RECORD")):
         digest = hashlib.sha256(record.read_bytes()).hexdigest()
-        packages[digest] = normalize(record.parent.name.partition("-")[0])
+        packages[digest] = _project_of(record.parent)
     return packages
 
 
@@ -355,7 +370,8 @@ def _undo(move: _Move, root: Path) -> None:
     A "remove" is in effect if its staged path exists, and an "add" if its staged path does not.
     """
     kind, staged, path, files = move
-    # A journal may have come with an archive of a project, so its paths are checked again.
+    # The journal may be forged, for example if it came in a project's tarball. So its paths are
+    # validated again.
     staged = Path(os.path.normpath(staged.parent.resolve() / staged.name))
     path = Path(os.path.normpath(path.parent.resolve() / path.name))
     if root / STAGING_FOLDER not in staged.parents or not _may_change(path, root):
@@ -364,10 +380,10 @@ def _undo(move: _Move, root: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         _move(staged, path)
     elif kind == "add" and not os.path.lexists(staged):
-        _take_back(path, staged, files)
+        _undo_add(path, staged, files)
 
 
-def _take_back(path: Path, staged: Path, files: frozenset[str]) -> None:
+def _undo_add(path: Path, staged: Path, files: frozenset[str]) -> None:
     """Undo an "add": remove the file or folder `path`, except for files that others have put in it.
 
     `files` lists what dpip has added. Afterwards `staged` exists, which marks the move as undone.

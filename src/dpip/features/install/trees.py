@@ -25,7 +25,7 @@ from dpip.features.install.bytecode import Compiler, bytecode_path, digest_of
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.scripts import PipScripts
 from dpip.installer import wheel_install
-from dpip.installer.wheel_install import Installation, PlannedFile, in_record, write_file
+from dpip.installer.wheel_install import Installation, PlannedFile, to_record_path, write_file
 from dpip.store.archives.prepared_wheel import FilesChanged
 
 if TYPE_CHECKING:
@@ -40,9 +40,10 @@ if TYPE_CHECKING:
     from dpip.resolver.search.facts import CandidateFile
     from dpip.store.archives.prepared_wheel import EntryWriter, PreparedWheel
 
-MAX_SCRIPTS = 2**21
-"""Bytes of a wheel's `#!python` scripts. An install may have those of all its wheels in memory at
-once, so a wheel with more is left to pip."""
+MAX_SCRIPT_BYTES = 2**21
+"""The limit for the total size of a wheel's `#!python` scripts, which are held in memory. A wheel
+that exceeds it is left to pip.
+"""
 
 
 class NewWheel(NamedTuple):
@@ -77,8 +78,8 @@ class TreeWriter:
         self._workers = workers
         self._scripts = PipScripts(examined)
         self._compiler = Compiler(workers, python, examined.command.environ)
-        self._compiles = examined.options.wants_bytecode
-        self._suffix = python.compiler.suffix
+        self._wants_bytecode = examined.options.wants_bytecode
+        self._pyc_suffix = python.compiler.suffix
         # This name goes into each package's INSTALLER file. In a conda environment it is "pip",
         # because `mamba env export` leaves out the packages of installers that it does not know.
         self._installer = "pip" if (root / "conda-meta").is_dir() else "dpip"
@@ -115,8 +116,8 @@ class TreeWriter:
             # known only after the cache lookup, so it cannot be part of the cache key.
             raise FilesChanged("its headers are for another spelling of its name")
         installation = Installation(plan, tree)
-        # An entry for hard links has bytecode too, and other entries have none. `extract` creates
-        # that bytecode, which needs its folders and its rows in RECORD.
+        # In the link mode "hardlink", the cache entry also has .pyc files. They are registered
+        # before `extract` links them, so that their folders exist and RECORD lists them.
         for file in prepared.manifest.bytecode:
             installation.add(file.path)
         with self._workers.write_slots, closing(prepared.extract(tree)) as steps:
@@ -131,13 +132,16 @@ class TreeWriter:
         """Fill a tree from a wheel's archive, and save the wheel in the cache if possible."""
         with wheel_install.opened(str(wheel.package.path)) as archive:
             plan = wheel_install.make_plan(
-                archive, layout, trusts_modes=self._scripts.trusts_modes, max_scripts=MAX_SCRIPTS
+                archive,
+                layout,
+                trusts_modes=self._scripts.trusts_modes,
+                max_scripts=MAX_SCRIPT_BYTES,
             )
             archive.check_space(tree)
             installation = Installation(plan, tree)
             # `entry` writes each file both to the tree and to the cache. It is None if this wheel
             # is not going to be cached.
-            with self._reuse.keeping(wheel.file, wheel.package, plan) as entry:
+            with self._reuse.new_entry(wheel.file, wheel.package, plan) as entry:
                 with self._workers.write_slots:
                     for file in plan.files:
                         self._stop_if_closed()
@@ -169,7 +173,7 @@ class TreeWriter:
         """
         installation.write_scripts(self._scripts)
         plan = installation.plan
-        if self._compiles:
+        if self._wants_bytecode:
             sources = _python_sources([*to_compile, *plan.scripts], plan)
             if sources:
                 self._add_bytecode(wheel, installation, sources, hardlink_entry)
@@ -195,15 +199,16 @@ class TreeWriter:
         # This is the path of site-packages after the tree has been moved, with a final separator.
         final_site = os.path.join(self._root, *layout.site.split("/"), "")
         for name, code in bytecode.items():
-            path = bytecode_path(sources[name], self._suffix)
+            path = bytecode_path(sources[name], self._pyc_suffix)
             status = os.stat(paths[name])
             # This is the source's path from site-packages, such as "../../../bin/tool.py". It is
             # not normalized below, because pip's bytecode keeps the `..` too.
-            relative = in_record(sources[name], layout)
+            relative = to_record_path(sources[name], layout)
             if hardlink_entry and name not in scripts:
-                # Shared bytecode gets the relative path. Python corrects it on import.
+                # This .pyc file is shared between environments, so its `co_filename` is relative.
+                # Python replaces that with the real path on import.
                 content = self._compiler.for_source(code, key, relative, status)
-                file = PlannedFile(in_record(path, layout), path, len(content), mode=0)
+                file = PlannedFile(to_record_path(path, layout), path, len(content), mode=0)
                 hardlink_entry.manifest.bytecode.append(file)
                 hardlink_entry.write(file, installation.add(path), [content])
             else:
@@ -220,12 +225,12 @@ class TreeWriter:
         """
         if wheel.sha256:
             key = wheel.sha256
-            not_stored = set[str]() if self._caches_script_bytecode else scripts
+            uncached_sources = set[str]() if self._caches_script_bytecode else scripts
         else:
             # pip has built this wheel, so the key is a hash of the sources. Scripts are left out,
             # because their first line would give each environment another key.
-            not_stored = scripts
-            key = digest_of(paths, not_stored)
+            uncached_sources = scripts
+            key = digest_of(paths, uncached_sources)
 
         def before_storing() -> None:
             # Cached bytecode outlives the prepared wheel, so it must never come from an edited
@@ -233,7 +238,7 @@ class TreeWriter:
             if wheel.prepared:
                 wheel.prepared.verify(with_hashes=True)
 
-        return key, self._compiler.bytecode(key, paths, not_stored, before_storing)
+        return key, self._compiler.bytecode(key, paths, uncached_sources, before_storing)
 
 
 def _python_sources(

@@ -88,7 +88,8 @@ class KeptBuilds:
     ) -> list[str]:
         """Return the command line of a pip that reuses these wheels. Raises OSError.
 
-        With `output`, that pip keeps what it builds, and copies wheels there instead of installing.
+        With `output`, that pip saves the wheels that it builds for reuse, and copies its wheels to
+        `output` instead of installing them.
         """
         code = Path(__file__).with_name("pip_hooks.py").read_text("utf-8") + "\nmain()"
         # The docstring of `pip_hooks.py` explains these five arguments.
@@ -138,12 +139,14 @@ def run_pip(
     python = examined.python
     before = _record_states(python)
     code = run_with("--no-compile")
-    if code != 0:
+    if code >= 128:
+        # A signal has ended pip, so the user wants this command to stop.
         return code
+    # A pip that has failed may have installed some packages, and would have compiled those.
     after = _record_states(python)
     new_records = [path for path, state in after.items() if before.get(path) != state]
     if not new_records:
-        return 0
+        return code
     try:
         with Workers(python.executable, environ) as workers:
             compiler = Compiler(workers, python, environ)
@@ -152,7 +155,7 @@ def run_pip(
             )
     except (OSError, ValueError, csv.Error) as error:
         sys.stderr.write(f"dpip: warning: not all bytecode was compiled: {error}\n")
-    return 0
+    return code
 
 
 def _compiles_into_environment(options: PipOptions) -> bool:

@@ -61,7 +61,7 @@ class PublishedService(Service):
         settings, stored = core.settings, core.stored
         self._core = core
         self.kubo = KuboConnection(settings, stored, stored.contents) if settings.kubo else None
-        self.remote_blocks = [self.kubo.with_fallback] if self.kubo else []
+        self.blockstore_wrappers = [self.kubo.with_fallback] if self.kubo else []
         self.followed = followed
         self._own_settings = settings
         if (removed := self._expire_after_removal()) and stored.state.is_in_postgres:

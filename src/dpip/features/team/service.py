@@ -43,12 +43,14 @@ if TYPE_CHECKING:
 
 
 class TeamService(Service, Explainer):
-    """The node's two roles in a team. `key` returns its signing key once the node has started.
+    """Runs this node as a team server and, if it has joined a team, as a member.
 
-    As a `Service`, it is started, reloaded and closed with the node. As an `Explainer`, it can
-    `improve` the reason that a user gets for a failed command. `guard` has the rules.
+    As a `Service`, it is started, reloaded and closed with the node. As an `Explainer`, it adds
+    advice to the reason that a user gets for a failed command.
 
-    On a node that is no member, `as_member` is None, and so is `index`, the team server's index.
+    `guard` holds the blocks and the cooldown. `key` returns the node's signing key once the node
+    has started. If the node has not joined a team, `as_member` and `index` (the team server's
+    index) are None.
     """
 
     def __init__(
@@ -107,8 +109,9 @@ class TeamService(Service, Explainer):
         opens its databases; a secondary takes the team's rules over from the primary.
         """
         settings = self._core.settings
-        # The setting names no team, but the rules of one are still in force: their serial is not 0.
-        may_have_left = not settings.team and self._guard.policy.team_serial
+        # A reload is needed only on a secondary, or if the node may have left its team: the setting
+        # `team` is empty, but a team's rules are still loaded (their serial is not 0).
+        may_have_left = not settings.team and bool(self._guard.policy.team_serial)
         if not (self._core.stored.home.is_secondary or may_have_left):
             return
         # The state may have the rules of several teams. `choose` says whose rules apply.
@@ -119,7 +122,8 @@ class TeamService(Service, Explainer):
             await asyncio.to_thread(teams.choose, invitation.key)
             await asyncio.to_thread(adopt_rules_of_primary, teams, invitation)
         else:
-            # Choosing no team ends the rules only if `dpip leave` was run for this home.
+            # An empty key deactivates the team's rules, but only if `dpip leave` was run. A missing
+            # setting is not enough, because the configuration file may just have been lost.
             await asyncio.to_thread(teams.choose, "")
         await apply_team_rules(self._core)
         if self.as_member is not None:
@@ -147,7 +151,7 @@ class TeamService(Service, Explainer):
         )
 
     async def current_overview(self) -> TeamOverview:
-        """Return `overview`. A member first asks the team server for the current rules."""
+        """Fetch the team's current rules if this node is a member, and then return the overview."""
         await self._refresh_rules()
         return await self.overview()
 

@@ -113,7 +113,7 @@ class Policy:
         *,
         rules: ReleaseRules,
         require_open: Callable[[PublicService], None],
-        remote_blocks: Sequence[Callable[[Blockstore], Blockstore]] = (),
+        blockstore_wrappers: Sequence[Callable[[Blockstore], Blockstore]] = (),
         before_packages: Sequence[Callable[[], Awaitable[None]]] = (),
     ) -> None:
         self._before_packages = before_packages
@@ -125,7 +125,7 @@ class Policy:
         self.is_owner = partial(has_token, owner)
 
         def guarded(blocks: Blockstore) -> Blockstore:
-            for with_remote in remote_blocks:
+            for with_remote in blockstore_wrappers:
                 blocks = with_remote(blocks)
             return rules.guard_blocks(blocks)
 

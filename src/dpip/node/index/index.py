@@ -105,7 +105,7 @@ class UpstreamLayer:
         """Return the same for files."""
         return files
 
-    async def yield_to(
+    async def defer_to_extra_indexes(
         self, page: Page, is_listed_elsewhere: Callable[[], Awaitable[bool]]
     ) -> Page:
         """Return a page for a command with extra indexes, whose releases it must not displace.

@@ -228,7 +228,9 @@ class Refusals:
         are as in `describe_missing`.
         """
         upstream = self._index.upstream
-        if not (upstream.is_offline or upstream.health.is_doubted or upstream.health.is_down):
+        if not (
+            upstream.is_offline or upstream.health.last_connect_failed or upstream.health.is_down
+        ):
             return ""
         requests = self._requests(since, client)
         files = missing_files(requests)

@@ -71,17 +71,17 @@ def build_relay(core: NodeCore, own: HostPaths) -> Relay:
         index=core.index,
         defaults=core.defaults,
         rules=core.rules,
-        own=own,
+        own_index=own,
         own_pages=core.pages,
         connections=connections,
         pages=pages,
         files=files,
         direct_urls=direct_urls,
-        json=RelayedJson(
+        json_api=RelayedJson(
             core.index, core.defaults, core.rules, connections, pages=core.pages, own=own
         ),
         snapshots=snapshots,
-        public=PublicIndexes(
+        public_hosts=PublicIndexes(
             core.index,
             core.defaults,
             pages,
@@ -90,7 +90,7 @@ def build_relay(core: NodeCore, own: HostPaths) -> Relay:
             files=files,
             snapshots=snapshots,
         ),
-        start=start,
+        command_start=start,
     )
 
 

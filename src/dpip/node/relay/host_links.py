@@ -144,7 +144,7 @@ class HostLinks:
             # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
             base = f"{_prefix(request)}{public.files}/packages"
             return Links([base + url.removeprefix("../..") for url in served_urls(project.files)])
-        if request.context is not None and request.agent.takes_any_source:
+        if request.context is not None and request.agent.keeps_no_lock_file:
             return Links(_links(request, project, {}))
         if request.context is not None and request.fallback is not None:
             # The project names this index, and a snapshot has brought the package from there.
@@ -203,7 +203,7 @@ class HostLinks:
                 if file.url.startswith("ipfs://")
             }
         visible = self._without_tokens(request, project.name, urls | canonical)
-        takes_any_source = request.is_own_command or request.agent.takes_any_source
+        may_get_any_source = request.is_own_command or request.agent.keeps_no_lock_file
         return Links(
             _links(request, project, visible, followed),
             # A tool takes a yanked file only for an exact version, and then prints the reason.
@@ -211,7 +211,7 @@ class HostLinks:
                 file.filename in followed and file.yanked is None for file in project.files
             ),
             are_wrong_for_lock=len(canonical.keys() | followed) < len(urls)
-            and not takes_any_source,
+            and not may_get_any_source,
         )
 
     def _for_listed_index(self, request: HostRequest, project: Project) -> Links:

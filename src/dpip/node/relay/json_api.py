@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.cache.pages.clients import IndexFailure
 from dpip.node.relay.errors import NotForPackages, OtherSource
-from dpip.node.relay.responses import naming_routed, relayed
+from dpip.node.relay.responses import relayed, with_routed_header
 from dpip.simple.client import TEMPORARY_STATUSES
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
@@ -66,7 +66,9 @@ class RelayedJson:
         is_own = hosts.is_json_api(request.location)
         may_answer = is_own and agent_of(request.http).locks_all_files
         if self._index.is_private(name) and (is_own or is_public):
-            return await naming_routed(self._private(request, name, may_answer=may_answer), name)
+            return await with_routed_header(
+                self._private(request, name, may_answer=may_answer), name
+            )
         if not may_answer:
             raise NotForPackages("only the host knows all about a release")
         # The first root is that of upstream, and the last that of the public index.

@@ -29,7 +29,7 @@ from dpip.cache.pages.clients import IndexRefusal
 from dpip.ipc.relay_protocol import RelayContext
 from dpip.node.access.decoys import decoy_for, renamed_page, renaming_errors
 from dpip.node.relay.files.decision import NOT_RELAYED
-from dpip.node.relay.files.model import WayIn
+from dpip.node.relay.files.model import RequestKind
 from dpip.node.relay.host_links import relative_prefix
 from dpip.node.relay.pages import PageAddress, is_anonymous
 from dpip.node.relay.responses import encoded, relayed, with_notes
@@ -119,9 +119,9 @@ class PublicIndexes:
             return await self._file_of_pypi(http, own) if has_digest else None
         request = await self._request(http, sha256)
         if request is not None and request.project:
-            way = WayIn.MEMBER if sha256 else WayIn.LISTED_HOST
+            kind = RequestKind.MEMBER if sha256 else RequestKind.LISTED_HOST
             answer = self._files.answer if own.is_reader else self._file_for_stranger
-            return await answer(request, way, own)
+            return await answer(request, kind, own)
         if sha256:
             raise FileNotFound(NOT_RELAYED)
         address = self._pages.address_in(request) if request else None
@@ -212,23 +212,23 @@ class PublicIndexes:
             return None
         # Pages are stored when the node is idle, which it is not while it sends a file.
         resources(http).enter_context(self._writes.answering())
-        return await self._files.answer(request, WayIn.PYPI, own)
+        return await self._files.answer(request, RequestKind.PYPI, own)
 
     async def _file_for_stranger(
-        self, request: AnonymousRequest, way: WayIn, own: HostPaths
+        self, request: AnonymousRequest, kind: RequestKind, own: HostPaths
     ) -> Response | None:
         """Return a file. For a private project, the answer is that for an unknown one."""
         name = request.project
         if not _has_room_for_decoy(request.archive_name, name):
             return None
         if not self._index.is_private(name):
-            return await self._files.answer(request, way, own)
+            return await self._files.answer(request, kind, own)
         asked = self._with_decoy(request, name)
         with (
             renaming_errors(decoy_for(name), name),
             renaming_errors(asked.archive_name, request.archive_name),
         ):
-            return await self._files.answer(asked, way, own)
+            return await self._files.answer(asked, kind, own)
 
     def _with_decoy(self, request: AnonymousRequest, name: str) -> AnonymousRequest:
         """Return the request for a file with a decoy in place of the name of its project."""

@@ -41,8 +41,8 @@ from dpip.node.index.default_indexes import project_in_json_api
 from dpip.node.index.extended_pages import ExtendedPages
 from dpip.node.index.private_index import PrivateIndex, require_credentials
 from dpip.node.relay.errors import NotForPackages, OtherSource
-from dpip.node.relay.files.model import WayIn
-from dpip.node.relay.responses import naming_routed, relayed_page, unchanged_response
+from dpip.node.relay.files.model import RequestKind
+from dpip.node.relay.responses import relayed_page, unchanged_response, with_routed_header
 from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.names import normalize
 from dpip.simple.page import LOCKED_FILES
@@ -83,8 +83,8 @@ class Relay:
     """The indexes that tools use by default: upstream, and the public index."""
     rules: ReleaseRules
     """The user's blocks and other rules about releases."""
-    own: HostPaths
-    """The node's own index under the paths of a host, including private packages."""
+    own_index: HostPaths
+    """Serves the node's own index, including private packages, at the URLs of another host."""
     own_pages: Pages
     """The project pages of the own index."""
     connections: ToolConnections
@@ -92,11 +92,11 @@ class Relay:
     files: RelayedFiles
     direct_urls: DirectUrls
     """Handles the files that a command names by their URL, as in `lamp @ URL`."""
-    json: RelayedJson
+    json_api: RelayedJson
     snapshots: SnapshotFallback
-    public: PublicIndexes
+    public_hosts: PublicIndexes
     """Answers clients without a proxy for the hosts in the setting `public_hosts`."""
-    start: CommandStart
+    command_start: CommandStart
     """Tells a command what its proxy has to know before the tool starts."""
 
     async def answer(self, http: Request, location: str) -> Response:
@@ -109,7 +109,7 @@ class Relay:
             # because the URL of upstream may have a token in its path.
             return uncached_json(await self.defaults.describe(self.own_pages.upstream))
         if context_header is None or not has_token(self.owner, http):
-            return await self.answer_without_proxy(self.own, http, location)
+            return await self.answer_without_proxy(self.own_index, http, location)
         request = None
         try:
             # The default indexes are loaded when a command starts, but the node may have been
@@ -118,9 +118,9 @@ class Relay:
             request = ToolRequest(http, msgspec.json.decode(context_header, type=RelayContext))
             if not location:
                 # A command asks for `/upstream/` itself before it starts its proxy.
-                return uncached_json(await self.start.prepare(request.context.indexes))
-            # The hashes in the command's lock file. They are accepted only here, from the owner's
-            # proxy, because other nodes are asked for the files with these hashes.
+                return uncached_json(await self.command_start.prepare(request.context.indexes))
+            # Pass on the hashes from the command's lock file. The node asks its peers for these
+            # hashes, so it accepts them only from the owner's proxy, and never from other clients.
             http.scope[LOCKED_FILES] = request.locked
             # New pages are written to disk when the node is idle. This marks it as busy until the
             # whole response has been sent.
@@ -142,19 +142,21 @@ class Relay:
             await self.rules.check_filename(filename, url, indexes)
             raise NotForPackages(str(error)) from None
 
-    async def answer_without_proxy(self, own: HostPaths, http: Request, location: str) -> Response:
+    async def answer_without_proxy(
+        self, own_index: HostPaths, http: Request, location: str
+    ) -> Response:
         """Answer a client that asks the node directly, as uv does after `dpip setup`.
 
         Such a client may name only a source of the node, or a host in the setting `public_hosts`.
-        For any other location, `own` answers: the node's own index as this client may see it.
+        For any other location, `own_index` answers: the node's own index as this client may see it.
         """
         for source in self.index.named_sources.values():
             if path := source.path_at(location):
-                if not own.is_reader:
+                if not own_index.is_reader:
                     return await require_credentials(http)
                 return await self._for_named_source(http, source, path)
-        response = await self.public.answer(http, location, own)
-        return response or await own.answer(http, location)
+        response = await self.public_hosts.answer(http, location, own_index)
+        return response or await own_index.answer(http, location)
 
     async def aclose(self) -> None:
         """Close all connections."""
@@ -186,11 +188,13 @@ class Relay:
         return response
 
     def _has_fixed_content(self, request: ToolRequest) -> bool:
-        """Return whether the node is sure to send the one file that a URL will ever have."""
-        # The public index never replaces a file. If the command gives a hash, the node needs the
-        # digest in the URL to notice that the hash is wrong.
-        is_checked = not request.context.sha256 or DigestPath.of(request.url) is not None
-        return is_checked and self.defaults.is_at_public_index(request.location)
+        """Return whether a URL's file never changes, and a wrong hash cannot select another."""
+        if not self.defaults.is_at_public_index(request.location):
+            # Only the public index is known never to replace a file.
+            return False
+        # A hash from the command may be wrong. The node can notice that only by a digest in the
+        # URL.
+        return not request.context.sha256 or DigestPath.of(request.url) is not None
 
     async def _for_named_source(self, http: Request, source: NamedSource, path: str) -> Response:
         """Answer a request for the URL of one of the node's sources, such as the team server.
@@ -200,7 +204,7 @@ class Relay:
         """
         if path.startswith("/files/"):
             key, _, filename = path.removeprefix("/files/").partition("/")
-            return await self.own.serve_file(http, key, filename)
+            return await self.own_index.serve_file(http, key, filename)
         _, index_name, name = path.split("/", 2)
         is_private_index = index_name == "private"
         if not self.index.is_private(normalize(name.removesuffix("/"))):
@@ -226,14 +230,14 @@ class Relay:
                 return await self._for_named_source(request.http, source, path)
         if request.context.is_direct:
             # The URL is a requirement, as in `lamp @ URL`, or is from a page of --find-links.
-            return await self.files.answer(request, WayIn.DIRECT_URL, self.own)
+            return await self.files.answer(request, RequestKind.DIRECT_URL, self.own_index)
         if request.project:
             # The URL ends in the name of a wheel or an sdist.
-            return await self.files.answer(request, WayIn.INDEX, self.own)
+            return await self.files.answer(request, RequestKind.INDEX, self.own_index)
         if (address := self.pages.address_in(request)) is not None:
             return await self._page_or_snapshot(request, address)
         if project := project_in_json_api(request.location):
-            return await self.json.answer(request, project)
+            return await self.json_api.answer(request, project)
         raise NotForPackages(f"{request.location[:200]!r} is neither a page nor a package")
 
     async def _page_or_snapshot(self, request: ToolRequest, address: PageAddress) -> Response:
@@ -246,14 +250,16 @@ class Relay:
             if is_private and not await self.pages.may_ask(request, address):
                 # The page will not be from the index that the tool has asked. A header says so, and
                 # the command tells its user.
-                return await naming_routed(self._page(request, address), address.name)
+                return await with_routed_header(self._page(request, address), address.name)
             return await self._page(request, address)
         except OtherSource:
             # This subclass of ProjectNotFound is the result of a rule and not of an outage, so no
             # snapshot may answer instead.
             raise
         except (NotForPackages, UpstreamUnavailable, ProjectNotFound):
-            if (response := await self.snapshots.page(request, address.name, self.own)) is None:
+            if (
+                response := await self.snapshots.page(request, address.name, self.own_index)
+            ) is None:
                 raise
             return response
 
@@ -267,27 +273,32 @@ class Relay:
             # The user has put a mirror, a snapshot or the like in the place of this index.
             return await self._own_page(request, address)
         is_upstream = address.root == self.index.upstream.root
-        if is_upstream and self.own.has_uploads_for(request.http, request.location, address.name):
+        if is_upstream and self.own_index.has_uploads_for(
+            request.http, request.location, address.name
+        ):
             # Files were uploaded to this public project, and only the own index lists them.
-            return await self.own.answer(request.http, request.location)
+            return await self.own_index.answer(request.http, request.location)
         if await self.pages.may_ask(request, address):
             # The usual case: the index that the tool has asked answers.
             return await self.pages.answer(request, address)
 
-        # The name has another source. Asking this index would invite dependency confusion.
-        # A tool "takes any source" if it writes no index into a lock file. dpip's own commands do
-        # write one, but they write the true source.
-        takes_any_source = agent_of(request.http).takes_any_source
-        if is_default_index or request.context.is_own_command or takes_any_source:
+        # This project belongs to another source, so asking this index would risk dependency
+        # confusion. The right source's page is served instead, unless the tool would then record
+        # the wrong index in its lock file. dpip's own commands record the real source.
+        keeps_no_lock_file = agent_of(request.http).keeps_no_lock_file
+        if is_default_index or request.context.is_own_command or keeps_no_lock_file:
             # The node's own index answers from the right source. `host_links.py` refuses tools such
             # as `uv lock`, which would write down the wrong index for the name.
-            return await self.own.answer(request.http, self.own.location_of_page(address.name))
-        # The tool may write this extra index into a lock file. So a snapshot may answer for it only
-        # if it could be the name's real source. On a public host, a stranger may own the name.
+            return await self.own_index.answer(
+                request.http, self.own_index.location_of_page(address.name)
+            )
+        # The tool has asked an extra index, and may record it in a lock file. A snapshot's page is
+        # served only if that index could really host this private project. A public host cannot: a
+        # stranger may own the name there.
         is_public_host = self.defaults.is_public_url(address.url)
         may_be_source = self.index.is_private(address.name) and not is_public_host
         if may_be_source:
-            response = await self.snapshots.private_page(request, address.name, self.own)
+            response = await self.snapshots.private_page(request, address.name, self.own_index)
             if response:
                 return response
         raise OtherSource(f"{address.name!r} has another source than {address.root}")
@@ -295,19 +306,20 @@ class Relay:
     async def _own_page(self, request: ToolRequest, address: PageAddress) -> Response:
         """Return a page of the node's own index, with which the user has replaced a default one."""
         http = request.http
-        has_uploads = self.own.has_uploads_for(http, request.location, address.name)
-        is_usual_url = request.url == address.url
-        if not is_usual_url or self.index.is_private(address.name) or has_uploads:
-            # Only upstream's page at its usual URL can be passed on as the host has sent it.
-            return await self.own.answer(http, request.location)
+        has_uploads = self.own_index.has_uploads_for(http, request.location, address.name)
+        is_canonical_url = request.url == address.url
+        if not is_canonical_url or self.index.is_private(address.name) or has_uploads:
+            # The host's bytes cannot be passed on for another spelling of the URL, a private
+            # project, or a project with uploads. So the own index renders the page.
+            return await self.own_index.answer(http, request.location)
         page = await self.own_pages.get(page_request(http, address.name, request.context.started))
         is_listed_elsewhere = partial(self.pages.is_on_extra_index, request, page)
         if request.context.extra_indexes:
-            # A layer, such as a snapshot, changes upstream's pages. It must not displace the
-            # releases that the command would get from its extra indexes.
+            # If an extra index has this project too, the files that a snapshot has added to the
+            # page are marked as yanked. The tool then prefers the releases of that index.
             for layer in self.index.layers:
-                page = await layer.yield_to(page, is_listed_elsewhere)
+                page = await layer.defer_to_extra_indexes(page, is_listed_elsewhere)
         if (response := unchanged_response(request, page)) is not None:
             # Nothing has changed the page, so the tool gets the host's own bytes.
             return relayed_page(request, page, response)
-        return await self.own.respond(self.own.request(http, request.location), page)
+        return await self.own_index.respond(self.own_index.request(http, request.location), page)

@@ -135,7 +135,7 @@ def with_notes(response: Response, page: Page) -> Response:
     return response
 
 
-async def naming_routed(answering: Awaitable[Response], name: str) -> Response:
+async def with_routed_header(answering: Awaitable[Response], name: str) -> Response:
     """Await a response, and add the header that says that its project is routed elsewhere."""
     note = {ROUTED: quote(name)}
     try:

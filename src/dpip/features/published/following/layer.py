@@ -215,7 +215,7 @@ class FollowedLayer(UpstreamLayer, Explainer):
             self.snapshots = SnapshotPages(self.indexes, pages, self._catalog)
         return self.snapshots or pages
 
-    async def yield_to(
+    async def defer_to_extra_indexes(
         self, page: Page, is_listed_elsewhere: Callable[[], Awaitable[bool]]
     ) -> Page:
         """Mark the files of snapshots as yanked if an extra index has their project."""

@@ -37,7 +37,7 @@ a URL has decides which bytes the client gets. The hash is taken from the first 
 3. A project page that lists the URL. `file_claims.py` says how far a page is trusted.
 4. For a direct URL without a hash, the last download, if the host says that nothing has changed.
 
-The functions that are called `_by_…` each make the plan for one of these four cases.
+The functions that are called `_plan_by_…` each make the plan for one of these four cases.
 
 Three rules keep private packages private:
 
@@ -65,8 +65,8 @@ from dpip.node.relay.files.model import (
     FilePlan,
     HashSource,
     Lookup,
+    RequestKind,
     SourceKind,
-    WayIn,
 )
 from dpip.simple.model import is_valid_filename
 from dpip.simple.repository import FileNotFound, NotStored
@@ -90,18 +90,18 @@ def decide(query: FileQuery, state: FileState) -> FilePlan | Lookup:
         # A closed index could not be asked whether it has the project. If it does, the name must
         # not be sent to any other host.
         return replace(_refuse(state.closed_index_error), steps=_snapshot_steps(query))
-    if query.way.has_proxy and (reason := _why_own_index(query)):
+    if query.kind.has_proxy and (reason := _why_own_index(query)):
         return FilePlan(steps=(SourceKind.OWN_INDEX, *_snapshot_steps(query)), reason=reason)
-    match query.way:
-        case WayIn.INDEX:
+    match query.kind:
+        case RequestKind.INDEX:
             return _plan_for_index_link(query, state)
-        case WayIn.DIRECT_URL:
+        case RequestKind.DIRECT_URL:
             return _plan_for_direct_url(query, state)
-        case WayIn.PYPI:
+        case RequestKind.PYPI:
             return _plan_for_pypi_client(query, state)
-        case WayIn.LISTED_HOST:
+        case RequestKind.LISTED_HOST:
             return _plan_for_listed_host(query, state)
-        case WayIn.MEMBER:
+        case RequestKind.MEMBER:
             return _plan_for_team_member(query, state)
 
 
@@ -112,7 +112,7 @@ def _why_own_index(query: FileQuery) -> str:
     """Return why the node's own index has to serve a link; "" if the link is really the host's."""
     if not query.project:
         return ""
-    if query.is_nodes_link:
+    if query.is_synthetic_url:
         # The node has made this URL up for one of its pages, so the host has no such file.
         return "only a followed index has it"
     if query.is_private and not query.indexes:
@@ -120,8 +120,8 @@ def _why_own_index(query: FileQuery) -> str:
         # cannot be the source of the name.
         return "its project is private"
     if query.is_private and query.is_own_command:
-        # dpip's own commands get the node's page for a private name, whichever index they ask. Only
-        # the index to which the name is routed answers them itself.
+        # For a private project, dpip's own commands get their links from the node's page. The link
+        # is really this host's only if the project is routed to one of the command's indexes.
         return "" if query.route in query.indexes else "its project is private"
     # The command's extra indexes may have their files on the same host as the replaced index.
     if query.is_replaced and not query.url.startswith(query.indexes):
@@ -136,13 +136,15 @@ def _plan_for_index_link(query: FileQuery, state: FileState) -> FilePlan | Looku
         # ended, and an install from a lock file requests none, so the node fetches it.
         return Lookup.QUARANTINE
     if not _has_usable_hash(query, state):
-        return _by_digest(query, state) or _by_page(query, state)
+        if (plan := _plan_by_digest(query, state)) is not None:
+            return plan
+        return _plan_by_page(query, state)
     if query.is_at_pypi and Lookup.HASH_AND_DIGEST not in state.done:
         # The digest in the URL may prove the caller's hash wrong.
         return Lookup.HASH_AND_DIGEST
     if _needs_page(query, state):
-        return _by_page(query, state)
-    return replace(_by_callers_hash(query, state), fetches_page_later=True)
+        return _plan_by_page(query, state)
+    return replace(_plan_by_callers_hash(query, state), fetches_page_later=True)
 
 
 def _has_usable_hash(query: FileQuery, state: FileState) -> bool:
@@ -161,12 +163,12 @@ def _needs_page(query: FileQuery, state: FileState) -> bool:
     # And some rules need the page, as the cooldown does for the time of the upload.
     if query.has_read_page or query.rules_need_page:
         return True
-    # Peers may be asked for upstream's files even if its host is not public. But only upstream's
-    # page shows which files those are, because a company's server has other repositories too.
-    return query.is_at_default_host and not state.is_stored and not is_for_anybody(query)
+    # Peers may be asked for a file that is not public only if it belongs to upstream. Its host does
+    # not prove that, because one server may have several indexes. Only upstream's page does.
+    return query.is_at_default_host and not state.is_stored and not is_publicly_downloadable(query)
 
 
-def _by_callers_hash(query: FileQuery, state: FileState) -> FilePlan:
+def _plan_by_callers_hash(query: FileQuery, state: FileState) -> FilePlan:
     """Plan to find the file by the hash that the caller gives."""
     if query.only_stored and not state.is_stored:
         return _leave_to_tool(query, "it is not stored")
@@ -175,18 +177,18 @@ def _by_callers_hash(query: FileQuery, state: FileState) -> FilePlan:
     return _plan_with_fallbacks(query, _download(query, file, HashSource.CALLER))
 
 
-def _by_digest(query: FileQuery, state: FileState) -> FilePlan | Lookup | None:
+def _plan_by_digest(query: FileQuery, state: FileState) -> FilePlan | Lookup | None:
     """Decide by the digest in a URL of PyPI. None means that the page has to give the hash."""
     if not query.digest_key or query.has_read_page or query.rules_need_page:
         return None
-    if query.is_private or not is_for_anybody(query):
+    if query.is_private or not is_publicly_downloadable(query):
         return None
     if Lookup.COPY_BY_DIGEST not in state.done:
         return Lookup.COPY_BY_DIGEST
-    if state.is_copy_private:
+    if state.is_stored_file_private:
         # The stored file with this digest has since been uploaded as a private package.
         return None
-    if not state.copy_by_digest:
+    if not state.stored_sha256:
         # The file is not stored. The digest in the URL is a BLAKE2b, but more sources know a file
         # by its SHA-256, and a bucket that nodes share knows it by nothing else. So the page gives
         # the hash if it is stored already, if there is a bucket, or if downloads are forbidden.
@@ -194,16 +196,16 @@ def _by_digest(query: FileQuery, state: FileState) -> FilePlan | Lookup | None:
             return None
         if Lookup.STORED_PAGE not in state.done:
             return Lookup.STORED_PAGE
-    file = _record_by_url(query, state.copy_by_digest or query.digest_key)
+    file = _record_by_url(query, state.stored_sha256 or query.digest_key)
     download = _download(query, file, HashSource.URL)
-    # If the download fails, the page is tried next, for three reasons. Its SHA-256 may lead to
-    # another copy. That hash must be checked against the blocks before a tool may ask the host.
-    # And an anonymous caller must get the same error as for a private name.
+    # If the download fails, the page is tried next, for three reasons. The page's SHA-256 may lead
+    # to another copy. That hash must be checked against the blocks before a tool may ask the host.
+    # And the error must not tell an anonymous caller whether a project's name is private.
     steps = download, SourceKind.PAGE
     return replace(_plan_with_fallbacks(query, download), steps=steps, fetches_page_later=True)
 
 
-def _by_page(query: FileQuery, state: FileState) -> FilePlan | Lookup:
+def _plan_by_page(query: FileQuery, state: FileState) -> FilePlan | Lookup:
     """Plan by the entry that the project's page has for the URL."""
     if Lookup.PAGE not in state.done:
         return Lookup.PAGE
@@ -213,16 +215,14 @@ def _by_page(query: FileQuery, state: FileState) -> FilePlan | Lookup:
             # The page lacks the file, so the index may have deleted it.
             return Lookup.DELETION
         if listing is None or not _should_send_listed_file(query, listing):
-            return _by_callers_hash(query, state)
+            return _plan_by_callers_hash(query, state)
         # The tool checks this hash itself, so the host need not confirm it.
         listing = replace(listing, trust=ClaimDecision.USE)
     if listing is None:
         return _plan_for_unlisted_file(query)
-    return (
-        _plan_for_metadata(query, state, listing)
-        if query.is_metadata
-        else _plan_for_listed_file(query, listing)
-    )
+    if query.is_metadata:
+        return _plan_for_metadata(query, state, listing)
+    return _plan_for_listed_file(query, listing)
 
 
 def _should_send_listed_file(query: FileQuery, listing: Listing) -> bool:
@@ -241,7 +241,7 @@ def _plan_for_listed_file(query: FileQuery, listing: Listing) -> FilePlan:
     if listing.trust is ClaimDecision.USE:
         file_to_fetch = file
         is_known_by_hash = file.key == file.sha256
-        if not file.is_shareable and is_known_by_hash and is_for_anybody(query):
+        if not file.is_shareable and is_known_by_hash and is_publicly_downloadable(query):
             # The index is not upstream, but anybody could download its file, as from PyTorch's.
             # So it is recorded under PUBLIC_URLS, whose files are shared with peers.
             file_to_fetch = file._replace(index_url=PUBLIC_URLS, url=query.url)
@@ -274,14 +274,16 @@ def _plan_for_metadata(query: FileQuery, state: FileState, listing: Listing) -> 
         return _leave_to_tool(query, _NO_METADATA)
     may_be_at_host = file.sidecar or not state.is_host_down
     asks_host = may_be_at_host and not is_offered_by_node and not query.only_stored
-    download = _download(query, file, HashSource.PAGE, must_ask_host=_must_hide_copy(query, state))
+    download = _download(
+        query, file, HashSource.PAGE, must_ask_host=_must_download_again(query, state)
+    )
     return _plan_with_fallbacks(query, replace(download, relays_metadata=asks_host))
 
 
 def _plan_for_unlisted_file(query: FileQuery) -> FilePlan:
     """Plan for a file that has no usable hash and is on no page. The node does not fetch it."""
-    # A caller that forbids downloads itself (`only_stored`) does not get this error. It is left to
-    # its proxy, which answers 504, as any cache would.
+    # If the caller itself forbids downloads (`only_stored`), the request is left to the caller's
+    # proxy instead. That answers 504, as any HTTP cache would.
     if query.is_offline and not query.only_stored:
         return _missing_offline(query)
     if query.is_private and query.is_at_pypi:
@@ -289,7 +291,7 @@ def _plan_for_unlisted_file(query: FileQuery) -> FilePlan:
         return _refuse(FileNotFound(f"{query.project!r} has another source than PyPI"))
     # A tool may have kept an extra index's page from before the name was private. Its links are
     # refused, unless the user has chosen this URL or index, or the name is routed to the index.
-    is_chosen_by_user = query.way is WayIn.DIRECT_URL or query.has_explicit_index
+    is_chosen_by_user = query.kind is RequestKind.DIRECT_URL or query.has_explicit_index
     if query.is_private and not is_chosen_by_user and query.route not in query.indexes:
         return _refuse(FileNotFound(f"{query.project!r} has another source than this index"))
     return _leave_to_tool(query, "no page lists it")
@@ -305,20 +307,22 @@ def _plan_for_direct_url(query: FileQuery, state: FileState) -> FilePlan | Looku
     if Lookup.BLOCK not in state.done:
         return Lookup.BLOCK
     if not _has_usable_hash(query, state):
-        return _by_last_download(query, state)
-    return _plan_for_index_link(query, state) if query.project else _by_callers_hash(query, state)
+        return _plan_by_last_download(query, state)
+    return (
+        _plan_for_index_link(query, state) if query.project else _plan_by_callers_hash(query, state)
+    )
 
 
-def _by_last_download(query: FileQuery, state: FileState) -> FilePlan | Lookup:
+def _plan_by_last_download(query: FileQuery, state: FileState) -> FilePlan | Lookup:
     """Plan for a URL without a known hash: reuse its last download if that is still current."""
     if Lookup.LAST_DOWNLOAD not in state.done:
         return Lookup.LAST_DOWNLOAD
     if state.host_error:
         return _leave_to_tool(query, state.host_error)
-    if state.last_download is not None and not _must_hide_copy(query, state):
+    if state.last_download is not None and not _must_download_again(query, state):
         file = _record_by_url(query, state.last_download.sha256)
         return _plan_with_fallbacks(query, _download(query, file, HashSource.LAST_DOWNLOAD))
-    if query.only_stored and query.way.has_proxy:
+    if query.only_stored and query.kind.has_proxy:
         return _leave_to_tool(query, "it is not stored")
     if query.is_offline:
         return _missing_offline(query)
@@ -333,14 +337,14 @@ def _by_last_download(query: FileQuery, state: FileState) -> FilePlan | Lookup:
 def _plan_for_pypi_client(query: FileQuery, state: FileState) -> FilePlan | Lookup:
     """Plan for a caller that asks the node in the place of PyPI, as uv does after `dpip setup`."""
     is_pypi_itself = query.has_pypi_upstream and not query.is_replaced
-    if is_pypi_itself and (decision := _by_digest(query, state)):
+    if is_pypi_itself and (decision := _plan_by_digest(query, state)):
         return decision
     return FilePlan(steps=(SourceKind.OWN_INDEX,), reason="the node's own index answers for PyPI")
 
 
 def _plan_for_listed_host(query: FileQuery, state: FileState) -> FilePlan | Lookup:
     """Plan for a caller that asks the node in the place of a host in `public_hosts`."""
-    if query.is_nodes_link:
+    if query.is_synthetic_url:
         return FilePlan(steps=(SourceKind.OWN_INDEX,), reason="only a followed index has it")
     if Lookup.NAME not in state.done:
         return Lookup.NAME
@@ -360,9 +364,9 @@ def _plan_for_listed_host(query: FileQuery, state: FileState) -> FilePlan | Look
             return replace(_refuse(FileNotFound(_NO_METADATA)), steps=_snapshot_steps(query))
         return _plan_for_metadata(query, state, listing)
     if listing is None or listing.file.sha256 is None:
-        return _by_last_download(query, state)
+        return _plan_by_last_download(query, state)
     file = listing.file._replace(index_url=PUBLIC_URLS, url=query.url)
-    must_ask_host = listing.trust is not ClaimDecision.USE or _must_hide_copy(query, state)
+    must_ask_host = listing.trust is not ClaimDecision.USE or _must_download_again(query, state)
     return _plan_with_fallbacks(
         query, _download(query, file, HashSource.PAGE, must_ask_host=must_ask_host)
     )
@@ -385,7 +389,7 @@ def _plan_for_team_member(query: FileQuery, state: FileState) -> FilePlan | Look
         return Lookup.BLOCK
     file = _record_by_url(query, query.sha256)
     download = _download(
-        query, file, HashSource.CALLER, must_ask_host=_must_hide_copy(query, state)
+        query, file, HashSource.CALLER, must_ask_host=_must_download_again(query, state)
     )
     plan = _plan_with_fallbacks(query, download)
     return replace(plan, steps=(SourceKind.OWN_INDEX, download)) if asks_own_index else plan
@@ -394,12 +398,12 @@ def _plan_for_team_member(query: FileQuery, state: FileState) -> FilePlan | Look
 # Who may have the file
 
 
-def is_for_anybody(query: FileQuery) -> bool:
+def is_publicly_downloadable(query: FileQuery) -> bool:
     """Return whether anybody could download the same file as this request."""
-    return not _why_not_for_anybody(query)
+    return not _why_not_public(query)
 
 
-def _why_not_for_anybody(query: FileQuery) -> str:
+def _why_not_public(query: FileQuery) -> str:
     if query.has_credentials:
         return "the request has credentials"
     if not query.verify_tls:
@@ -411,13 +415,13 @@ def _why_not_for_anybody(query: FileQuery) -> str:
     return ""
 
 
-def _must_hide_copy(query: FileQuery, state: FileState) -> bool:
+def _must_download_again(query: FileQuery, state: FileState) -> bool:
     """Return whether a stored file must be downloaded again, as proof that it is public."""
-    return state.is_copy_private and not query.way.has_proxy
+    return state.is_stored_file_private and not query.kind.has_proxy
 
 
 def has_other_credentials(query: FileQuery, file: FileRecord) -> bool:
-    """Return whether a caller may get a file of upstream that the node itself would not."""
+    """Return whether the caller asks for upstream's file with credentials that the node lacks."""
     if file.index_url != OWN_INDEX:
         return False
     # A page may sign its links only for those who have sent credentials.
@@ -431,7 +435,7 @@ def _record_by_url(query: FileQuery, key: str) -> FileRecord:
     Each record belongs to an index, so such files have made-up ones: PUBLIC_URLS and OWNER_URLS.
     `key` is the hash by which the file is looked up, or "" if that is unknown.
     """
-    if is_for_anybody(query):
+    if is_publicly_downloadable(query):
         index_url = PUBLIC_URLS
     else:
         index_url = OWNER_URLS if query.verify_tls else OWNER_URLS + UNVERIFIED
@@ -466,7 +470,7 @@ def _download(
     is_by_hash = hash_source in {HashSource.CALLER, HashSource.URL}
     # What upstream says about a file, such as that it is deleted, is stored under the node's own
     # index. So the rules of that index apply to a file of upstream that was found without a page.
-    is_upstreams = is_by_hash and query.is_at_default_host and query.way is not WayIn.MEMBER
+    is_upstreams = is_by_hash and query.is_at_default_host and query.kind is not RequestKind.MEMBER
     return Download(
         file=file,
         hash_source=hash_source,
@@ -474,12 +478,12 @@ def _download(
         sources=tuple(sources),
         index_url=file.index_url,
         rules_of=OWN_INDEX if is_upstreams else file.index_url,
-        # With `as_node`, the host gets the node's credentials and not the caller's. Others can read
-        # the node's own index, so it must not get a file that only this caller may have.
-        as_node=query.way is WayIn.PYPI or has_other_credentials(query, file),
-        # dpip's own commands read the store next, and the headers for a direct URL depend on what
-        # is stored. So only a plain install can have the file before it is stored.
-        may_store_later=is_by_hash and query.way is WayIn.INDEX and not query.is_own_command,
+        # Files of the own index are served to other clients too, so they are downloaded with the
+        # node's credentials. The caller's might unlock a file that the others must not see.
+        as_node=query.kind is RequestKind.PYPI or has_other_credentials(query, file),
+        # The response may end before the file is stored, except for dpip's own commands, which read
+        # the store next, and for direct URLs, whose headers depend on the stored file.
+        may_store_later=is_by_hash and query.kind is RequestKind.INDEX and not query.is_own_command,
     )
 
 
@@ -494,7 +498,7 @@ def _why_no_peers(query: FileQuery, file: FileRecord, *, must_ask_host: bool) ->
         # A copy would only show that the hash exists, and not that this URL has it.
         return "its host has to confirm that"
     if not file.is_shareable:
-        return _why_not_for_anybody(query) or "its index is not upstream"
+        return _why_not_public(query) or "its index is not upstream"
     return ""
 
 
@@ -506,7 +510,7 @@ def _plan_with_fallbacks(query: FileQuery, download: Download) -> FilePlan:
         reason += f"; {why_no_peers}"
     elif must_ask_host:
         reason += "; the stored copy is not known to be from this URL"
-    if not query.way.has_proxy:
+    if not query.kind.has_proxy:
         # If a page gives the hash, no other file of this name may take its place.
         fallbacks = _snapshot_steps(query) if download.hash_source is HashSource.NOBODY else ()
     else:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import decoded_location
 from dpip.node.relay.files import file_claims
-from dpip.node.relay.files.decision import has_other_credentials, is_for_anybody
+from dpip.node.relay.files.decision import has_other_credentials, is_publicly_downloadable
 from dpip.node.relay.files.file_claims import ClaimDecision, PageClaim, WantedFile
 from dpip.node.relay.files.model import Listing
 from dpip.node.relay.pages import PageAddress, is_anonymous
@@ -128,7 +128,7 @@ class ToolListings:
         # A full disk must not fail the download.
         with contextlib.suppress(DpipError):
             return await self.pages.note_unlisted(
-                request, pages[0], may_share=is_for_anybody(query)
+                request, pages[0], may_share=is_publicly_downloadable(query)
             )
         return None
 

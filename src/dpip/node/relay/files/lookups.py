@@ -11,8 +11,8 @@ from dpip.base.hashes import is_sha256
 from dpip.base.http.urls import index_root, origin_of
 from dpip.ipc.relay_protocol import FOLLOWED_FILES
 from dpip.node.relay.errors import NotForPackages
-from dpip.node.relay.files.decision import is_for_anybody
-from dpip.node.relay.files.model import FileQuery, FileState, LastDownload, Lookup, WayIn
+from dpip.node.relay.files.decision import is_publicly_downloadable
+from dpip.node.relay.files.model import FileQuery, FileState, LastDownload, Lookup, RequestKind
 from dpip.simple.repository import FileNotFound
 from dpip.simple.server import agent_of
 from dpip.store.catalog.digest_paths import DigestPath
@@ -46,7 +46,7 @@ class FileLookups:
     direct_urls: DirectUrls
     has_bucket: bool
 
-    def query(self, request: ToolRequest, way: WayIn) -> FileQuery:
+    def query(self, request: ToolRequest, kind: RequestKind) -> FileQuery:
         """Return a request in the terms of the decision. Call `DefaultIndexes.load` before."""
         index, defaults = self.index, self.defaults
         context = request.context
@@ -54,7 +54,7 @@ class FileLookups:
         explicit = set(context.explicit) - {index.upstream.root}
         is_private = bool(project) and index.is_private(project)
         return FileQuery(
-            way=way,
+            kind=kind,
             url=request.url,
             filename=request.archive_name,
             project=project,
@@ -73,7 +73,7 @@ class FileLookups:
             is_at_pypi=defaults.is_at_public_index(request.location),
             is_at_default_host=bool(defaults.roots_with_files_at(request.location)),
             is_replaced=defaults.replaces_file(request.location),
-            is_nodes_link=FOLLOWED_FILES in request.location,
+            is_synthetic_url=FOLLOWED_FILES in request.location,
             digest_key=self._digest_key(request),
             is_private=is_private,
             route=index_root(index.routes().source_of(project)) if is_private else None,
@@ -116,7 +116,7 @@ class FileLookups:
             case Lookup.STORED_PAGE:
                 known = replace(known, is_on_stored_page=await self._is_listed(request, query))
             case Lookup.PAGE:
-                listings = self.tool_listings if query.way.has_proxy else self.public_listings
+                listings = self.tool_listings if query.kind.has_proxy else self.public_listings
                 known = replace(known, listing=await listings.find(request, query))
             case Lookup.DELETION:
                 known = replace(
@@ -129,7 +129,7 @@ class FileLookups:
             known,
             done=known.done | {lookup},
             is_host_down=self.connections.is_down(request),
-            is_copy_private=self._is_copy_private(query, known),
+            is_stored_file_private=self._is_copy_private(query, known),
         )
 
     def _has_nodes_credentials(self, request: ToolRequest) -> bool:
@@ -165,7 +165,7 @@ class FileLookups:
         if query.is_private:
             return known  # not even a closed index hears of the name
         is_listed = False
-        if query.is_at_default_host and query.way is WayIn.LISTED_HOST:
+        if query.is_at_default_host and query.kind is RequestKind.LISTED_HOST:
             urls = await asyncio.to_thread(self.catalog.file_urls, query.project)
             is_listed = request.is_for(urls.get(query.filename, ""))
         is_closed = not await self.index.may_ask(query.project, "")
@@ -183,20 +183,22 @@ class FileLookups:
     def _with_copy_by_digest(self, query: FileQuery, known: FileState) -> FileState:
         sha256 = self.catalog.sha256_of(query.digest_key)
         if sha256 and self.catalog.is_stored(sha256):
-            return replace(known, copy_by_digest=sha256)
+            return replace(known, stored_sha256=sha256)
         return known
 
     async def _is_listed(self, request: ToolRequest, query: FileQuery) -> bool:
-        if query.way.has_proxy:
+        if query.kind.has_proxy:
             return await self.tool_listings.on_stored_page(request, query) is not None
         return bool(self.catalog.files_named(query.project, query.filename, listed=False))
 
     async def _with_last_download(
         self, request: ToolRequest, query: FileQuery, known: FileState
     ) -> FileState:
-        if query.way.has_proxy:
+        if query.kind.has_proxy:
             try:
-                copy = await self.direct_urls.usable_copy(request, is_public=is_for_anybody(query))
+                copy = await self.direct_urls.usable_copy(
+                    request, is_public=is_publicly_downloadable(query)
+                )
                 return replace(known, last_download=copy)
             except NotForPackages as error:
                 return replace(known, host_error=error.message)
@@ -210,9 +212,9 @@ class FileLookups:
         return replace(known, last_download=LastDownload(sha256=file.sha256, is_unconfirmed=True))
 
     def _is_copy_private(self, query: FileQuery, known: FileState) -> bool:
-        if known.copy_by_digest:
-            return self.index.private_files.is_private(known.copy_by_digest)
-        if query.way.has_proxy:
+        if known.stored_sha256:
+            return self.index.private_files.is_private(known.stored_sha256)
+        if query.kind.has_proxy:
             return False  # the owner may have any file
         sha256 = query.sha256
         if known.last_download is not None:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.file_records import FileRecord
 
 
-class WayIn(enum.Enum):
+class RequestKind(enum.Enum):
     """How a request has come in."""
 
     INDEX = "a tool behind the proxy has the URL from an index or from a lock file"
@@ -26,14 +26,14 @@ class WayIn(enum.Enum):
     @property
     def has_proxy(self) -> bool:
         """Whether the caller is a command of the owner, which can also ask the host itself."""
-        return self in {WayIn.INDEX, WayIn.DIRECT_URL}
+        return self in {RequestKind.INDEX, RequestKind.DIRECT_URL}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FileQuery:
     """A request for a file, with what the node's settings say about its host and its project."""
 
-    way: WayIn
+    kind: RequestKind
     url: str
     """As the caller has quoted it."""
     filename: str
@@ -71,7 +71,7 @@ class FileQuery:
     """Whether upstream or PyPI has its files on this host."""
     is_replaced: bool = False
     """Whether the user has put a mirror, a followed index or a snapshot in that index's place."""
-    is_nodes_link: bool = False
+    is_synthetic_url: bool = False
     """Whether the node has made the URL up, for a file that only a followed index has."""
     digest_key: str = ""
     """The key of its `DigestPath`, if it is the URL of an archive on PyPI."""
@@ -146,7 +146,7 @@ class FileState:
     """Whether the host has failed a moment ago, or must not be asked."""
     is_stored: bool = False
     """Whether the store has a file with the caller's hash."""
-    is_copy_private: bool = False
+    is_stored_file_private: bool = False
     """Whether the store may have the file, and not for everybody."""
     refusal: DpipError | None = None
     """Set if the file is blocked, or if its host has deleted it and it is not pinned."""
@@ -159,7 +159,7 @@ class FileState:
     is_on_upstreams_page: bool = False
     is_hash_refuted: bool = False
     """Whether the digest in a URL of PyPI proves that the caller's hash is wrong."""
-    copy_by_digest: str = ""
+    stored_sha256: str = ""
     """The SHA-256 of the stored file that has the digest in the URL; empty if there is none."""
     is_on_stored_page: bool = False
     listing: Listing | None = None

@@ -19,7 +19,7 @@ from dpip.cache.files.hits import counting_hits
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.files.decision import decide
 from dpip.node.relay.files.file_claims import ClaimDecision
-from dpip.node.relay.files.model import Download, HashSource, Lookup, SourceKind, WayIn
+from dpip.node.relay.files.model import Download, HashSource, Lookup, RequestKind, SourceKind
 from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
@@ -80,12 +80,12 @@ class RelayedFiles:
     _large_metadata: LargeMetadata = field(default_factory=LargeMetadata)
     _of_indexes: dict[str, Files] = field(default_factory=dict)
 
-    async def answer(self, request: ToolRequest, way: WayIn, own: HostPaths) -> Response:
+    async def answer(self, request: ToolRequest, kind: RequestKind, own: HostPaths) -> Response:
         """Return a file. `own` is the node's own index, as the caller may see it.
 
         Raises NotForPackages to have the proxy ask the host itself.
         """
-        query = self.lookups.query(request, way)
+        query = self.lookups.query(request, kind)
         return await self._answer(request, own, query, self.lookups.state(request, query))
 
     async def _answer(
@@ -134,7 +134,7 @@ class RelayedFiles:
         # Not `request.location`, which may name a decoy. The own index has decoys of its own.
         asked = job.own.request(job.request.http, job.request.original_location)
         filename = asked.location.rpartition("/")[2]
-        if job.query.way is WayIn.MEMBER:
+        if job.query.kind is RequestKind.MEMBER:
             try:
                 return await job.own.serve_file(asked.http, job.query.sha256, job.request.filename)
             except FileNotFound as error:
@@ -157,7 +157,7 @@ class RelayedFiles:
         )
 
     async def _from_cache(self, job: _Job, download: Download) -> Response | DpipError:
-        has_proxy = job.query.way.has_proxy
+        has_proxy = job.query.kind.has_proxy
         if job.plan.fetches_page_later and has_proxy:
             self.late_pages.fetch_as_tool(job.request, job.query)
         try:
@@ -222,7 +222,7 @@ class RelayedFiles:
 
     async def _with_follow_ups(self, job: _Job, download: Download, response: Response) -> Response:
         """Return the response, after scheduling the late page and warnings of a deleted file."""
-        if job.plan.fetches_page_later and not job.query.way.has_proxy:
+        if job.plan.fetches_page_later and not job.query.kind.has_proxy:
             # Only now: strangers can make up names faster than their pages are fetched.
             self.late_pages.fetch_as_node(job.query)
         elif job.plan.fetches_page_later and download.hash_source is HashSource.CALLER:
